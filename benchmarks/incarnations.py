@@ -29,10 +29,10 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-import actonce.mesh.comparing
+import actonce.mesh.anti_entropy
 from actonce import Agent, Context, Replica
-from actonce.bench.naive import rss_bytes
-from actonce.edge.transfer import import_journal, write_export
+from actonce.lab.bench.naive import rss_bytes
+from actonce.storage.sqlite.backup import import_journal, write_export
 from actonce_crdt import Change, Cut, Document, Json, Mark, Rules, State, decode, encode, rewrite
 from benchmarks.tables import conditions, table
 
@@ -197,7 +197,7 @@ def main() -> None:
         return
     if options.one:
         if options.vectors:
-            actonce.mesh.comparing.CLIENTS_FEW = actonce.mesh.comparing.NEWS_MAX = 10**9
+            actonce.mesh.anti_entropy.CLIENTS_FEW = actonce.mesh.anti_entropy.NEWS_MAX = 10**9
         print(json.dumps(asyncio.run(measure(options.incarnations, options.rounds))))
         return
     where = conditions(options.rounds)

@@ -19,13 +19,13 @@ from statistics import median
 from typing import Any
 
 from actonce import Agent, Context
-from actonce.bench.floor import measure_missing
-from actonce.bench.meter import Meter
-from actonce.engine import Engine
-from actonce.settings import LAN
-from actonce.sim.cluster import Cluster, simulate
-from actonce.sim.feed import Feed
-from actonce.sim.world import EPOCH_S, SimWorld
+from actonce.core.settings import LAN
+from actonce.engine.engine import Engine
+from actonce.lab.bench.floor import measure_missing
+from actonce.lab.bench.meter import Meter
+from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.world import EPOCH_S, SimWorld
 from actonce.tasks.inbox import task_id
 from actonce_crdt import Document, Json, Task, pack_value
 

@@ -27,7 +27,7 @@ from typing import Any
 import httpx
 
 from actonce import Agent, Context, Replica
-from actonce.demo.mesh import free_port
+from actonce.lab.demo.mesh import free_port
 from actonce_crdt import order
 
 REPLICAS = "abc"

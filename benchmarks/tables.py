@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from importlib.metadata import version
 from typing import Any
 
-from actonce.bench.figures import machine
+from actonce.lab.bench.figures import machine
 
 
 def table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
-from actonce.sim.cluster import Cluster
+from actonce.lab.sim.cluster import Cluster
 
 OBJECTS_BETWEEN_LOOKS = 50_000
 

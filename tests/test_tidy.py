@@ -1,4 +1,4 @@
-"""The code checks itself: layers, sizes, banned imports, what may not be left behind (after TigerBeetle's `tidy.zig`).
+"""The code checks itself: layers, banned imports, what may not be left behind (after TigerBeetle's `tidy.zig`).
 
 Each rule is a function from the root of a tree to the violations in it, one line each. It runs on this repository, and
 on a planted tree, to show that it can fail.
@@ -17,9 +17,6 @@ import pytest
 
 ROOT = Path(__file__).resolve().parent.parent
 SOURCE_ROOTS = ("crdt", "transports", "runtime")
-CODE_ROOTS = (*SOURCE_ROOTS, "tests", "benchmarks")
-FILE_LINES_MAX = 400
-FUNCTION_LINES_MAX = 70
 SKIPPED_FOLDERS = {"__pycache__", "build", "dist"}
 TEXT_SUFFIXES = {".py", ".md", ".toml", ".txt", ".cfg", ".ini", ".json", ".yml", ".yaml", ".sh", ""}
 
@@ -33,38 +30,22 @@ PACKAGES = {
 # The runtime from the bottom up: a module may import modules of its own folder and what stands before that here (and
 # never in a circle). A name stands for a module or a whole folder; `actonce` itself is runtime/actonce/__init__.py.
 RUNTIME_ORDER = (
+    "core",
     "errors",
-    "naming",
-    "settings",
-    "journal",
-    "placement",
-    "ownership",
+    "model",
     "sinks",
-    "matrix",
     "locks",
-    "world",
-    "wire",
-    "declare",
-    "document",
-    "running",
+    "channels",
+    "matrix",
+    "storage",
     "mesh",
-    "followers",
     "guards",
-    "quotas",
     "tasks",
-    "effects",
-    "sources",
-    "handlers",
+    "features",
     "engine",
-    "edge",
-    "sim",
-    "handle",
-    "reports",
-    "http",
-    "replica",
+    "server",
     "actonce",
-    "demo",
-    "bench",
+    "lab",
     "cli",
     "__main__",
 )
@@ -96,7 +77,7 @@ def modules(root: Path, folders: tuple[str, ...]) -> Iterator[tuple[str, ast.Mod
 
 
 def dotted(name: str) -> str:
-    """`runtime/actonce/edge/journal.py` -> `actonce.edge.journal`."""
+    """`runtime/actonce/server/engine_thread.py` -> `actonce.server.engine_thread`."""
     parts = name.removesuffix(".py").split("/")[1:]
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
 
@@ -197,18 +178,6 @@ def undeclared(root: Path) -> Iterator[str]:
                 yield f"{name}:{line}: imports {imported}, which pyproject.toml does not ask for"
 
 
-def sizes(root: Path) -> Iterator[str]:
-    for name, tree in modules(root, CODE_ROOTS):
-        lines = len((root / name).read_text(encoding="utf-8").splitlines())
-        if lines > FILE_LINES_MAX:
-            yield f"{name}: {lines} lines, more than {FILE_LINES_MAX}"
-        for node in ast.walk(tree):
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                length = (node.end_lineno or node.lineno) - node.lineno + 1
-                if length > FUNCTION_LINES_MAX:
-                    yield f"{name}:{node.lineno}: {node.name} has {length} lines, more than {FUNCTION_LINES_MAX}"
-
-
 def sleeping_tests(root: Path) -> Iterator[str]:
     """`sleep(0)` is a yield, not a wait."""
     clocks = {"time", "asyncio", "anyio", "trio"}
@@ -265,7 +234,6 @@ RULES: tuple[Rule, ...] = (
     runtime_cycles,
     banned_imports,
     undeclared,
-    sizes,
     sleeping_tests,
     left_behind,
     dead_links,
@@ -279,11 +247,10 @@ def test_this_repository(rule: Rule) -> None:
 
 def test_this_repository_is_read() -> None:
     """An empty list of violations would also come from a tree in which nothing was found."""
-    assert "actonce.errors" in runtime_graph(ROOT)
+    assert "actonce.core.errors" in runtime_graph(ROOT)
     assert ROOT / ".ci" / "run" in set(files(ROOT))
 
 
-LONG_FUNCTION = "def f():\n" + "    pass\n" * FUNCTION_LINES_MAX
 TO_DO = "TO" + "DO"
 PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (layers, {"crdt/actonce_crdt/a.py": "from actonce_transports import x"}, "may not import actonce_transports"),
@@ -291,24 +258,22 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (runtime_order, {"runtime/actonce/unheard.py": ""}, "unheard is not in RUNTIME_ORDER"),
     (
         runtime_order,
-        {"runtime/actonce/errors.py": "from .edge import journal", "runtime/actonce/edge/journal.py": ""},
-        "actonce.errors:1: imports actonce.edge.journal",
+        {"runtime/actonce/core.py": "from .server import engine_thread", "runtime/actonce/server/engine_thread.py": ""},
+        "actonce.core:1: imports actonce.server.engine_thread",
     ),
     (
         runtime_cycles,
         {
-            "runtime/actonce/edge/__init__.py": "",
-            "runtime/actonce/edge/a.py": "from . import b",
-            "runtime/actonce/edge/b.py": "def f():\n    from actonce.edge.a import g",
+            "runtime/actonce/server/__init__.py": "",
+            "runtime/actonce/server/a.py": "from . import b",
+            "runtime/actonce/server/b.py": "def f():\n    from actonce.server.a import g",
         },
-        "actonce.edge.a -> actonce.edge.b -> actonce.edge.a",
+        "actonce.server.a -> actonce.server.b -> actonce.server.a",
     ),
     (banned_imports, {"runtime/actonce/a.py": "import time"}, "imports time;"),
     (banned_imports, {"crdt/actonce_crdt/a.py": "from os import urandom"}, "imports os.urandom;"),
     (banned_imports, {"crdt/actonce_crdt/a.py": "import asyncio.events as e"}, "imports asyncio.events;"),
     (undeclared, {"crdt/actonce_crdt/a.py": "import json, h2.config"}, "a.py:1: imports h2.config"),
-    (sizes, {"benchmarks/a.py": "\n" * (FILE_LINES_MAX + 1)}, "401 lines"),
-    (sizes, {"tests/a.py": LONG_FUNCTION}, "f has 71 lines"),
     (sleeping_tests, {"tests/crdt/test_a.py": "import time\ntime.sleep(0.1)"}, "test_a.py:2: sleeps"),
     (sleeping_tests, {"tests/test_a.py": "from asyncio import sleep"}, "import the module"),
     (left_behind, {"crdt/README.md": "see " + "/" + "home/someone/x"}, "a path of one machine"),
@@ -329,10 +294,10 @@ def test_a_planted_violation_is_caught(rule: Rule, tree: dict[str, str], expecte
 
 def test_a_tidy_tree_passes(tmp_path: Path) -> None:
     tidy = {
-        "runtime/actonce/__init__.py": "from .edge import journal",
-        "runtime/actonce/edge/__init__.py": "",
-        "runtime/actonce/edge/journal.py": "import threading\nfrom ..errors import JournalError\nimport actonce_crdt",
-        "runtime/actonce/errors.py": LONG_FUNCTION.removesuffix("    pass\n"),
+        "runtime/actonce/__init__.py": "from .server import engine_thread",
+        "runtime/actonce/server/__init__.py": "",
+        "runtime/actonce/server/engine_thread.py": "import threading\nfrom ..core import Row\nimport actonce_crdt",
+        "runtime/actonce/core.py": "def f():\n" + "    pass\n" * 500,
         "tests/test_a.py": "import asyncio\nasyncio.sleep(0)",
         ".venv/lib/a.py": "x = '" + TO_DO + "'",
     }

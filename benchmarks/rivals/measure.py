@@ -8,9 +8,9 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from actonce.bench.crew import Hand
-from actonce.bench.figures import rank
-from actonce.bench.speed import spreads
+from actonce.lab.bench.crew import Hand
+from actonce.lab.bench.figures import rank
+from actonce.lab.bench.speed import spreads
 from benchmarks.rivals.catalog import Rival
 from benchmarks.rivals.record import BEGAN, ENDED, Record
 from benchmarks.rivals.stage import Stage

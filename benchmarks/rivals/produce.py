@@ -57,7 +57,7 @@ class Threaded:
         self._pool.shutdown(wait=False, cancel_futures=True)
 
 
-class Orders:
+class TaskCommands:
     """What a producer process can be told."""
 
     def __init__(self, producer: Producer) -> None:
@@ -113,7 +113,7 @@ async def produce(producer: Producer) -> None:
     """Connect, obey, disconnect."""
     await producer.start()
     try:
-        await Orders(producer).obey()
+        await TaskCommands(producer).obey()
     finally:
         await producer.stop()
 

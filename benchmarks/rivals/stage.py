@@ -15,8 +15,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from actonce.bench.crew import Hand
-from actonce.errors import ActonceError
+from actonce.core.errors import ActonceError
+from actonce.lab.bench.crew import Hand
 from benchmarks.rivals.catalog import Rival
 from benchmarks.rivals.record import BEGAN, ENDED, Reader, Record
 from benchmarks.rivals.servers import Failed, Missing, Server, cpu_s, free_port, kill_tree, start_apart

@@ -12,11 +12,7 @@
 Then `actonce run module:agent`, or `async with Replica(agent, ...)` in a program of your own.
 """
 
-from actonce.declare.agent import Agent
-from actonce.declare.sources import Item, Polled
-from actonce.document.memory import Value
-from actonce.effects.endpoints import Failover
-from actonce.errors import (
+from actonce.core.errors import (
     ActonceError,
     ConfigError,
     Draining,
@@ -45,16 +41,22 @@ from actonce.errors import (
     UnknownKind,
     WrongState,
 )
-from actonce.handle import Handle
-from actonce.handlers.context import Child, Context, SyncContext
-from actonce.handlers.listening import SourceContext
-from actonce.handlers.resolving import Conflict
-from actonce.handlers.spending import Spend
-from actonce.placement import Traits
-from actonce.replica import Replica
-from actonce.settings import LAN, LAPTOP, WAN, Settings
-from actonce.sinks.sink import CallableSink, FileSink, HttpSink, Sink
-from actonce.sources.following import follow_jsonl
+from actonce.core.placement import Traits
+from actonce.core.settings import LAN, LAPTOP, WAN, Settings
+from actonce.core.sink import Sink
+from actonce.engine.context import Child, Context, SyncContext
+from actonce.features.effects.endpoints import Failover
+from actonce.features.memory.merge_runner import Conflict
+from actonce.features.memory.service import Value
+from actonce.features.quotas.api import Spend
+from actonce.features.sources.jsonl import follow_jsonl
+from actonce.features.sources.listeners import SourceContext
+from actonce.model.agent import Agent
+from actonce.model.sources import Item, Polled
+from actonce.server.handle import Handle
+from actonce.server.replica import Replica
+from actonce.sinks.http import HttpSink
+from actonce.sinks.sink import CallableSink, FileSink
 from actonce_crdt import Json
 
 __version__ = "0.1.0"

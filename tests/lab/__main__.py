@@ -19,7 +19,7 @@ from tests.lab.namespaces import Node, Unavailable, isolate, nodes
 from tests.lab.stage import NAMES, Stage
 from tests.lab.story import LONG, SHORT, Lengths, Story
 
-from actonce.errors import ActonceError
+from actonce.core.errors import ActonceError
 
 NOT_RUN = 75
 """EX_TEMPFAIL of sysexits(3)."""

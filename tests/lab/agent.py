@@ -1,7 +1,7 @@
 """The agent of the lab: that of the benchmark, with handlers that block, on replicas that each say they have a host of
 their own, so that no process table proves a death; and with bugs that can be planted, to see them found.
 
-Environment, beside that of `actonce.bench.agent`: ACTONCE_LAB_HOST, the name of the host; ACTONCE_LAB_PLANT, one of
+Environment, beside that of `actonce.lab.bench.agent`: ACTONCE_LAB_HOST, the name of the host; ACTONCE_LAB_PLANT, one of
 PLANTS; ACTONCE_LAB_BLOCK_S, how long the blocking handlers block; ACTONCE_LAB_AHEAD_S, how far the wall clock is ahead.
 (libfaketime would skew it for the whole process, but its version 0.9.10 makes `time.sleep` of Python 3.11 fail.)
 """
@@ -12,10 +12,10 @@ from dataclasses import replace
 from typing import Any
 
 from actonce import Context, SyncContext
-from actonce.bench.agent import agent as agent
-from actonce.bench.agent import reply
-from actonce.edge import host
-from actonce.running import Gate, Run
+from actonce.lab.bench.agent import agent as agent
+from actonce.lab.bench.agent import reply
+from actonce.model.run import Gate, Run
+from actonce.server import host
 from actonce.tasks.claims import Claims
 from actonce.tasks.executor import Executor
 from actonce_crdt import TaskState

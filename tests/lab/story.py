@@ -12,11 +12,11 @@ from urllib.parse import quote
 from tests.lab.stage import Stage
 from tests.lab.verdict import GUARDS, Cut, Guard, judge, posts_of
 
-from actonce.bench.diary import BEGAN, elsewhere, under_way
-from actonce.bench.load import Endless
-from actonce.bench.rig import busy, converge, statuses, until_whole
-from actonce.demo.mesh import LOOK_S
-from actonce.demo.relay import Relay
+from actonce.lab.bench.diary import BEGAN, elsewhere, under_way
+from actonce.lab.bench.load import Endless
+from actonce.lab.bench.rig import busy, converge, statuses, until_whole
+from actonce.lab.demo.mesh import LOOK_S
+from actonce.lab.demo.relay import Relay
 from actonce.tasks.inbox import task_id
 
 TAKEOVER_LIMIT_S = 3.0

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from actonce.bench.diary import Reader
-from actonce.bench.load import Endless
-from actonce.bench.rig import until_whole
-from actonce.demo.mesh import Mesh
-from actonce.demo.relay import Relay
+from actonce.lab.bench.diary import Reader
+from actonce.lab.bench.load import Endless
+from actonce.lab.bench.rig import until_whole
+from actonce.lab.demo.mesh import Mesh
+from actonce.lab.demo.relay import Relay
 
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = os.pathsep.join(str(ROOT / name) for name in ("crdt", "transports", "runtime", ""))

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.lab.support import WAIT_S, loaded
 
-from actonce.settings import LAN
+from actonce.core.settings import LAN
 
 BLOCK_S = float(os.environ.get("ACTONCE_LAB_BLOCK_S", "3"))
 """60 by hand: ACTONCE_LAB_BLOCK_S=60 pytest tests/lab/test_blocking.py"""

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from tests.lab.support import Loaded, loaded, until
 
-from actonce.bench.rig import converge, until_whole
-from actonce.demo.report import count_posts
-from actonce.settings import LAN
+from actonce.core.settings import LAN
+from actonce.lab.bench.rig import converge, until_whole
+from actonce.lab.demo.report import count_posts
 
 RATE = 50.0
 DEATH_S = LAN.suspicion_s + LAN.grace_s

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 from tests.lab.support import WAIT_S, Loaded, loaded, until
 
-from actonce.bench.diary import BEGAN, ENDED, PASSED, REFUSED, Line, under_way
-from actonce.bench.rig import converge, statuses, until_whole
-from actonce.demo.mesh import Replica
-from actonce.demo.report import count_posts
-from actonce.settings import LAN
+from actonce.core.settings import LAN
+from actonce.lab.bench.diary import BEGAN, ENDED, PASSED, REFUSED, Line, under_way
+from actonce.lab.bench.rig import converge, statuses, until_whole
+from actonce.lab.demo.mesh import Replica
+from actonce.lab.demo.report import count_posts
 from actonce_transports.limits import Timings
 
 ROWS = 10_000

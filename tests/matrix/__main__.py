@@ -20,9 +20,9 @@ from pathlib import Path
 from tests.matrix.story import tell
 from tests.matrix.synapse import DEFAULT_MESSAGES, FAST, Unavailable, homeserver
 
-from actonce.demo.mesh import free_port
-from actonce.demo.messages import bundled, load
-from actonce.errors import ActonceError
+from actonce.core.errors import ActonceError
+from actonce.lab.demo.mesh import free_port
+from actonce.lab.demo.messages import bundled, load
 
 NOT_RUN = 75
 """EX_TEMPFAIL of sysexits(3)."""

@@ -10,10 +10,10 @@ from pathlib import Path
 from tests.matrix.environment import FOLDER, PLANT, TOKENS
 
 from actonce import SourceContext
-from actonce.declare.loading import load_agent
-from actonce.demo.mesh import NAME
-from actonce.matrix import sink
-from actonce.reports import heal
+from actonce.channels.matrix import sink
+from actonce.engine.status import partition_report
+from actonce.lab.demo.mesh import NAME
+from actonce.model.loading import load_agent
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "runtime" / "examples" / "matrix_agent.py"
 
@@ -51,7 +51,7 @@ def blind() -> None:
 
 def silent() -> None:
     """The report leaves out what was sent twice."""
-    heal.SECTIONS = {**heal.SECTIONS, "doubled": lambda state, keys: iter(())}
+    partition_report.SECTIONS = {**partition_report.SECTIONS, "doubled": lambda state, keys: iter(())}
 
 
 if PLANT in os.environ:

@@ -20,9 +20,9 @@ from tests.lab.support import SOURCES
 from tests.matrix.environment import FOLDER, TOKENS
 from tests.matrix.synapse import FAST, Account, Synapse
 
-from actonce.bench.rig import converge, until_whole
-from actonce.demo.mesh import Mesh, Replica
-from actonce.demo.wire import Unreached
+from actonce.lab.bench.rig import converge, until_whole
+from actonce.lab.demo.mesh import Mesh, Replica
+from actonce.lab.demo.wire import Unreached
 from actonce.tasks.inbox import task_id
 
 Devices = Literal["shared", "own"]

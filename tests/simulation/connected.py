@@ -22,14 +22,14 @@ from typing import Any
 
 import anyio
 
-from actonce.declare.agent import Agent
-from actonce.handlers.context import Context
-from actonce.settings import LAN
-from actonce.sim.cluster import simulate
-from actonce.sim.feed import Feed
-from actonce.sim.plan import Mix, Plan, to_json
-from actonce.sim.run import MakeAgent, Outcome, Run, Scenario, Work
-from actonce.sim.world import SimWorld
+from actonce.core.settings import LAN
+from actonce.engine.context import Context
+from actonce.lab.sim.cluster import simulate
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.plan import Mix, Plan, to_json
+from actonce.lab.sim.run import MakeAgent, Outcome, Run, Scenario, Work
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
 from actonce_crdt import Json
 
 from .planted import TRAVEL_S, ConnectingSink, only
@@ -141,7 +141,7 @@ def run_days(seeds: range, told: Callable[[str], None]) -> dict[str, Any]:
         total = totals["asked" if seed % 2 == 0 else "unasked"]
         total.update(seeds=1, acknowledged=outcome.acknowledged, posts=outcome.posts, doubts=outcome.doubts)
         total.update(lost=counts["lost"], doubled=counts["doubled"], skipped=counts["skipped"])
-        total.update(set_aside=counts["set_aside"])
+        total.update(quarantine=counts["set_aside"])
         sometimes.update(outcome.sometimes)
         faults.update(type(fault).__name__ for fault in outcome.plan)
     return {

@@ -16,16 +16,16 @@ from typing import Any
 import anyio
 
 from actonce import Agent, Context, Item, Polled, SourceContext
-from actonce.declare.schedule import slot_text
-from actonce.engine import Engine
-from actonce.reports import memory_report
-from actonce.settings import LAN
-from actonce.sim.cluster import Cluster, simulate
-from actonce.sim.feed import Feed
-from actonce.sim.plan import Mix, Plan
-from actonce.sim.run import Outcome, Scenario, Work
-from actonce.sim.world import EPOCH_S, SimWorld
-from actonce.sources.scheduler import MARK_EVERY_S
+from actonce.core.settings import LAN
+from actonce.engine.engine import Engine
+from actonce.engine.status import memory as memory_report
+from actonce.features.sources.scheduler import MARK_EVERY_S
+from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.plan import Mix, Plan
+from actonce.lab.sim.run import Outcome, Scenario, Work
+from actonce.lab.sim.world import EPOCH_S, SimWorld
+from actonce.model.schedule import slot_text
 from actonce_crdt import Cell, CellState, Done, State, TallyState, is_settled, place
 
 from .forgetting import Forgetful, small_steps

@@ -15,9 +15,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from hashlib import blake2b
 
-from actonce.followers.broadcast import Act, Broadcast
-from actonce.followers.overlay import Close, Dial, Down, Overlay, Send, Step, Undial, Up
-from actonce.wire.overlay_messages import Contact, Graft, Have, OverlayMessage, Prune, Pulse
+from actonce.mesh.followers.broadcast import Act, Broadcast
+from actonce.mesh.followers.overlay import Close, Dial, Down, Overlay, Send, Step, Undial, Up
+from actonce.mesh.wire.overlay_messages import Contact, Graft, Have, OverlayMessage, Prune, Pulse
 
 BEAT_S = 1.0
 TICK_S = 0.25
@@ -39,7 +39,7 @@ class Question:
     graft: bool
 
 
-Said = OverlayMessage | Update | Question
+MessageBase = OverlayMessage | Update | Question
 
 
 @dataclass(slots=True, eq=False)
@@ -251,7 +251,7 @@ class Flock:
         if bird.alive:
             self._do(bird, bird.overlay.down(other))
 
-    def _send(self, bird: Bird, name: str, said: Said) -> None:
+    def _send(self, bird: Bird, name: str, said: MessageBase) -> None:
         last = self.links.get((bird.name, name))
         if last is None:
             return
@@ -261,7 +261,7 @@ class Flock:
         at = self.links[bird.name, name] = max(self.now + self._delay(), last + 1e-6)
         self.later(at - self.now, lambda: self._arrive(bird.name, name, said))
 
-    def _arrive(self, source: str, target: str, said: Said) -> None:
+    def _arrive(self, source: str, target: str, said: MessageBase) -> None:
         bird = self.birds[target]
         if not bird.alive or (target, source) not in self.links:
             return

@@ -7,14 +7,14 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from actonce.declare.agent import Agent
-from actonce.followers.overlay import ACTIVE_MAX, CROWD_MAX
-from actonce.handlers.context import Context
-from actonce.settings import LAN, Settings
-from actonce.sim.checkers import SAFETY
-from actonce.sim.cluster import Cluster, simulate
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.world import SimWorld
+from actonce.core.settings import LAN, Settings
+from actonce.engine.context import Context
+from actonce.lab.sim.checkers import SAFETY
+from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.world import SimWorld
+from actonce.mesh.followers.overlay import ACTIVE_MAX, CROWD_MAX
+from actonce.model.agent import Agent
 
 MEMBERS = ("a", "b", "c")
 

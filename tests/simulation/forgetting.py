@@ -14,12 +14,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-import actonce.mesh.upkeep
-from actonce.settings import LAN, Settings
-from actonce.sim.checkers import Checker
-from actonce.sim.cluster import simulate
-from actonce.sim.plan import Mix
-from actonce.sim.run import Outcome, Run, Scenario, Work
+import actonce.mesh.compaction
+from actonce.core.settings import LAN, Settings
+from actonce.lab.sim.checkers import Checker
+from actonce.lab.sim.cluster import simulate
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Outcome, Run, Scenario, Work
 
 from .memory_checkers import all_forgotten, never_again, nothing_late
 from .planted import make_agent
@@ -72,8 +72,8 @@ class Forgetful(Run):
         found.violations += self.cluster.failures
         for engine in self.cluster.live():
             found.sometimes["late"] += len(engine.ledger.state.late)
-            found.sometimes["passes"] += engine.upkeep.passes
-            found.sometimes["forgotten"] += engine.upkeep.forgotten
+            found.sometimes["passes"] += engine.compactor.passes
+            found.sometimes["forgotten"] += engine.compactor.forgotten
         return found
 
 
@@ -93,14 +93,14 @@ def run(seed: int, scenario: Scenario) -> Outcome:
 
 
 @contextmanager
-def small_steps(pass_min: int = actonce.mesh.upkeep.PASS_MIN) -> Iterator[None]:
+def small_steps(pass_min: int = actonce.mesh.compaction.PASS_MIN) -> Iterator[None]:
     """Logs are gone through in many turns, so that much happens between them; and already when they are this long."""
-    before = actonce.mesh.upkeep.FRONT, actonce.mesh.upkeep.PASS_MIN
-    actonce.mesh.upkeep.FRONT, actonce.mesh.upkeep.PASS_MIN = 16, pass_min
+    before = actonce.mesh.compaction.FRONT, actonce.mesh.compaction.PASS_MIN
+    actonce.mesh.compaction.FRONT, actonce.mesh.compaction.PASS_MIN = 16, pass_min
     try:
         yield
     finally:
-        actonce.mesh.upkeep.FRONT, actonce.mesh.upkeep.PASS_MIN = before
+        actonce.mesh.compaction.FRONT, actonce.mesh.compaction.PASS_MIN = before
 
 
 def main() -> None:

@@ -1,4 +1,4 @@
-"""Meshes whose document has many client ids, or that take few for many: digests first (see `mesh/comparing.py`).
+"""Meshes whose document has many client ids, or that take few for many: digests first (see `mesh/anti_entropy.py`).
 
 Beside the checkers of every run two watch what replicas believe of each other, at every heartbeat that comes in:
 nobody is thought to have read what it has not, and nobody is counted on who had read more than oneself.
@@ -19,19 +19,19 @@ from typing import Any
 
 import pytest
 
-import actonce.mesh.comparing
-import actonce.mesh.upkeep
-from actonce.journal import UPDATE, Recovered, Row
-from actonce.mesh.comparing import Comparing, _Side
+import actonce.mesh.anti_entropy
+import actonce.mesh.compaction
+from actonce.core.journal import UPDATE, Recovered, Row
+from actonce.lab.sim.cluster import simulate
+from actonce.lab.sim.disk import Disk
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.process import Process
+from actonce.lab.sim.run import Outcome, Run, Scenario
+from actonce.mesh.anti_entropy import AntiEntropy, _Side
 from actonce.mesh.membership import Membership
-from actonce.sim.cluster import simulate
-from actonce.sim.disk import Disk
-from actonce.sim.plan import Mix
-from actonce.sim.process import Process
-from actonce.sim.run import Outcome, Run, Scenario
-from actonce.wire.compare_messages import Rows
-from actonce.wire.envelopes import Kind, is_envelope, open_envelope
-from actonce.wire.messages import Heartbeat, decode
+from actonce.mesh.wire.anti_entropy_messages import Rows
+from actonce.mesh.wire.envelopes import Kind, is_envelope, open_envelope
+from actonce.mesh.wire.messages import Heartbeat, decode
 from actonce_crdt import Delta
 from actonce_crdt.buckets import Standing
 from actonce_crdt.updates import encode_update
@@ -127,7 +127,7 @@ class Watched(Run):
         found.violations += self.cluster.failures
         found.sometimes.update({f"said {word}": count for word, count in self.words.items()})
         for engine in self.cluster.live():
-            found.sometimes["passes"] += engine.upkeep.passes
+            found.sometimes["passes"] += engine.compactor.passes
             found.sometimes["clients"] += engine.ledger.document.client_count
         return found
 
@@ -143,10 +143,10 @@ def watching(few: int, news: int) -> Iterator[list[Watched]]:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Membership, "heartbeat", watched)
-        patch.setattr(actonce.mesh.comparing, "CLIENTS_FEW", few)
-        patch.setattr(actonce.mesh.comparing, "NEWS_MAX", news)
-        patch.setattr(actonce.mesh.upkeep, "FRONT", 16)
-        patch.setattr(actonce.mesh.upkeep, "PASS_MIN", 64)
+        patch.setattr(actonce.mesh.anti_entropy, "CLIENTS_FEW", few)
+        patch.setattr(actonce.mesh.anti_entropy, "NEWS_MAX", news)
+        patch.setattr(actonce.mesh.compaction, "FRONT", 16)
+        patch.setattr(actonce.mesh.compaction, "PASS_MIN", 64)
         yield runs
 
 
@@ -166,30 +166,30 @@ def run(seed: int, scenario: Scenario, *, clients: int = 0, few: int = FEW, news
 
 def as_of_now(patch: Patch) -> None:
     """Where the fingerprints were equal, the peer has what we have by the time of its answer."""
-    read = Comparing._read
+    read = AntiEntropy._read
 
-    def hasty(self: Comparing, side: _Side, message: Rows, standing: Standing) -> None:
+    def hasty(self: AntiEntropy, side: _Side, message: Rows, standing: Standing) -> None:
         read(self, side, message, replace(standing, base=self._ledger.document.table()))
 
-    patch.setattr(Comparing, "_read", hasty)
+    patch.setattr(AntiEntropy, "_read", hasty)
 
 
 def another_moment(patch: Patch) -> None:
     """An answer about an earlier table of ours is taken for one about the last."""
-    take = Comparing.take
+    take = AntiEntropy.take
 
-    def careless(self: Comparing, line: Any, message: Any) -> None:
+    def careless(self: AntiEntropy, line: Any, message: Any) -> None:
         sent = self._side(line).sent
         if isinstance(message, Rows) and sent:
             message = Rows(sent[-1].moment, message.number, message.rows, message.ask)
         take(self, line, message)
 
-    patch.setattr(Comparing, "take", careless)
+    patch.setattr(AntiEntropy, "take", careless)
 
 
 def statement_not_needed(patch: Patch) -> None:
     """A heartbeat counts, whether or not that has come to which it only adds."""
-    patch.setattr(Comparing, "owes", lambda self, line: False)
+    patch.setattr(AntiEntropy, "owes", lambda self, line: False)
 
 
 def removals_left_out(patch: Patch) -> None:

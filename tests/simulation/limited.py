@@ -7,22 +7,22 @@ from typing import Any
 
 import pytest
 
-import actonce.quotas.slots
-import actonce.quotas.transfers
-from actonce.declare.agent import Agent
-from actonce.declare.limits import Resource
-from actonce.document.ledger import Ledger
-from actonce.handlers.context import Context
-from actonce.quotas.escrow import Account
-from actonce.quotas.pool import Basin, Pool
-from actonce.quotas.quotas import Quotas
-from actonce.quotas.slots import CalmWall, Slot
-from actonce.settings import LAN
-from actonce.sim.cluster import Cluster
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.plan import Crash, Mix, Partition, Plan
-from actonce.sim.run import MakeAgent, Outcome, Scenario, Work
-from actonce.sim.world import SimWorld
+import actonce.features.quotas.resource_state
+import actonce.features.quotas.transfers
+from actonce.core.settings import LAN
+from actonce.engine.context import Context
+from actonce.features.quotas.escrow import Account
+from actonce.features.quotas.pool import PermitPool, Pool
+from actonce.features.quotas.resource_state import CalmWall, ResourceState
+from actonce.features.quotas.service import Quotas
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.plan import Crash, Mix, Partition, Plan
+from actonce.lab.sim.run import MakeAgent, Outcome, Scenario, Work
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
+from actonce.model.quotas import Resource
+from actonce.storage.ledger import Ledger
 from actonce_crdt import Json
 
 Patch = pytest.MonkeyPatch
@@ -105,7 +105,7 @@ def opened_before_disk(patch: Patch) -> None:
     patch.setattr(Quotas, "_reserve", _hasty_reserve)
 
 
-def _hasty_reserve(self: Quotas, slot: Slot) -> None:
+def _hasty_reserve(self: Quotas, slot: ResourceState) -> None:
     if slot.need > 0 and slot.account.sealed > 0:
         self._reserved(slot, slot.account.reserve(slot.need), 0)
 
@@ -159,22 +159,22 @@ def flight_forgotten(patch: Patch) -> None:
 
 def window_from_the_start(patch: Patch) -> None:
     """A window is counted from the beginning of a use, not from its response."""
-    spend = Basin.spend
+    spend = PermitPool.spend
 
-    def early(self: Basin, reserved: int, used: int, again_at: float) -> None:
+    def early(self: PermitPool, reserved: int, used: int, again_at: float) -> None:
         spend(self, reserved, used, again_at - 0.1)
 
-    patch.setattr(Basin, "spend", early)
+    patch.setattr(PermitPool, "spend", early)
 
 
 def window_one_tick_short(patch: Patch) -> None:
     """Off by one at the boundary of the window."""
-    spend = Basin.spend
+    spend = PermitPool.spend
 
-    def early(self: Basin, reserved: int, used: int, again_at: float) -> None:
+    def early(self: PermitPool, reserved: int, used: int, again_at: float) -> None:
         spend(self, reserved, used, again_at - self.clock_error * self.resource.window_s - LAN.tick_s)
 
-    patch.setattr(Basin, "spend", early)
+    patch.setattr(PermitPool, "spend", early)
 
 
 def late_taken_for_fresh(patch: Patch) -> None:
@@ -201,5 +201,5 @@ def short_days(patch: Patch, day_s: float = 20.0, skew_s: float = 3.0) -> None:
     """No fault: calendar days of some seconds, so that a simulation sees some."""
     patch.setattr(Resource, "period", lambda self, wall_s: int(wall_s // day_s) if self.calendar else 0)
     patch.setattr(Resource, "period_ends", lambda self, wall_s: (wall_s // day_s + 1) * day_s)
-    patch.setattr(actonce.quotas.transfers, "CALENDAR_SKEW_S", skew_s)
-    patch.setattr(actonce.quotas.slots, "WALL_JUMP_S", skew_s)
+    patch.setattr(actonce.features.quotas.transfers, "CALENDAR_SKEW_S", skew_s)
+    patch.setattr(actonce.features.quotas.resource_state, "WALL_JUMP_S", skew_s)

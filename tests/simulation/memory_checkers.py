@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from actonce.sim.checkers import long_apart, runs
-from actonce.sim.cluster import Cluster
+from actonce.lab.sim.checkers import long_apart, runs
+from actonce.lab.sim.cluster import Cluster
 from actonce_crdt import State, is_settled
 
 

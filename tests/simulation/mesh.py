@@ -10,17 +10,17 @@ from dataclasses import dataclass
 from typing import Any
 
 import anyio
-from tests.runtime.lab import run as run
+from tests.runtime.harness import run as run
 
-from actonce.declare.agent import Agent, OnDoubt
-from actonce.engine import Engine
-from actonce.handlers.context import Context
-from actonce.ownership import owner
-from actonce.settings import LAN, Settings
-from actonce.sim.cluster import Cluster
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.work_checkers import LIVENESS, SAFETY
-from actonce.sim.world import SimWorld
+from actonce.core.ownership import owner
+from actonce.core.settings import LAN, Settings
+from actonce.engine.context import Context
+from actonce.engine.engine import Engine
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent, OnDoubt
 from actonce.tasks.poison import DEATHS_MAX
 
 FORM_S = 30.0
@@ -197,7 +197,7 @@ class Mesh(Cluster):
         lines += [str(post) for post in self.feed.posts if post.key in self.twice()]
         return "\n".join(lines)
 
-    async def set_aside(self, keys: Sequence[str]) -> list[str]:
+    async def quarantine(self, keys: Sequence[str]) -> list[str]:
         """Of these messages those that were set aside, by rule, though innocent: three kills met their claims."""
         assert await self.quiet(), self.story()
         states = self.live()[0].ledger.state.tasks

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from actonce.declare.agent import Agent
-from actonce.settings import Settings
-from actonce.sim import ordering
-from actonce.sim.cluster import Cluster
-from actonce.sim.feed import Feed
-from actonce.sim.work_checkers import LIVENESS, SAFETY
-from actonce.sim.world import SimWorld
+from actonce.core.settings import Settings
+from actonce.lab.sim import ordering
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
 from actonce.tasks.control import Ordered
-from actonce.tasks.standing import Target
+from actonce.tasks.control_state import Target
 
 from .mesh import Team
 from .planted_control import SETTINGS, make_agent

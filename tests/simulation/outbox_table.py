@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from actonce.declare.agent import OnDoubt
+from actonce.model.agent import OnDoubt
 
 PAGE = Path(__file__).resolve().parents[2] / "runtime" / "docs" / "effects.md"
 POINTS = ("before the intent", "after the intent", "during the send", "after the send", "after the receipt")

@@ -16,33 +16,33 @@ from typing import Any
 import anyio
 import pytest
 
-import actonce.engine
+import actonce.engine.engine
 import actonce.mesh.membership
 import actonce.mesh.suspicion
 import actonce.tasks.claims
 import actonce_crdt.document
-from actonce.declare.agent import Agent
-from actonce.document.ledger import Ledger
-from actonce.effects.outbox import Outbox, Settle
-from actonce.engine import Engine
-from actonce.errors import ReplicaFailed
-from actonce.handlers.context import Context
-from actonce.handlers.performing import Effect
+from actonce.core.errors import ReplicaFailed
+from actonce.core.ownership import Member, View
+from actonce.core.settings import Settings
+from actonce.engine.context import Context
+from actonce.engine.engine import Engine
+from actonce.features.effects.api import Effect
+from actonce.features.effects.outbox import Outbox, Settle
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Scenario, Work, run_seed
+from actonce.lab.sim.world import SimWorld
+from actonce.mesh.catch_up import Settled
 from actonce.mesh.membership import Membership
 from actonce.mesh.peers import Peer
 from actonce.mesh.routes import Routes
-from actonce.mesh.settling import Settled
-from actonce.ownership import Member, View
-from actonce.running import Gate, Run
-from actonce.settings import Settings
-from actonce.sim.cluster import Cluster
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.plan import Mix
-from actonce.sim.run import Scenario, Work, run_seed
-from actonce.sim.world import SimWorld
+from actonce.mesh.wire.messages import Heartbeat
+from actonce.model.agent import Agent
+from actonce.model.run import Gate, Run
+from actonce.storage.ledger import Ledger
 from actonce.tasks.inbox import Inbox
 from actonce.tasks.readiness import Readiness
-from actonce.wire.messages import Heartbeat
 from actonce_crdt import Change, Claim, Document, Intent, Json, UpdateGap, task
 from actonce_crdt.updates import Delta, Limits, _read_chains, parse_update
 from actonce_crdt.wire import Cursor
@@ -107,7 +107,7 @@ def client_id_reused(patch: Patch) -> None:
         except ReplicaFailed as error:
             self.fail(error)
 
-    patch.setattr(actonce.engine, "Ledger", make)
+    patch.setattr(actonce.engine.engine, "Ledger", make)
     patch.setattr(Engine, "start", started)
 
 

@@ -8,17 +8,17 @@ from typing import Any
 
 import anyio
 
-from actonce.declare.agent import Agent
-from actonce.handlers.context import Context
-from actonce.running import Gate, Run
-from actonce.settings import LAN
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.plan import Mix
-from actonce.sim.run import Scenario, Work
-from actonce.sim.world import SimWorld
+from actonce.core.settings import LAN
+from actonce.engine.context import Context
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Scenario, Work
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
+from actonce.model.run import Gate, Run
 from actonce.tasks.control import Control
+from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.executor import Executor
-from actonce.tasks.standing import Standing
 from actonce_crdt import ControlState, Json, Shut, Switch
 
 from .planted import Patch, only
@@ -111,8 +111,8 @@ def acknowledged_by_oneself(patch: Patch) -> None:
 
 def orders_of_before_ignored(patch: Patch) -> None:
     """A replica obeys what it hears, not what it finds in its journal or is told of when it comes back."""
-    changed, refresh = Control.changed, Standing.refresh
-    heard: dict[Standing, set[Switch]] = {}
+    changed, refresh = Control.changed, ActiveControls.refresh
+    heard: dict[ActiveControls, set[Switch]] = {}
 
     def hear(self: Control) -> None:
         fresh = heard.setdefault(self.standing, set())
@@ -121,13 +121,13 @@ def orders_of_before_ignored(patch: Patch) -> None:
             fresh.update(switch for switch in state.switches if switch.stamp >> 16 > since_ms)
         changed(self)
 
-    def only_heard(self: Standing, controls: Mapping[str, ControlState]) -> bool:
+    def only_heard(self: ActiveControls, controls: Mapping[str, ControlState]) -> bool:
         fresh = heard[self]
         left = {key: tuple(one for one in state.switches if one in fresh) for key, state in controls.items()}
         return refresh(self, {key: ControlState(switches) for key, switches in left.items()})
 
     patch.setattr(Control, "changed", hear)
-    patch.setattr(Standing, "refresh", only_heard)
+    patch.setattr(ActiveControls, "refresh", only_heard)
 
 
 def last_writer_wins(patch: Patch) -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-import actonce.sim.disk
-from actonce.document import recovery
-from actonce.document.recovery import Found, Verdict, judge
-from actonce.journal import Recovered, Row
+import actonce.lab.sim.disk
+from actonce.core.journal import Recovered, Row
+from actonce.lab.sim.disk import Disk
 from actonce.mesh.peers import Peer
-from actonce.sim.disk import Disk
+from actonce.storage import recovery
+from actonce.storage.recovery import Found, Verdict, judge
 
 from .planted import Patch
 
@@ -26,7 +26,7 @@ def mark_ignored(patch: Patch) -> None:
     def judged(image: Sequence[Found], durable: int) -> Verdict:
         return judge(image, len(image))
 
-    patch.setattr(actonce.sim.disk, "judge", judged)
+    patch.setattr(actonce.lab.sim.disk, "judge", judged)
 
 
 def started_as_empty(patch: Patch) -> None:

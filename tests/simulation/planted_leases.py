@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from actonce.quotas.escrow import Account
-from actonce.quotas.leases import Leases, Row
+from actonce.features.quotas.escrow import Account
+from actonce.features.quotas.leases import Leases, Row
 
 from .limited import Patch
 

@@ -8,16 +8,16 @@ from typing import Any
 
 import anyio
 
-from actonce.declare.agent import Agent
+from actonce.engine.context import Context
 from actonce.guards.fenced import Fenced
 from actonce.guards.lock_session import LockSession
 from actonce.guards.task_locks import Hold, TaskLocks
-from actonce.handlers.context import Context
-from actonce.sim.feed import Feed
-from actonce.sim.locks import LockStore
-from actonce.sim.plan import Mix
-from actonce.sim.run import Scenario, Work
-from actonce.sim.world import SimWorld
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.locks import LockStore
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Scenario, Work
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
 from actonce_crdt import Json
 
 from .planted import TRAVEL_S, ConnectingSink, Patch, only
@@ -131,4 +131,4 @@ def service_forgets(patch: Patch) -> None:
             if down:
                 self.registers = {}
 
-    patch.setattr("actonce.sim.cluster.LockStore", Forgetful)
+    patch.setattr("actonce.lab.sim.cluster.LockStore", Forgetful)

@@ -9,21 +9,21 @@ from typing import Any
 import anyio
 import pytest
 
-from actonce.declare.agent import Agent
-from actonce.document.ledger import Ledger
-from actonce.effects.outbox import Outbox
+from actonce.core.ownership import Member
+from actonce.engine.context import Context
+from actonce.features.effects.outbox import Outbox
 from actonce.guards import roster
 from actonce.guards.electorate import Electorate
 from actonce.guards.majority import Majority
 from actonce.guards.roster import Version
 from actonce.guards.voting import Voting
-from actonce.handlers.context import Context
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.run import Scenario, Work
+from actonce.lab.sim.world import SimWorld
 from actonce.mesh.membership import Membership
-from actonce.ownership import Member
-from actonce.sim.cluster import Cluster
-from actonce.sim.feed import Feed
-from actonce.sim.run import Scenario, Work
-from actonce.sim.world import SimWorld
+from actonce.model.agent import Agent
+from actonce.storage.ledger import Ledger
 from actonce.tasks.claims import Claims
 from actonce_crdt import Grant, Json, TaskState, decode
 

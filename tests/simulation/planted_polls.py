@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 
 import actonce_crdt.state
-from actonce.declare.sources import Poll
-from actonce.running import Run
-from actonce.sources.polls import Batch, Polls
+from actonce.features.sources.polls import Batch, Polls
+from actonce.model.run import Run
+from actonce.model.sources import Poll
 from actonce.tasks.readiness import Terms
 from actonce_crdt import Cursor
 

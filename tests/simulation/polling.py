@@ -13,12 +13,12 @@ from typing import Any
 import anyio
 
 from actonce import Agent, Context, Item, Polled, SourceContext
-from actonce.declare.agent import GuardName
-from actonce.engine import Engine
-from actonce.reports.reporting import status
-from actonce.settings import LAN, Settings
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.world import SimWorld
+from actonce.core.settings import LAN, Settings
+from actonce.engine.engine import Engine
+from actonce.engine.status.reporting import status
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import GuardName
 
 from .mesh import Team, broken, dice
 

@@ -4,15 +4,15 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from tests.runtime.lab import Lab
+from tests.runtime.harness import Lab
 
-from actonce.declare.agent import Agent
-from actonce.declare.limits import Resource
-from actonce.handlers.context import Context, SyncContext
-from actonce.handlers.desk import Desk
-from actonce.handlers.patience import Patience
-from actonce.handlers.spending import Spending
-from actonce.running import Run
+from actonce.engine.context import Context, SyncContext
+from actonce.engine.services import HandlerServices
+from actonce.features.quotas.api import Spending
+from actonce.model.agent import Agent
+from actonce.model.quotas import Resource
+from actonce.model.run import Run
+from actonce.tasks.deadline import AttemptDeadline
 
 
 class Work:
@@ -31,7 +31,7 @@ class Work:
         return self.do(ctx, payload)
 
 
-def basin(lab: Lab, index: int = 0, name: str = "a") -> Any:
+def permits(lab: Lab, index: int = 0, name: str = "a") -> Any:
     return lab.engine(name).quotas.pools["llm"].basins[index]
 
 
@@ -39,10 +39,10 @@ def quick(limit: int = 5, per: str | float = 2.0, **rest: Any) -> Work:
     return Work(limit=limit, per=per, **rest)
 
 
-def spending(desk: Desk, timeout_s: float | None = None, **units: int) -> Spending:
+def spending(services: HandlerServices, timeout_s: float | None = None, **units: int) -> Spending:
     """`ctx.quota` of no task in particular."""
     run = Run("test", None, b"", 1, 1, 0.0)  # type: ignore[arg-type]
-    who = (desk, run, Patience(), desk.quotas.pools["llm"])
+    who = (services, run, AttemptDeadline(), services.quotas.pools["llm"])
     return Spending(*who, units, timeout_s=timeout_s, nowait=False, priority=0, scope="", unsent=())
 
 

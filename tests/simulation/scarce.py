@@ -26,13 +26,13 @@ from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Any
 
-from actonce.declare.agent import Agent
-from actonce.handlers.context import Context
-from actonce.sim.cluster import simulate
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.plan import Fault, Leave, Mix, Partition, Plan, Wipe, to_json
-from actonce.sim.run import MakeAgent, Outcome, Run, Scenario, Work
-from actonce.sim.world import SimWorld
+from actonce.engine.context import Context
+from actonce.lab.sim.cluster import simulate
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.plan import Fault, Leave, Mix, Partition, Plan, Wipe, to_json
+from actonce.lab.sim.run import MakeAgent, Outcome, Run, Scenario, Work
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
 from actonce_crdt import TAKEN, Json
 
 from . import limited, planted_leases

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from actonce.engine import Engine
-from actonce.sim.cluster import Cluster
+from actonce.engine.engine import Engine
+from actonce.lab.sim.cluster import Cluster
 from actonce_crdt import (
     Cell,
     Change,
@@ -54,7 +54,7 @@ class Shadow:
             return write(record)
 
         def folded(change: Change) -> list[str]:
-            floor = engine.upkeep.until
+            floor = engine.compactor.until
             for entry in change.added:
                 try:
                     record = decode(entry.data)

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from actonce.engine import Engine
-from actonce.ownership import View
-from actonce.sim import batch
-from actonce.sim.plan import CutLink, Fault, Partition, Pause, SlowLink, SlowPeer, from_json
-from actonce.sim.run import run_seed
+from actonce.core.ownership import View
+from actonce.engine.engine import Engine
+from actonce.lab.sim import batch
+from actonce.lab.sim.plan import CutLink, Fault, Partition, Pause, SlowLink, SlowPeer, from_json
+from actonce.lab.sim.run import run_seed
 
 REPLY = Path(__file__).resolve().parents[2] / "runtime" / "examples" / "reply_agent.py"
 SEEDS = (29, 44, 52, 59, 64, 72, 101)

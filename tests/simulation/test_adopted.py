@@ -7,12 +7,12 @@ import pytest
 
 from actonce import Agent, Context
 from actonce.cli.simulate import _print
-from actonce.sim import plain
-from actonce.sim.adopt import Adopted, work_of
-from actonce.sim.batch import Summary, _add, describe
-from actonce.sim.cluster import simulate
-from actonce.sim.plan import Mix
-from actonce.sim.run import Scenario, run_seed
+from actonce.lab.sim import plain
+from actonce.lab.sim.adopt import Adopted, work_of
+from actonce.lab.sim.batch import Summary, _add, describe
+from actonce.lab.sim.cluster import simulate
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Scenario, run_seed
 
 
 def test_what_a_handler_puts_off_until_later_is_no_violation() -> None:

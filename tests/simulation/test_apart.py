@@ -6,11 +6,11 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.declare.agent import Agent
-from actonce.handlers.context import Context
-from actonce.reports.reporting import explain
+from actonce.engine.context import Context
+from actonce.engine.status.reporting import explain
+from actonce.model.agent import Agent
 from actonce.tasks import executor, poison
 from actonce.tasks.children import child_key
 from actonce.tasks.executor import Executor

@@ -7,11 +7,11 @@ from functools import partial
 
 import anyio
 import pytest
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.declare.agent import Agent
-from actonce.handlers.context import Context
-from actonce.settings import LAN
+from actonce.core.settings import LAN
+from actonce.engine.context import Context
+from actonce.model.agent import Agent
 from actonce.tasks.poison import DEATHS_MAX
 from actonce_crdt import Json, unpack_value
 

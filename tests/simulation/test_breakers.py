@@ -11,18 +11,18 @@ from typing import Any
 import anyio
 import pytest
 
-import actonce.effects.endpoints
-from actonce.declare.agent import Agent
-from actonce.effects.breaker import REST_S_MAX, Breaker
-from actonce.effects.endpoints import Endpoint
-from actonce.errors import SinkRefused
-from actonce.handlers.context import Context
-from actonce.reports import reporting
-from actonce.settings import LAN
-from actonce.sim.cluster import Cluster, simulate
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.world import SimWorld
-from actonce.sinks.sink import Sink
+import actonce.features.effects.endpoints
+from actonce.core.errors import SinkRefused
+from actonce.core.settings import LAN
+from actonce.core.sink import Sink
+from actonce.engine.context import Context
+from actonce.engine.status import reporting
+from actonce.features.effects.breaker import REST_S_MAX, Breaker
+from actonce.features.effects.endpoints import Endpoint
+from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
 from actonce.tasks.poison import DEATHS_MAX, WAITED_LONG_S
 from actonce_crdt import Json
 
@@ -118,7 +118,7 @@ def test_a_breaker_that_is_shared_is_found(ill_at: str, monkeypatch: pytest.Monk
         what = sink._world.name if ill_at == "abc" else "all"
         return Endpoint(sink, shared.setdefault(what, Breaker()))
 
-    monkeypatch.setattr(actonce.effects.endpoints, "Endpoint", endpoint)
+    monkeypatch.setattr(actonce.features.effects.endpoints, "Endpoint", endpoint)
     assert any("well/" in text for text in played(0, ill_at, drain_s=3.0))
 
 

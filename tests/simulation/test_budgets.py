@@ -7,13 +7,14 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.declare.agent import Agent
-from actonce.handlers.context import Context
-from actonce.journal import UPDATE, Recovered
-from actonce.reports import quota_report, reporting
-from actonce.sim.disk import Disk
+from actonce.core.journal import UPDATE, Recovered
+from actonce.engine.context import Context
+from actonce.engine.status import quotas as quota_report
+from actonce.engine.status import reporting
+from actonce.lab.sim.disk import Disk
+from actonce.model.agent import Agent
 
 from .quota_work import Work, long_days, quick
 

@@ -9,7 +9,7 @@ import os
 
 import pytest
 
-from actonce.sim.plan import Burst, Crash, Drift, Join, Leave, Pause, Plan, SlowDisk, Suspend
+from actonce.lab.sim.plan import Burst, Crash, Drift, Join, Leave, Pause, Plan, SlowDisk, Suspend
 
 from . import connected, planted
 from .mesh import run

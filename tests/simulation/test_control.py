@@ -7,14 +7,14 @@ import re
 
 import pytest
 
-from actonce.declare.agent import Agent
-from actonce.errors import Draining, NoSuchTarget, PayloadInvalid
-from actonce.handlers.context import Context
-from actonce.sim.cluster import Cluster
-from actonce.sim.feed import Feed
-from actonce.sim.world import SimWorld
-from actonce.tasks.inbox import pack_payload
-from actonce.tasks.standing import Target
+from actonce.core.errors import Draining, NoSuchTarget, PayloadInvalid
+from actonce.core.payloads import pack_payload
+from actonce.engine.context import Context
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
+from actonce.tasks.control_state import Target
 from actonce_crdt import Json
 
 from .mesh import run

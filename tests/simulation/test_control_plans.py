@@ -9,9 +9,9 @@ from dataclasses import replace
 
 import pytest
 
-from actonce.settings import LAN
-from actonce.sim.plan import Burst, Mix, Order, Plan, SlowLink
-from actonce.sim.run import Work, run_seed
+from actonce.core.settings import LAN
+from actonce.lab.sim.plan import Burst, Mix, Order, Plan, SlowLink
+from actonce.lab.sim.run import Work, run_seed
 
 from . import planted_control
 from .planted import Patch, only

@@ -13,8 +13,8 @@ from functools import cache
 
 import pytest
 
-from actonce.sim.disk import Disk
-from actonce.sim.feed import FeedSink
+from actonce.lab.sim.disk import Disk
+from actonce.lab.sim.feed import FeedSink
 from actonce_crdt import Json
 
 from . import planted

@@ -6,9 +6,9 @@ from itertools import permutations
 
 import pytest
 
-from actonce.settings import LAN
-from actonce.sim.checkers import posted_once
-from actonce.sim.disk import Disk
+from actonce.core.settings import LAN
+from actonce.lab.sim.checkers import posted_once
+from actonce.lab.sim.disk import Disk
 
 from .mesh import GIVEN_UP_S, Mesh, Plan, dice, run
 
@@ -112,7 +112,7 @@ def test_rolling_restarts_under_load(seed: int) -> None:
             await asyncio.sleep(dice(seed, str(round_)).uniform(0, 0.1))
             mesh.restart(name)
             assert await mesh.formed(), mesh.story()
-        aside = await mesh.set_aside(keys)  # half a second, six kills
+        aside = await mesh.quarantine(keys)  # half a second, six kills
         assert len(aside) <= 1, mesh.story()
         await mesh.check_once([key for key in keys if key not in aside])
 

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from actonce.placement import Traits
-from actonce.settings import LAN
-from actonce.sim.plan import Crash, Mix, Pause
-from actonce.sim.run import Run, run_seed
+from actonce.core.placement import Traits
+from actonce.core.settings import LAN
+from actonce.lab.sim.plan import Crash, Mix, Pause
+from actonce.lab.sim.run import Run, run_seed
 
 from .mesh import run
 from .planted import make_agent, only, scenario

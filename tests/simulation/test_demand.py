@@ -10,17 +10,17 @@ from dataclasses import dataclass
 
 import anyio
 import pytest
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.declare.agent import Agent
-from actonce.declare.limits import Resource
-from actonce.errors import GateClosed, QuotaTimeout
-from actonce.handlers.desk import Desk
-from actonce.sim.cluster import Cluster
-from actonce.sim.disk import Disk
-from actonce.sim.limit_checkers import Watch, conserved, over
-from actonce.sim.provider import Uses, over_window
-from actonce.sim.world import SimWorld
+from actonce.core.errors import GateClosed, QuotaTimeout
+from actonce.engine.services import HandlerServices
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.disk import Disk
+from actonce.lab.sim.limit_checkers import Watch, conserved, over
+from actonce.lab.sim.provider import Uses, over_window
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
+from actonce.model.quotas import Resource
 
 from . import limited
 from .limited import SETTINGS
@@ -43,16 +43,16 @@ class Callers:
         world, engine = self.lab.nodes[self.name].world, self.lab.engine(self.name)
         assert world is not None
         for _ in range(count):
-            world.hands.start(lambda: self.loop(world, engine.desk))
+            world.runner.start(lambda: self.loop(world, engine.services))
 
-    async def loop(self, world: SimWorld, desk: Desk) -> None:
+    async def loop(self, world: SimWorld, services: HandlerServices) -> None:
         with contextlib.suppress(GateClosed):  # its replica leaves
             while not world.dead:
                 if not self.wanted:
                     await anyio.sleep(0.05)
                     continue
                 with contextlib.suppress(QuotaTimeout):
-                    async with spending(desk, self.patience_s):
+                    async with spending(services, self.patience_s):
                         await self.lab.feed.provider.call(world, requests=1)
 
 

@@ -16,15 +16,15 @@ from dataclasses import replace
 
 import pytest
 
-from actonce.document.recovery import Found, judge, name_rows
-from actonce.errors import MessageInvalid
-from actonce.journal import UPDATE, Row, checksum
-from actonce.reports.troubles import troubles
-from actonce.settings import LAN
-from actonce.sim.disk import Disk
-from actonce.sim.disk_faults import WAYS, damage
-from actonce.sim.plan import Mix, to_json
-from actonce.sim.run import run_seed
+from actonce.core.errors import MessageInvalid
+from actonce.core.journal import UPDATE, Row, checksum
+from actonce.core.settings import LAN
+from actonce.engine.status.health import troubles
+from actonce.lab.sim.disk import Disk
+from actonce.lab.sim.disk_faults import WAYS, damage
+from actonce.lab.sim.plan import Mix, to_json
+from actonce.lab.sim.run import run_seed
+from actonce.storage.recovery import Found, judge, name_rows
 from actonce_crdt import Change, Document, Entry, EntryInvalid
 from actonce_crdt.ranges import Ranges
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import actonce_crdt.compaction
-from actonce.sim import run as sim_run
+from actonce.lab.sim import run as sim_run
 from actonce_crdt import Cursor, Gift, Record, Rules, State, Tally, is_forgotten
 
 from .everything import SCENARIO, SHORT, run_everything

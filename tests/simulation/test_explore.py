@@ -19,7 +19,7 @@ from typing import TypeVar
 
 import pytest
 
-from actonce.ownership import Member, View, in_play, owner, required
+from actonce.core.ownership import Member, View, in_play, owner, required
 from actonce_crdt import order
 
 TASK = "reply/m"

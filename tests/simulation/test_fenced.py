@@ -2,7 +2,7 @@
 
 Each effect once at a feed that never deduplicates, however long the mesh was cut; and each deliberate fault is found.
 The seeds pass without the fault, so it is the fault that is found. Leases that are dated or ended wrongly need two
-replicas that look at the same moment: `tests/locks/test_lease_faults.py` has those faults.
+replicas that look at the same moment: `tests/runtime/locks/test_lease_faults.py` has those faults.
 """
 
 import math
@@ -13,10 +13,10 @@ from dataclasses import dataclass
 
 import pytest
 
-from actonce.reports.reporting import explain, status
-from actonce.sim.plan import Burst, LockCut, LockDown, Partition, Plan, to_json
-from actonce.sim.run import Run, Scenario, run_seed
-from actonce.sim.world import SimWorld
+from actonce.engine.status.reporting import explain, status
+from actonce.lab.sim.plan import Burst, LockCut, LockDown, Partition, Plan, to_json
+from actonce.lab.sim.run import Run, Scenario, run_seed
+from actonce.lab.sim.world import SimWorld
 from actonce_crdt import Json
 
 from . import planted_locks

@@ -7,9 +7,9 @@ import os
 
 import pytest
 
-from actonce.followers import overlay
-from actonce.followers.broadcast import Act, Broadcast
-from actonce.followers.overlay import ACTIVE_MAX, ACTIVE_MIN, CROWD_MAX
+from actonce.mesh.followers import overlay
+from actonce.mesh.followers.broadcast import Act, Broadcast
+from actonce.mesh.followers.overlay import ACTIVE_MAX, ACTIVE_MIN, CROWD_MAX
 
 from .flock import Flock
 

@@ -10,19 +10,17 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-import actonce.followers.front
-import actonce.mesh.upkeep
-from actonce.document.ledger import Ledger
-from actonce.errors import ConfigError, NotAMember
-from actonce.followers.overlay import ACTIVE_MAX
-from actonce.mesh.lines import Line
-from actonce.settings import LAN
-from actonce.sim.cluster import Node
-from actonce.sim.disk import Disk
-from actonce.tasks.inbox import pack_payload
-from actonce.tasks.standing import Target
-from actonce.wire.messages import Ack, Ask, Heartbeat, Message, Push, encode
-from actonce.wire.overlay_messages import (
+import actonce.mesh.compaction
+import actonce.mesh.followers.link_router
+from actonce.core.errors import ConfigError, NotAMember
+from actonce.core.payloads import pack_payload
+from actonce.core.settings import LAN
+from actonce.lab.sim.cluster import Node
+from actonce.lab.sim.disk import Disk
+from actonce.mesh.followers.overlay import ACTIVE_MAX
+from actonce.mesh.session import PeerSession
+from actonce.mesh.wire.messages import Ack, Ask, Heartbeat, Message, Push, encode
+from actonce.mesh.wire.overlay_messages import (
     HOPS_MAX,
     Contact,
     Elsewhere,
@@ -34,6 +32,8 @@ from actonce.wire.overlay_messages import (
     Swap,
     Walk,
 )
+from actonce.storage.ledger import Ledger
+from actonce.tasks.control_state import Target
 
 from .flocks import MEMBERS, Flock, run
 
@@ -82,7 +82,7 @@ def test_after_all_faults_followers_hold_what_members_hold(seed: int) -> None:
 
 def test_a_follower_that_is_taken_for_a_member_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """A member that hands the link of a follower to the receiver for members."""
-    monkeypatch.setattr(actonce.followers.front, "_follows", lambda peer: False)
+    monkeypatch.setattr(actonce.mesh.followers.link_router, "_follows", lambda peer: False)
 
     async def scenario() -> None:
         flock = Flock(1, 2)
@@ -256,7 +256,7 @@ def test_texts_reach_followers_also_those_that_were_away() -> None:
 
 def test_what_members_forget_followers_forget_and_nobody_brings_it_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """One follower is away meanwhile with all of it on its disk, one with nothing; links are lossy."""
-    monkeypatch.setattr(actonce.mesh.upkeep, "PASS_MIN", 20)
+    monkeypatch.setattr(actonce.mesh.compaction, "PASS_MIN", 20)
 
     async def scenario() -> None:
         flock = Flock(13, 8, settings=replace(LAN, retention_s=2.0, forget_after_s=4.0))
@@ -355,17 +355,17 @@ def test_updates_that_a_full_queue_drops_come_all_the_same(monkeypatch: pytest.M
     async def scenario() -> None:
         flock = Flock(9, 8)
         await flock.form()
-        send = Line.send_frames
+        send = PeerSession.send_frames
         dropped = 0
 
-        def lossy(line: Line, parts: list[bytes]) -> bool:
+        def lossy(line: PeerSession, parts: list[bytes]) -> bool:
             nonlocal dropped
             if parts[0].startswith(encode(Push(b""))[:2]) and "f" in line.name and flock.dice.random() < 0.3:
                 dropped += 1
                 return False
             return send(line, parts)
 
-        monkeypatch.setattr(Line, "send_frames", lossy)
+        monkeypatch.setattr(PeerSession, "send_frames", lossy)
         for _ in range(10):
             flock.ask()
             await asyncio.sleep(0.3)

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from actonce.declare.agent import Agent
-from actonce.declare.limits import Resource
-from actonce.mesh import upkeep
-from actonce.settings import LAN
-from actonce.sim.feed import Feed
-from actonce.sim.world import SimWorld
+from actonce.core.settings import LAN
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.world import SimWorld
+from actonce.mesh import compaction
+from actonce.model.agent import Agent
+from actonce.model.quotas import Resource
 
 from . import flocks
 from .flocks import Flock, run
@@ -47,7 +47,7 @@ def test_a_follower_has_no_rights_of_quotas_to_write_down(limits: Any, monkeypat
 def test_a_follower_with_the_name_of_a_former_member_leaves_that_log_to_the_members(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(upkeep, "PASS_MIN", 20)
+    monkeypatch.setattr(compaction, "PASS_MIN", 20)
 
     async def scenario() -> None:
         flock = Flock(16, 0, settings=replace(LAN, forget_after_s=4.0))

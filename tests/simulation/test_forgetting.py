@@ -11,18 +11,18 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.runtime.lab import Lab
-from tests.runtime.test_performing import Room
+from tests.runtime.features.effects.test_api import Room
+from tests.runtime.harness import Lab
 
-from actonce.declare.agent import Agent
-from actonce.engine import Engine
-from actonce.handlers.context import Context
-from actonce.mesh import upkeep
-from actonce.ownership import owner
-from actonce.reports import effect_report, reporting
-from actonce.reports.troubles import troubles
-from actonce.sim.cluster import simulate
-from actonce.tasks.inbox import pack_payload
+from actonce.core.ownership import owner
+from actonce.core.payloads import pack_payload
+from actonce.engine.context import Context
+from actonce.engine.engine import Engine
+from actonce.engine.status import effects, reporting
+from actonce.engine.status.health import troubles
+from actonce.lab.sim.cluster import simulate
+from actonce.mesh import compaction as compactor
+from actonce.model.agent import Agent
 from actonce.tasks.readiness import Terms
 from actonce_crdt import horizon, stamp_wall_s
 
@@ -105,7 +105,7 @@ def test_what_was_forgotten_does_not_begin_again_when_its_copy_comes_back() -> N
             assert len(told) == 1
             assert "submitted at c" in told[0]
             assert reporting.status(engine)["tasks"]["late"] == 2
-            assert sorted(row["task"] for row in effect_report.dead(engine, 10)) == ["reply/both", "reply/mine"]
+            assert sorted(row["task"] for row in effects.dead(engine, 10)) == ["reply/both", "reply/mine"]
 
     after_long(check)
 
@@ -177,8 +177,8 @@ def test_replicas_that_are_restarted_each_day_look_after_the_log_of_one_that_is_
 
 def test_a_log_that_grows_fast_is_shortened_as_fast(monkeypatch: Patch) -> None:
     """More comes in a turn than `FRONT`: a pass that took no more in a turn would end with a log that has grown."""
-    monkeypatch.setattr(upkeep, "FRONT", 2)
-    monkeypatch.setattr(upkeep, "PASS_MIN", 32)
+    monkeypatch.setattr(compactor, "FRONT", 2)
+    monkeypatch.setattr(compactor, "PASS_MIN", 32)
 
     async def scenario() -> tuple[int, int]:
         mesh = Mesh(5, "ab", settings=replace(SOON, retention_s=0.5, forget_after_s=1.0))
@@ -196,8 +196,8 @@ def test_a_log_that_grows_fast_is_shortened_as_fast(monkeypatch: Patch) -> None:
 
 def test_all_is_forgotten_wherever_passes_begin_and_end(monkeypatch: Patch) -> None:
     """The entries of a task, its effect among them, go in several turns, and some were written again in between."""
-    monkeypatch.setattr(upkeep, "FRONT", 5)
-    monkeypatch.setattr(upkeep, "PASS_MIN", 8)
+    monkeypatch.setattr(compactor, "FRONT", 5)
+    monkeypatch.setattr(compactor, "PASS_MIN", 8)
 
     async def scenario() -> list[str]:
         mesh = Mesh(7, "abc", settings=replace(SOON, retention_s=0.5, forget_after_s=1.0))
@@ -292,7 +292,7 @@ async def has_floor(mesh: Mesh, above_s: float = 0.0) -> bool:
     """Whether all replicas come to forget what is older than this time."""
     mesh.ask("before")
     return await mesh.until(
-        lambda: all(stamp_wall_s(engine.upkeep.until) > above_s for engine in mesh.live()), FORGOTTEN_S
+        lambda: all(stamp_wall_s(engine.compactor.until) > above_s for engine in mesh.live()), FORGOTTEN_S
     )
 
 
@@ -309,8 +309,8 @@ def test_a_clock_that_is_behind_makes_no_task_late() -> None:
         assert await mesh.formed()
         with cut_off(mesh, "c"):
             mesh.submit("c", "reply", "m", "m", delay=4.0)
-            floor = mesh.engine("a").upkeep.until
-            assert await mesh.until(lambda: mesh.engine("a").upkeep.until > floor, 4.0)
+            floor = mesh.engine("a").compactor.until
+            assert await mesh.until(lambda: mesh.engine("a").compactor.until > floor, 4.0)
         assert await mesh.until(lambda: "reply/m" in mesh.history.outcomes, 10.0)
 
     simulate(scenario)
@@ -359,8 +359,8 @@ def test_a_clock_that_is_behind_when_its_replica_starts_holds_no_floor_back() ->
         engine = mesh.restart(keeper.name)
         assert await mesh.formed()
         await asyncio.sleep(0.2)
-        floor = engine.upkeep.until
-        assert await mesh.until(lambda: engine.upkeep.until > floor, 2.0)
+        floor = engine.compactor.until
+        assert await mesh.until(lambda: engine.compactor.until > floor, 2.0)
 
     simulate(scenario)
 
@@ -376,7 +376,7 @@ def test_a_key_is_used_anew_while_voters_remember_their_grants(monkeypatch: Patc
         assert await cluster.until(lambda: all(engine.electorate.votes for engine in cluster.live()), 10.0)
         await asyncio.sleep(1.0)
         for name in "bc":
-            monkeypatch.setattr(cluster.engine(name).upkeep, "_next_pass", lambda now, acting: None)
+            monkeypatch.setattr(cluster.engine(name).compactor, "_next_pass", lambda now, acting: None)
         a, task = cluster.engine("a"), f"tries/{key}"
         cluster.submit("a", "tries", "hello", key)
         assert await cluster.over(task)

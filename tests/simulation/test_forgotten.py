@@ -9,10 +9,10 @@ import anyio
 import pytest
 
 from actonce import Agent, Context
-from actonce.errors import SinkRefused, SinkUnknown
-from actonce.sim.cluster import Cluster, simulate
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.world import SimWorld
+from actonce.core.errors import SinkRefused, SinkUnknown
+from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.world import SimWorld
 from actonce_crdt import Json
 
 from .forgetting import FORGET_AFTER_S, RETENTION_S, SOON

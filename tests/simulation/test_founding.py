@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.declare.agent import Agent
-from actonce.reports import quota_report
+from actonce.engine.status import quotas as quota_report
+from actonce.model.agent import Agent
 
 from .quota_work import Work
 

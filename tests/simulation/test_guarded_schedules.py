@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from actonce.declare.agent import Agent, GuardName
-from actonce.sim.feed import Feed
-from actonce.sim.world import SimWorld
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent, GuardName
 
 from .mesh import run
 from .test_schedules import Clockwork

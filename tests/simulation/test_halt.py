@@ -7,13 +7,13 @@ import asyncio
 import anyio
 import pytest
 
-from actonce.errors import NotSettled, WrongState
-from actonce.reports import control_report
-from actonce.sim import ordering
-from actonce.sim.cluster import Cluster
+from actonce.core.errors import NotSettled, WrongState
+from actonce.engine.status import control as control_report
+from actonce.lab.sim import ordering
+from actonce.lab.sim.cluster import Cluster
 from actonce.sinks.sink import CallableSink
 from actonce.tasks.control import Ordered
-from actonce.tasks.standing import Target
+from actonce.tasks.control_state import Target
 from actonce_crdt import Json
 
 from . import planted_control

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 
 import anyio
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.declare.agent import Agent
-from actonce.handlers.context import Context
+from actonce.engine.context import Context
+from actonce.model.agent import Agent
 from actonce_crdt import Claim, Json
 
 

@@ -10,14 +10,14 @@ from typing import Any
 import anyio
 import pytest
 
-from actonce.declare.agent import Agent
-from actonce.handlers.context import Context
-from actonce.reports import heal
-from actonce.sim.cluster import Cluster, simulate
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.plan import Mix
-from actonce.sim.run import Run, Scenario, Work
-from actonce.sim.world import SimWorld
+from actonce.engine.context import Context
+from actonce.engine.status import partition_report
+from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Run, Scenario, Work
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
 from actonce_crdt import Json, State, decode
 
 from .mesh import Team, dice, run
@@ -45,7 +45,7 @@ def make_agent(world: SimWorld, feed: Feed) -> Agent:
 
 
 def reports(cluster: Cluster) -> list[str]:
-    return [heal.canonical(heal.report(engine.ledger.state)) for engine in cluster.live()]
+    return [partition_report.canonical(partition_report.report(engine.ledger.state)) for engine in cluster.live()]
 
 
 def surplus(cluster: Cluster) -> dict[str, int]:
@@ -55,11 +55,11 @@ def surplus(cluster: Cluster) -> dict[str, int]:
 
 def check(cluster: Cluster) -> dict[str, Any]:
     """Whatever the report calls sent, the sink saw; what the sink saw more often is listed as unknown or in doubt."""
-    found = heal.report(cluster.live()[0].ledger.state)
+    found = partition_report.report(cluster.live()[0].ledger.state)
     assert len(set(reports(cluster))) == 1, "replicas that have synced say different things"
     for engine in cluster.live():
         entries = ((entry.id, decode(entry.data)) for entry in engine.ledger.document.entries())
-        assert heal.report(State.fold(entries)) == found, "it depends on the order of arrival"
+        assert partition_report.report(State.fold(entries)) == found, "it depends on the order of arrival"
     saw, sends = surplus(cluster), {row["effect"]: len(row["sends"]) - 1 for row in found["doubled"]}
     perhaps = {row["effect"]: len(row["unknown"]) + len(row["doubts"]) for row in found["doubts"]}
     for key in saw.keys() | sends.keys():
@@ -122,13 +122,13 @@ def receipt_of_the_other_side_forgotten(patch: Patch) -> None:
 
 def order_of_arrival_told(patch: Patch) -> None:
     """The report lists disputes as they came in."""
-    report = heal.report
+    report = partition_report.report
 
-    def arrived(state: State) -> heal.Row:
+    def arrived(state: State) -> partition_report.Row:
         found, came = report(state), list(state.disputes.disputed)
         return {**found, "doubled": sorted(found["doubled"], key=lambda row: came.index(row["effect"]))}
 
-    patch.setattr(heal, "report", arrived)
+    patch.setattr(partition_report, "report", arrived)
 
 
 @pytest.mark.parametrize("fault", [receipt_of_the_other_side_forgotten, order_of_arrival_told])

@@ -11,8 +11,8 @@ from dataclasses import replace
 
 import pytest
 
-from actonce.mesh.comparing import CLIENTS_FEW, NEWS_MAX
-from actonce.sim.run import Scenario
+from actonce.lab.sim.run import Scenario
+from actonce.mesh.anti_entropy import CLIENTS_FEW, NEWS_MAX
 
 from . import incarnations
 from .incarnations import BAD_DAYS, FAR_DROPS, SCENARIOS, run

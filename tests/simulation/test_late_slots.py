@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from actonce.declare.schedule import Missed, Overlap
+from actonce.model.schedule import Missed, Overlap
 
 from .mesh import run
 from .test_schedules import Clockwork

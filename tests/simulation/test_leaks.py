@@ -16,13 +16,13 @@ import anyio
 import pytest
 
 from actonce import Agent, Context, SyncContext
-from actonce.document.ledger import Ledger
-from actonce.effects import outbox
-from actonce.engine import Engine
-from actonce.errors import SinkRefused
-from actonce.sim.cluster import Cluster, simulate
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.world import SimWorld
+from actonce.core.errors import SinkRefused
+from actonce.engine.engine import Engine
+from actonce.features.effects import outbox
+from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.world import SimWorld
+from actonce.storage.ledger import Ledger
 from actonce_crdt import Document, Json
 from actonce_crdt.texts import TextDocument
 
@@ -32,7 +32,7 @@ from .mesh import Team
 
 BATCH = 12
 """Tasks of each kind."""
-SIMULATED = ("actonce.sim.", "asyncio", "_asyncio")
+SIMULATED = ("actonce.lab.sim.", "asyncio", "_asyncio")
 """Modules whose objects are not looked into: they are not the replica's."""
 ONCE = ("_known", "_logs", "_deleted", "_hashes", "read", "line.told", "notes")
 """Grow with starts of replicas, which have client ids (see runtime/docs/journal.md), or have a limit of their own."""

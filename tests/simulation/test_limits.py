@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from actonce.sim.plan import Join, Mix, Plan
-from actonce.sim.run import MakeAgent, Scenario, run_seed
+from actonce.lab.sim.plan import Join, Mix, Plan
+from actonce.lab.sim.run import MakeAgent, Scenario, run_seed
 
 from . import limited
 from .limited import about_limits, scenario

@@ -35,7 +35,7 @@ async def breaking(seed: int) -> None:
             down = ""
     if down:
         mesh.restart(down)
-    aside = await mesh.set_aside(keys)
+    aside = await mesh.quarantine(keys)
     assert len(aside) <= 3, aside
     await mesh.check_once([key for key in keys if key not in aside])
     assert set(mesh.lost()) <= {f"reply/{key}" for key in aside}, mesh.story()

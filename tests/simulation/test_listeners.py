@@ -10,16 +10,16 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.runtime.lab import Lab
+from tests.runtime.harness import Lab
 
 from actonce import Agent, Context, SourceContext
-from actonce.errors import ConfigError, PayloadInvalid, UnknownKind
-from actonce.handlers.listening import HEALTHY_S
-from actonce.reports.reporting import status
-from actonce.sim.cluster import Cluster
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.world import SimWorld
-from actonce.sources.pauses import AGAIN_S, AGAIN_S_MAX, pause_s
+from actonce.core.errors import ConfigError, PayloadInvalid, UnknownKind
+from actonce.engine.status.reporting import status
+from actonce.features.sources.backoff import AGAIN_S, AGAIN_S_MAX, pause_s
+from actonce.features.sources.listeners import HEALTHY_S
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.world import SimWorld
 
 from .mesh import broken, dice, run
 

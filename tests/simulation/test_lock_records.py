@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from actonce.declare.agent import Agent, GuardName
-from actonce.locks.records import session_key, task_key
-from actonce.settings import LAN
-from actonce.sim.feed import Feed
-from actonce.sim.world import SimWorld
+from actonce.core.lock_records import session_key, task_key
+from actonce.core.settings import LAN
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent, GuardName
 from actonce.tasks.executor import Executor
 
 from .forgetting import SOON

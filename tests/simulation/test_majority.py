@@ -29,11 +29,11 @@ from functools import cache
 
 import pytest
 
-from actonce.settings import LAN
-from actonce.sim import run as sim_run
-from actonce.sim.disk_faults import Damage
-from actonce.sim.elections import Operation, is_linearizable
-from actonce.sim.plan import (
+from actonce.core.settings import LAN
+from actonce.lab.sim import run as sim_run
+from actonce.lab.sim.disk_faults import Damage
+from actonce.lab.sim.elections import Operation, is_linearizable
+from actonce.lab.sim.plan import (
     Burst,
     Crash,
     DropLink,
@@ -46,7 +46,7 @@ from actonce.sim.plan import (
     Wipe,
     to_json,
 )
-from actonce.sim.run import Scenario, run_seed
+from actonce.lab.sim.run import Scenario, run_seed
 
 from . import planted_majority
 from .planted import only

@@ -10,20 +10,20 @@ from typing import Any
 import anyio
 import pytest
 from msgspec.structs import replace
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.declare.agent import Agent
-from actonce.document.memory import Memory
-from actonce.handlers.context import Context, SyncContext
-from actonce.handlers.recall import Recall
-from actonce.reports import memory_report
-from actonce.sim import run as sim_run
-from actonce.sim.cluster import Cluster
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.plan import Mix
-from actonce.sim.run import Scenario, Work, run_seed
-from actonce.sim.work_checkers import LIVENESS
-from actonce.sim.world import SimWorld
+from actonce.engine.context import Context, SyncContext
+from actonce.engine.status import memory as memory_report
+from actonce.features.memory.api import MemoryView
+from actonce.features.memory.service import Memory
+from actonce.lab.sim import run as sim_run
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Scenario, Work, run_seed
+from actonce.lab.sim.work_checkers import LIVENESS
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
 from actonce_crdt import Cell, CellState, Done, State, Tally, place
 
 from .planted import only
@@ -34,7 +34,7 @@ def remembering_agent(world: SimWorld, feed: Feed) -> Agent:
     agent = Agent("kevin")
     agent.sink("room", FeedSink(feed, world))
 
-    def note(memory: Recall, task: str) -> None:
+    def note(memory: MemoryView, task: str) -> None:
         memory.counter("done").add()
         memory.set("seen").add(task)
         memory.map("by task")[task] = memory.get("last")

@@ -15,19 +15,20 @@ import pytest
 from msgspec.structs import replace
 
 from actonce import Agent, Conflict, Context
-from actonce.document.memory import Put, pack_memory
-from actonce.handlers import resolving
-from actonce.handlers.context import SyncContext
-from actonce.handlers.recall import Recall
-from actonce.reports import memory_report
-from actonce.sim import run as sim_run
-from actonce.sim.cluster import Cluster, simulate
-from actonce.sim.feed import Feed
-from actonce.sim.plan import Mix
-from actonce.sim.run import Scenario, Work, run_seed
-from actonce.sim.work_checkers import LIVENESS
-from actonce.sim.world import SimWorld
-from actonce.tasks.merges import Dispute, Merges
+from actonce.engine.context import SyncContext
+from actonce.engine.status import memory as memory_report
+from actonce.features.memory import merge_runner
+from actonce.features.memory.api import MemoryView
+from actonce.features.memory.merges import Dispute, Merges
+from actonce.features.memory.service import pack_memory
+from actonce.lab.sim import run as sim_run
+from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Scenario, Work, run_seed
+from actonce.lab.sim.work_checkers import LIVENESS
+from actonce.lab.sim.world import SimWorld
+from actonce.model.writes import Put
 from actonce_crdt import Cell, CellState, Done, State, place, unpack_value
 from actonce_crdt.memory import join_cells, lift_cell
 
@@ -290,7 +291,7 @@ def test_a_place_that_is_written_all_the_time_is_merged() -> None:
 
 def replaces_all(patch: pytest.MonkeyPatch) -> None:
     """The merged value replaces whatever is there when it is written."""
-    from actonce.document.memory import Memory
+    from actonce.features.memory.service import Memory
 
     record = Memory._record
 
@@ -305,13 +306,13 @@ def replaces_all(patch: pytest.MonkeyPatch) -> None:
 
 def read_is_seen(patch: pytest.MonkeyPatch) -> None:
     """A handler that reads one of the values in conflict, and writes, replaces all of them."""
-    init = Recall.__init__
-    patch.setattr(Recall, "__init__", lambda self, memory, run, wall, merges: init(self, memory, run, wall, None))
+    init = MemoryView.__init__
+    patch.setattr(MemoryView, "__init__", lambda self, memory, run, wall, merges: init(self, memory, run, wall, None))
 
 
 def replaces_nothing(patch: pytest.MonkeyPatch) -> None:
     """The merged value stands beside what it was made of."""
-    patch.setattr(resolving, "seen_by", lambda dispute, state: ())
+    patch.setattr(merge_runner, "seen_by", lambda dispute, state: ())
 
 
 def merged_by_all(patch: pytest.MonkeyPatch) -> None:
@@ -321,7 +322,7 @@ def merged_by_all(patch: pytest.MonkeyPatch) -> None:
     def own(self: Merges, where: str) -> bool:
         name = self._membership.me.name
         patch.setattr(Dispute, "task", lambda dispute, merge: f"{task(dispute, merge)}@{name}")
-        patch.setattr("actonce.tasks.merges.owner", lambda *args: self._membership.me)
+        patch.setattr("actonce.features.memory.merges.owner", lambda *args: self._membership.me)
         return begin(self, where)
 
     patch.setattr(Merges, "_is_over", own)

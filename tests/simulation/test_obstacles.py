@@ -5,15 +5,15 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.declare.agent import Agent
-from actonce.handlers.context import Context
-from actonce.placement import Traits
-from actonce.reports import election_report
-from actonce.reports.reporting import explain
-from actonce.settings import LAN, Settings
-from actonce.tasks.standing import Target
+from actonce.core.placement import Traits
+from actonce.core.settings import LAN, Settings
+from actonce.engine.context import Context
+from actonce.engine.status import elections
+from actonce.engine.status.reporting import explain
+from actonce.model.agent import Agent
+from actonce.tasks.control_state import Target
 
 from .flocks import Flock
 from .flocks import run as run_flock
@@ -163,10 +163,10 @@ def test_a_follower_does_not_tell_what_it_cannot_know() -> None:
         flock.roster = flock.members
         await flock.form()
         engine, member = flock.engine("f000"), flock.engine("a")
-        assert await flock.until(lambda: len(election_report.roster_facts(engine)["voters"]) == 3, 30.0)
-        assert election_report.minority(engine) == []
-        assert election_report.roster_facts(engine)["in_reach"] is None
-        assert election_report.roster_facts(member)["in_reach"] == 3
+        assert await flock.until(lambda: len(elections.roster_facts(engine)["voters"]) == 3, 30.0)
+        assert elections.minority(engine) == []
+        assert elections.roster_facts(engine)["in_reach"] is None
+        assert elections.roster_facts(member)["in_reach"] == 3
         flock.submit("a", "reply", "later", "k", delay="1h")
         assert await flock.until(lambda: "reply/k" in engine.ledger.state.tasks, 5.0)
         story = explain(engine, "reply/k")

@@ -10,13 +10,13 @@ from typing import Any
 import anyio
 import pytest
 
-from actonce.declare.agent import Agent
-from actonce.handlers.context import Context
-from actonce.settings import LAN, Settings
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.plan import Mix
-from actonce.sim.run import Scenario, Work, run_seed
-from actonce.sim.world import SimWorld
+from actonce.core.settings import LAN, Settings
+from actonce.engine.context import Context
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Scenario, Work, run_seed
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
 from actonce.tasks.executor import Executor
 from actonce.tasks.poison import DEATHS_MAX, LEAVES_LONG_S, Poison
 from actonce_crdt import unpack_value

@@ -18,16 +18,16 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from actonce.declare.agent import Agent, OnDoubt
-from actonce.effects.outbox import Outbox
-from actonce.handlers.context import Context
-from actonce.handlers.performing import Effect
-from actonce.reports.reporting import was_doubt
-from actonce.running import Run
-from actonce.sim.cluster import Cluster, simulate
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.work_checkers import LIVENESS, SAFETY
-from actonce.sim.world import SimWorld
+from actonce.engine.context import Context
+from actonce.engine.status.reporting import was_doubt
+from actonce.features.effects.api import Effect
+from actonce.features.effects.outbox import Outbox
+from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent, OnDoubt
+from actonce.model.run import Run
 from actonce_crdt import EffectState, Json
 
 from .outbox_table import POINTS, RULES, documented

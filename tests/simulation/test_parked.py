@@ -8,14 +8,14 @@ from contextlib import suppress
 
 import anyio
 import pytest
-from tests.runtime.lab import Lab, run, turns
-from tests.runtime.test_performing import Room, make_lab
+from tests.runtime.features.effects.test_api import Room, make_lab
+from tests.runtime.harness import Lab, run, turns
 
-from actonce.declare.agent import Agent
-from actonce.effects.breaker import FAILURES_MAX
-from actonce.errors import SinkRefused, SinkUnknown
-from actonce.handlers.context import Context
-from actonce.settings import LAN
+from actonce.core.errors import SinkRefused, SinkUnknown
+from actonce.core.settings import LAN
+from actonce.engine.context import Context
+from actonce.features.effects.breaker import FAILURES_MAX
+from actonce.model.agent import Agent
 from actonce.sinks.sink import CallableSink
 from actonce_crdt import Json
 
@@ -247,7 +247,7 @@ def test_who_leaves_does_not_wait_for_a_sink_that_asked_for_an_hour(rests: bool)
         lab = make_lab(Room(SinkRefused("429", HOUR_S)), "ab")
         await lab.form()
         for engine in lab.live() if rests else []:
-            breaker = engine.desk.lines.to("room", engine.agent.sinks["room"]).endpoints[0].breaker
+            breaker = engine.services.lines.to("room", engine.agent.sinks["room"]).endpoints[0].breaker
             for _ in range(FAILURES_MAX):
                 breaker.failed(lab.loop.time(), "429", HOUR_S)
         lab.put("post", ["x"])

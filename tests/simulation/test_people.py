@@ -12,12 +12,12 @@ from typing import Any
 
 import anyio
 
-from actonce.declare.agent import Agent, OnDoubt
-from actonce.handlers.context import Context
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.plan import Mix
-from actonce.sim.run import Outcome, Scenario, Work, run_seed
-from actonce.sim.world import SimWorld
+from actonce.engine.context import Context
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Outcome, Scenario, Work, run_seed
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent, OnDoubt
 
 from .planted import only
 

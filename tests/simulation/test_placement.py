@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from actonce.declare.agent import Agent
-from actonce.handlers.context import Context
-from actonce.placement import Traits
-from actonce.sim.cluster import Cluster
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.world import SimWorld
+from actonce.core.placement import Traits
+from actonce.engine.context import Context
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
 
 from .mesh import Team, run
 

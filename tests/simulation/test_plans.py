@@ -11,10 +11,10 @@ import pytest
 from hypothesis import HealthCheck, Phase, find, given, settings
 from hypothesis import strategies as st
 
-from actonce.errors import ConfigError
-from actonce.sim import plan as faults
-from actonce.sim.plan import KINDS, Fault, Plan, from_json, to_json
-from actonce.sim.run import run_seed
+from actonce.core.errors import ConfigError
+from actonce.lab.sim import plan as faults
+from actonce.lab.sim.plan import KINDS, Fault, Plan, from_json, to_json
+from actonce.lab.sim.run import run_seed
 
 from . import planted
 from .planted import scenario

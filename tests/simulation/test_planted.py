@@ -7,19 +7,19 @@ from typing import Any
 
 import pytest
 
-from actonce.effects.outbox import Outbox
-from actonce.journal import Row
+from actonce.core.journal import Row
+from actonce.core.settings import LAN
+from actonce.features.effects.outbox import Outbox
+from actonce.lab.sim.disk import SimJournal
+from actonce.lab.sim.feed import FeedSink
+from actonce.lab.sim.process import Process
+from actonce.lab.sim.world import SimWorld
 from actonce.mesh import membership
+from actonce.mesh.catch_up import Settled
 from actonce.mesh.membership import Membership
 from actonce.mesh.peers import Peer
-from actonce.mesh.settling import Settled
-from actonce.settings import LAN
-from actonce.sim.disk import SimJournal
-from actonce.sim.feed import FeedSink
-from actonce.sim.process import Process
-from actonce.sim.world import SimWorld
-from actonce.wire.envelopes import is_envelope
-from actonce.wire.messages import Announce, decode
+from actonce.mesh.wire.envelopes import is_envelope
+from actonce.mesh.wire.messages import Announce, decode
 from actonce_crdt import Json
 
 from .mesh import GIVEN_UP_S, SETTLE_S, Mesh, Plan, run

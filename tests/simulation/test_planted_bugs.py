@@ -18,9 +18,9 @@ from functools import cache
 
 import pytest
 
-from actonce.settings import LAN, Settings
-from actonce.sim.plan import Crash, DropLink, Mix, OneWay, Pause, Plan, SlowDisk, to_json
-from actonce.sim.run import Scenario, run_seed
+from actonce.core.settings import LAN, Settings
+from actonce.lab.sim.plan import Crash, DropLink, Mix, OneWay, Pause, Plan, SlowDisk, to_json
+from actonce.lab.sim.run import Scenario, run_seed
 
 from . import planted
 from .mesh import Mesh, run

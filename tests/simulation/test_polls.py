@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 from actonce import Item, Polled, SourceContext
-from actonce.errors import WrongState
-from actonce.reports.reporting import status
-from actonce.settings import LAN
-from actonce.tasks.standing import Target
+from actonce.core.errors import WrongState
+from actonce.core.settings import LAN
+from actonce.engine.status.reporting import status
+from actonce.tasks.control_state import Target
 from actonce_crdt import Cursor
 
 from . import planted_polls as planted
@@ -63,7 +63,7 @@ def test_what_the_other_side_read_is_known_while_it_is_remembered(remembered_s: 
         seen = {"a": 0, "b": 0, "c": 0}
 
         def answer(ctx: SourceContext, cursor: Any) -> Polled:
-            here, since = seen[ctx._desk.polls.me], cursor or 0
+            here, since = seen[ctx._services.polls.me], cursor or 0
             found = range(since, max(since, here))
             return Polled([Item(f"item-{number}", number) for number in found], max(since, here))
 

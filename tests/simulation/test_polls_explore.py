@@ -14,11 +14,11 @@ import anyio
 import pytest
 
 from actonce import Agent, Context, Item, Polled, SourceContext
-from actonce.engine import Engine
-from actonce.sim.cluster import simulate
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.run import Outcome, Run, Scenario
-from actonce.sim.world import SimWorld
+from actonce.engine.engine import Engine
+from actonce.lab.sim.cluster import simulate
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.run import Outcome, Run, Scenario
+from actonce.lab.sim.world import SimWorld
 
 SEEDS = int(os.environ.get("POLLS_SEEDS", "1"))
 SECONDS = 30.0

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from actonce.settings import LAN, LAPTOP, WAN, Settings
+from actonce.core.settings import LAN, LAPTOP, WAN, Settings
 
 from .mesh import Mesh, Plan, run
 

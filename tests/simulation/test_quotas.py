@@ -5,18 +5,18 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.declare.agent import Agent
-from actonce.errors import QuotaTimeout
-from actonce.handlers.context import Context, SyncContext
-from actonce.reports import reporting
-from actonce.settings import LAN
-from actonce.sim.adopt import Adopted, work_of
-from actonce.sim.plan import Mix
-from actonce.sim.run import Scenario, run_seed
+from actonce.core.errors import QuotaTimeout
+from actonce.core.settings import LAN
+from actonce.engine.context import Context, SyncContext
+from actonce.engine.status import reporting
+from actonce.lab.sim.adopt import Adopted, work_of
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Scenario, run_seed
+from actonce.model.agent import Agent
 
-from .quota_work import Work, basin, quick
+from .quota_work import Work, permits, quick
 
 
 def test_a_turn_is_waited_for_and_explained() -> None:
@@ -60,7 +60,7 @@ def test_what_was_not_used_comes_back_at_once_and_what_was_used_after_a_window()
         await lab.form()
         work.do = do
         await lab.outcome("do")
-        requests, tokens = basin(lab), basin(lab, 1)
+        requests, tokens = permits(lab), permits(lab, 1)
         assert (requests.busy_total, tokens.busy_total, tokens.in_use) == (1, 30, 0)
         await anyio.sleep(2.5)
         lab.engine("a").quotas.pools["llm"].serve()
@@ -81,7 +81,7 @@ def test_an_underestimate_is_reported_and_paid_back() -> None:
         await lab.form()
         work.do = do
         await lab.outcome("do")
-        assert (basin(lab).overshoot, basin(lab).free, basin(lab).busy_total) == (40, -20, 120)
+        assert (permits(lab).overshoot, permits(lab).free, permits(lab).busy_total) == (40, -20, 120)
         assert "llm/tokens: 40 more were used here than estimated" in reporting.degraded(lab.engine("a"))
         await lab.outcome("do", key="again")
         assert lab.loop.time() >= 2.0
@@ -133,7 +133,7 @@ def test_failures(how: str, busy_s: float) -> None:
         ended = lab.engine("a").world.now()
         await lab.outcome("do")
         ended = lab.engine("a").world.now() if how == "cancelled" else ended
-        used = basin(lab)
+        used = permits(lab)
         return round(used.next_at - ended, 1) if used.busy_total else 0.0
 
     assert run(scenario) == pytest.approx(busy_s, abs=0.11)
@@ -157,7 +157,7 @@ def test_timeout_and_nowait() -> None:
         ok, error = await lab.outcome("do", {"nowait": True}, "three")
         assert not ok
         assert error.startswith("QuotaBusy: quota 'llm' has nothing free now: 1 of the 1 requests")
-        assert basin(lab).queued == 0
+        assert permits(lab).queued == 0
         assert (await lab.outcome("do", {"words": 3}, "four"))[1].startswith("ConfigError: quota 'llm' has no unit")
         assert (await lab.outcome("do", {"priority": 99}, "five"))[1].startswith("ConfigError: priority=99")
 
@@ -197,12 +197,12 @@ def test_who_leaves_while_handlers_wait_takes_no_rights_along() -> None:
         work.do = do
         for number in range(5):
             lab.put("do", key=f"w{number}")
-        await lab.sure(lambda: bool(basin(lab).busy_total and basin(lab).queued))
+        await lab.sure(lambda: bool(permits(lab).busy_total and permits(lab).queued))
         await lab.leave("a")
         assert lab.engine("b").quotas.slots["llm/requests"].account.held == 1
-        early = await lab.until(lambda: basin(lab, 0, "b").taken > 0, 60.0)
+        early = await lab.until(lambda: permits(lab, 0, "b").taken > 0, 60.0)
         assert not early, "it may have been used when it was given"
-        await lab.sure(lambda: basin(lab, 0, "b").taken > 0)
+        await lab.sure(lambda: permits(lab, 0, "b").taken > 0)
 
     run(scenario)
 
@@ -221,8 +221,8 @@ def test_what_a_replica_gives_away_as_it_ends_is_not_taken_there() -> None:
         work.do = do
         await anyio.sleep(3.0)
         lab.put("do")
-        await lab.sure(lambda: any(basin(lab, 0, name).free > 0 for name in "ab"))
-        name = next(name for name in "ab" if basin(lab, 0, name).free > 0)
+        await lab.sure(lambda: any(permits(lab, 0, name).free > 0 for name in "ab"))
+        name = next(name for name in "ab" if permits(lab, 0, name).free > 0)
         engine = lab.engine(name)
         engine.stop()
         assert engine.quotas.slots["llm/requests"].account.held == 0
@@ -301,7 +301,7 @@ def test_all_or_nothing_without_holding_while_waiting() -> None:
             lab.put("do", {"after": 0.2, "tokens": 10}, f"small{number}")
         await anyio.sleep(1.0)
         assert order == ["half"]
-        assert basin(lab).in_use == 0
+        assert permits(lab).in_use == 0
         await lab.sure(lambda: not lab.engine("a").claims.open)
         assert order[:2] == ["half", "all"]
 

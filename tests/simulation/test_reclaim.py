@@ -10,15 +10,16 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.declare.agent import Agent
-from actonce.errors import ConfigError
-from actonce.quotas.needs import Need
-from actonce.quotas.transfers import _usable
-from actonce.reports import quota_report, reporting
-from actonce.sim.limit_checkers import Watch, over, rights_return
-from actonce.sim.run import run_seed
+from actonce.core.errors import ConfigError
+from actonce.engine.status import quotas as quota_report
+from actonce.engine.status import reporting
+from actonce.features.quotas.demand import Need
+from actonce.features.quotas.transfers import _usable
+from actonce.lab.sim.limit_checkers import Watch, over, rights_return
+from actonce.lab.sim.run import run_seed
+from actonce.model.agent import Agent
 from actonce_crdt import QuotaState
 
 from . import limited

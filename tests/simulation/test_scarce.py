@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import pytest
 
-from actonce.declare.reclaim import RECLAIM
-from actonce.sim.plan import Crash, CutLink, Drift, Leave, OneWay, Partition, Skew, SlowDisk, Suspend
-from actonce.sim.provider import over_periods
+from actonce.lab.sim.plan import Crash, CutLink, Drift, Leave, OneWay, Partition, Skew, SlowDisk, Suspend
+from actonce.lab.sim.provider import over_periods
+from actonce.model.reclaim import RECLAIM
 
 from . import limited, scarce
 from .limited import Patch

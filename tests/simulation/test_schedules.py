@@ -11,15 +11,15 @@ from typing import Any
 import anyio
 import pytest
 
-from actonce.declare.agent import Agent
-from actonce.declare.schedule import Missed, Overlap, Schedule, slot_text
-from actonce.handlers.context import Context
-from actonce.ownership import owner
-from actonce.settings import LAN, Settings
-from actonce.sim import world as sim_world
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.world import EPOCH_S, SimWorld
-from actonce.sources.scheduler import BACKFILL_MAX, MISSED_AFTER_S, Scheduler
+from actonce.core.ownership import owner
+from actonce.core.settings import LAN, Settings
+from actonce.engine.context import Context
+from actonce.features.sources.scheduler import BACKFILL_MAX, MISSED_AFTER_S, Scheduler
+from actonce.lab.sim import world as sim_world
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.world import EPOCH_S, SimWorld
+from actonce.model.agent import Agent
+from actonce.model.schedule import Missed, Overlap, Schedule, slot_text
 
 from .mesh import Team, broken, dice, run
 
@@ -351,7 +351,7 @@ def slot_by_own_clock(patch: pytest.MonkeyPatch) -> None:
 
 def own_clock_only(patch: pytest.MonkeyPatch) -> None:
     """What time it is, everybody knows alone."""
-    patch.setattr("actonce.sources.scheduler.mesh_wall", lambda world, membership: world.wall())
+    patch.setattr("actonce.features.sources.scheduler.mesh_wall", lambda world, membership: world.wall())
 
 
 def mark_ahead(patch: pytest.MonkeyPatch) -> None:

@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 import pytest
 
-from actonce.errors import GateClosed
-from actonce.settings import LAN, Settings
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.world import SimWorld
+from actonce.core.errors import GateClosed
+from actonce.core.settings import LAN, Settings
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.world import SimWorld
 from actonce_crdt import Json
 
 from .mesh import GIVEN_UP_S, Mesh, Plan, run

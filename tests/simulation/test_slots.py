@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from actonce.declare.schedule import slot_text
-from actonce.reports import reporting, troubles
-from actonce.sim.world import EPOCH_S
+from actonce.engine.status import health, reporting
+from actonce.lab.sim.world import EPOCH_S
+from actonce.model.schedule import slot_text
 from actonce_crdt import Done
 
 from .mesh import run
@@ -56,11 +56,11 @@ def test_a_schedule_that_began_by_a_clock_that_was_ahead_says_when_it_goes_on() 
         await cluster.at(30)
         before = cluster.slots()
         for engine in cluster.live():
-            [row], [trouble] = reporting.schedules(engine), troubles.schedules(engine)
+            [row], [trouble] = reporting.schedules(engine), health.schedules(engine)
             assert trouble.startswith(f"schedule 'tick' stands still until {row['settled_up_to']}: ")
         await cluster.at(320)
         await cluster.rest()
         assert min(cluster.slots() - before) == row["next"]
-        assert not list(troubles.schedules(engine))
+        assert not list(health.schedules(engine))
 
     run(scenario)

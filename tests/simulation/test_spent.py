@@ -7,17 +7,18 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.errors import QuotaTimeout
-from actonce.handlers.context import Context
-from actonce.reports import quota_report, reporting
-from actonce.settings import LAN
-from actonce.sinks.complaints import Complaint
+from actonce.core.errors import QuotaTimeout
+from actonce.core.limit_headers import LimitNotice
+from actonce.core.settings import LAN
+from actonce.engine.context import Context
+from actonce.engine.status import quotas as quota_report
+from actonce.engine.status import reporting
+from actonce.tasks.control_state import Target
 from actonce.tasks.poison import WAITED_LONG_S
-from actonce.tasks.standing import Target
 
-from .quota_work import Work, basin, long_days, spending
+from .quota_work import Work, long_days, permits, spending
 
 
 async def lab_of(cents: int) -> Lab:
@@ -30,7 +31,7 @@ async def lab_of(cents: int) -> Lab:
 
 async def spend(lab: Lab, name: str, cents: int, times: int = 1) -> None:
     for _ in range(times):
-        async with spending(lab.engine(name).desk, 20.0, cents=cents):
+        async with spending(lab.engine(name).services, 20.0, cents=cents):
             pass
 
 
@@ -140,11 +141,11 @@ def test_what_calls_wait_for_while_their_replica_ends_is_not_spent(monkeypatch: 
         engine = await lab.form()
         await anyio.sleep(300.0)
         work.do = do
-        engine.quotas.cooling.complained("llm", "", Complaint(300.0, refused=False))
+        engine.quotas.cooling.complained("llm", "", LimitNotice(300.0, refused=False))
         await anyio.sleep(1.0)
         for number in range(10):
             lab.put("do", key=f"{number}")
-        await lab.sure(lambda: basin(lab).free >= 40)
+        await lab.sure(lambda: permits(lab).free >= 40)
         await lab.leave("a")
         account = lab.engine("b").quotas.slots["llm/cents"].account
         await lab.sure(lambda: account.held == 1000)

@@ -11,9 +11,9 @@ from collections import Counter
 import pytest
 
 import actonce.mesh.state_transfer
-from actonce.mesh.comparing import CLIENTS_FEW, NEWS_MAX
+from actonce.lab.sim.run import Outcome, Scenario
+from actonce.mesh.anti_entropy import CLIENTS_FEW, NEWS_MAX
 from actonce.mesh.state_transfer import StateTransfer
-from actonce.sim.run import Outcome, Scenario
 
 from .incarnations import FAR_DROPS, FEW, NEWS, SCENARIOS, run
 

@@ -12,14 +12,14 @@ from typing import Any
 import anyio
 import pytest
 
-from actonce.declare.agent import Agent
-from actonce.effects.outbox import Outbox
-from actonce.handlers.context import Context, SyncContext
-from actonce.handlers.stepping import Stepping
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.plan import Mix
-from actonce.sim.run import Scenario, Work, run_seed
-from actonce.sim.world import SimWorld
+from actonce.engine.context import Context, SyncContext
+from actonce.features.effects.outbox import Outbox
+from actonce.features.steps.api import StepRunner
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Scenario, Work, run_seed
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
 from actonce_crdt import Json
 
 from .mesh import Team, broken, run
@@ -130,15 +130,15 @@ def test_steps_on_bad_days(scenario: Scenario, seed: int) -> None:
 
 def recorded_before_it_ran(patch: pytest.MonkeyPatch) -> None:
     """The step is remembered when it begins, so that a crash leaves a result that nobody computed."""
-    known = Stepping.known
+    known = StepRunner.known
 
-    async def hasty(self: Stepping, label: str, before: str) -> Any:
+    async def hasty(self: StepRunner, label: str, before: str) -> Any:
         found = await known(self, label, before)
         if found is None:
-            await self.desk.wait(lambda reply: self.desk.steps.finish(self.run, label, before, b"\xc0", reply))
+            await self.services.wait(lambda reply: self.services.steps.finish(self.run, label, before, b"\xc0", reply))
         return found
 
-    patch.setattr(Stepping, "known", hasty)
+    patch.setattr(StepRunner, "known", hasty)
 
 
 def not_acknowledged(patch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from actonce.settings import LAN
+from actonce.core.settings import LAN
 
 from .mesh import Mesh, dice, run
 

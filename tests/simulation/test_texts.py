@@ -15,18 +15,19 @@ import anyio
 import pytest
 
 from actonce import Agent, Context, SyncContext
-from actonce.document.memory import Memory, Revision
-from actonce.document.texts import Texts
-from actonce.handlers.recall import Recall
-from actonce.mesh.texting import Texting
-from actonce.sim import run as sim_run
-from actonce.sim.cluster import Cluster
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.plan import Mix
-from actonce.sim.run import Scenario, Work, run_seed
-from actonce.sim.work_checkers import LIVENESS
-from actonce.sim.world import SimWorld
-from actonce.wire.messages import Edit, Push
+from actonce.features.memory.api import MemoryView
+from actonce.features.memory.service import Memory
+from actonce.lab.sim import run as sim_run
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import Scenario, Work, run_seed
+from actonce.lab.sim.work_checkers import LIVENESS
+from actonce.lab.sim.world import SimWorld
+from actonce.mesh.text_sync import TextSync
+from actonce.mesh.texts import Texts
+from actonce.mesh.wire.messages import Edit, Push
+from actonce.model.writes import Revision
 from actonce_crdt import Done, State
 from actonce_crdt.drafts import Track
 
@@ -42,7 +43,7 @@ def editing_agent(world: SimWorld, feed: Feed) -> Agent:
     agent = Agent("kevin")
     agent.sink("room", FeedSink(feed, world))
 
-    def edit(memory: Recall, task: str) -> None:
+    def edit(memory: MemoryView, task: str) -> None:
         text = memory.text("notes" if world.rng.random() < 0.8 else "other")
         for new in ("~é😀"[world.rng.randrange(3)], f"[{task}@{world.name}]"):
             parts = PART.findall(str(text))
@@ -149,7 +150,7 @@ def dropped_and_not_asked_for(patch: Patch) -> None:
         return Push(update)
 
     patch.setattr(Texts, "message", without)
-    patch.setattr(Texting, "ask", lambda self, line: None)
+    patch.setattr(TextSync, "ask", lambda self, line: None)
 
 
 def written_at_once(patch: Patch) -> None:

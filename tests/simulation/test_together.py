@@ -11,18 +11,18 @@ from typing import Any
 import anyio
 import pytest
 
-from actonce.declare.agent import Agent, GuardName
+from actonce.core.ownership import Member, owner
+from actonce.core.placement import Traits
+from actonce.core.settings import LAN, Settings
+from actonce.engine.context import Context
 from actonce.guards.majority import Majority
 from actonce.guards.task_locks import TaskLocks
-from actonce.handlers.context import Context
-from actonce.ownership import Member, owner
-from actonce.placement import Traits
-from actonce.settings import LAN, Settings
-from actonce.sim.cluster import Cluster
-from actonce.sim.feed import Feed, FeedSink
-from actonce.sim.plan import Burst, Crash, Mix, Partition, Plan
-from actonce.sim.run import Run, Scenario, Work
-from actonce.sim.world import SimWorld
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.plan import Burst, Crash, Mix, Partition, Plan
+from actonce.lab.sim.run import Run, Scenario, Work
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent, GuardName
 
 from .mesh import broken, run
 from .planted import only

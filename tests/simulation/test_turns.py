@@ -6,9 +6,9 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.runtime.lab import Lab, run
+from tests.runtime.harness import Lab, run
 
-from actonce.handlers.context import Context
+from actonce.engine.context import Context
 
 from .quota_work import quick
 
@@ -52,7 +52,7 @@ def test_a_single_right_goes_round() -> None:
         for index in range(12):
             lab.put("do", key=f"w{index}")
         await anyio.sleep(60.0)
-        taken = [engine.quotas.slots["llm/requests"].basin.taken for engine in lab.live()]
+        taken = [engine.quotas.slots["llm/requests"].permits.taken for engine in lab.live()]
         assert sum(taken) >= 27, taken
         assert min(taken) >= 7, taken
 

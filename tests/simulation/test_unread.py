@@ -11,10 +11,10 @@ import asyncio
 
 import pytest
 
-from actonce.ownership import owner
-from actonce.settings import LAN
-from actonce.sim.cluster import Cluster
-from actonce.sim.world import SimWorld
+from actonce.core.ownership import owner
+from actonce.core.settings import LAN
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.world import SimWorld
 from actonce_crdt import Json
 
 from . import planted_majority as planted

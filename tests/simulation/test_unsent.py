@@ -11,8 +11,8 @@ from collections.abc import Callable
 import pytest
 
 import actonce.tasks.claims
-from actonce.ownership import View, next_epoch
-from actonce.sim.checkers import SAFETY
+from actonce.core.ownership import View, next_epoch
+from actonce.lab.sim.checkers import SAFETY
 from actonce_crdt import Claim
 
 from .mesh import Mesh, Plan, run

@@ -6,8 +6,8 @@ learns of that; here 1.1 s. Work itself takes 0.1 s at most. Where a link is cut
 
 import pytest
 
-from actonce.sim.plan import CutLink, DropLink, OneWay, Partition, Pause, Plan, SlowLink, SlowPeer
-from actonce.sim.run import Outcome, Scenario, run_seed
+from actonce.lab.sim.plan import CutLink, DropLink, OneWay, Partition, Pause, Plan, SlowLink, SlowPeer
+from actonce.lab.sim.run import Outcome, Scenario, run_seed
 
 from .planted import make_agent, scenario
 

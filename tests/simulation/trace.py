@@ -7,7 +7,7 @@ import asyncio
 import hashlib
 import sys
 
-from actonce.sim.process import Process
+from actonce.lab.sim.process import Process
 
 from .mesh import Mesh, run
 

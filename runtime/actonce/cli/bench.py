@@ -9,13 +9,13 @@ from pathlib import Path
 import anyio
 import click
 
-from actonce.bench.failover import Faults, run_failover
-from actonce.bench.figures import Figures, machine
 from actonce.cli.demo import make_narrator, read_rate
 from actonce.cli.failure import Commands, Failure
 from actonce.cli.options import NumberRange
 from actonce.cli.show import print_facts
-from actonce.demo.driver import fresh_seed
+from actonce.lab.bench.failover import Faults, run_failover
+from actonce.lab.bench.figures import Figures, machine
+from actonce.lab.demo.driver import fresh_seed
 
 DIARIES_KEPT = "journals, logs and the handlers' diary are in"
 

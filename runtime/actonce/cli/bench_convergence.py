@@ -10,22 +10,22 @@ import anyio
 import click
 from click.core import ParameterSource
 
-from actonce.bench.convergence import Setup, own_agent, run_trial
-from actonce.bench.figures import machine
-from actonce.bench.healing import Healed, rows, summary
-from actonce.bench.partition import Real, run_real
-from actonce.bench.plot import check_plot, plot_convergence
-from actonce.bench.shapes import SHAPES, make_cut
 from actonce.cli.demo import make_narrator, read_rate
 from actonce.cli.failure import Failure
 from actonce.cli.options import NumberRange
 from actonce.cli.show import on_terminal, print_json, print_lines, print_rendered, table
 from actonce.cli.simulate import parse_payload
-from actonce.declare.loading import load_agent
-from actonce.errors import ConfigError
-from actonce.naming import parse_duration_s
-from actonce.sim.adopt import Adopted, work_of
-from actonce.sim.run import MakeAgent
+from actonce.core.errors import ConfigError
+from actonce.core.naming import parse_duration_s
+from actonce.lab.bench.convergence import Setup, own_agent, run_trial
+from actonce.lab.bench.figures import machine
+from actonce.lab.bench.healing import Healed, rows, summary
+from actonce.lab.bench.partition import Real, run_real
+from actonce.lab.bench.plot import check_plot, plot_convergence
+from actonce.lab.bench.shapes import SHAPES, make_cut
+from actonce.lab.sim.adopt import Adopted, work_of
+from actonce.lab.sim.run import MakeAgent
+from actonce.model.loading import load_agent
 
 REPLICAS_MAX = 100
 REAL_MAX = 16

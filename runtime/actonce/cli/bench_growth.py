@@ -8,13 +8,13 @@ from pathlib import Path
 import anyio
 import click
 
-from actonce.bench.figures import machine
-from actonce.bench.growth import Growth, run_growth
-from actonce.bench.lasting import Checked, run_lasting
-from actonce.bench.plot import check_plot, plot_growth
 from actonce.cli.demo import make_narrator, read_rate
 from actonce.cli.failure import Failure
 from actonce.cli.show import on_terminal, print_json, print_lines, print_rendered, table
+from actonce.lab.bench.figures import machine
+from actonce.lab.bench.growth import Growth, run_growth
+from actonce.lab.bench.lasting import Checked, run_lasting
+from actonce.lab.bench.plot import check_plot, plot_growth
 
 SHOWN = 10
 """Rows, of those that are measured."""

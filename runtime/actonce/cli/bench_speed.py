@@ -8,11 +8,11 @@ from typing import Any
 import anyio
 import click
 
-from actonce.bench.figures import machine
-from actonce.bench.speed import run_latency, run_throughput
 from actonce.cli.demo import make_narrator, read_rate
 from actonce.cli.show import print_facts
-from actonce.demo.driver import Narrator
+from actonce.lab.bench.figures import machine
+from actonce.lab.bench.speed import run_latency, run_throughput
+from actonce.lab.demo.driver import Narrator
 
 REPLICAS_MAX = 16
 

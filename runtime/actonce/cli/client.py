@@ -10,8 +10,8 @@ from urllib.parse import quote
 import httpx
 
 from actonce.cli.options import read_secret
-from actonce.errors import ActonceError, ConfigError, PayloadTooLarge
-from actonce.http.api import http_token
+from actonce.core.errors import ActonceError, ConfigError, PayloadTooLarge
+from actonce.server.http.api import http_token
 from actonce_transports import HTTP_BODY_BYTES_MAX, TransportError
 from actonce_transports.address import parse_address
 

@@ -13,8 +13,8 @@ from actonce.cli.client import Client, Refused
 from actonce.cli.failure import Failure
 from actonce.cli.options import NumberRange, asking
 from actonce.cli.show import print_json, print_lines
-from actonce.reports.control_report import CONFIRM_S, CONFIRM_S_MAX
-from actonce.tasks.standing import Target
+from actonce.engine.status.control import CONFIRM_S, CONFIRM_S_MAX
+from actonce.tasks.control_state import Target
 
 WORDS = {"run": "goes on", "drain": "drains", "pause": "is paused", "stop": "stops", "halt": "has stopped"}
 

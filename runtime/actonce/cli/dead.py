@@ -11,7 +11,7 @@ from actonce.cli.client import Client, Refused, part
 from actonce.cli.failure import Failure
 from actonce.cli.options import asking
 from actonce.cli.show import limit_option, print_json, print_rows
-from actonce.http.api import ROWS_MAX
+from actonce.server.http.api import ROWS_MAX
 
 NAMED_ONLY = ("cancelled", "late")
 """Nobody wants these any more, or they may have been done and forgotten: `retry --all` leaves them out."""

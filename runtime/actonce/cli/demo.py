@@ -16,10 +16,10 @@ from rich.text import Text
 
 from actonce.cli.failure import Failure
 from actonce.cli.show import print_facts
-from actonce.demo.driver import Narrator, fresh_seed, run_demo
-from actonce.demo.messages import bundled, load
-from actonce.demo.report import Report
-from actonce.errors import ConfigError
+from actonce.core.errors import ConfigError
+from actonce.lab.demo.driver import Narrator, fresh_seed, run_demo
+from actonce.lab.demo.messages import bundled, load
+from actonce.lab.demo.report import Report
 
 REPLICAS_MAX = 16
 

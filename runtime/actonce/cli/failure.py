@@ -8,7 +8,7 @@ from typing import IO, Any
 import click
 
 from actonce.cli.stopping import INTERRUPTED
-from actonce.errors import ActonceError
+from actonce.core.errors import ActonceError
 
 FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 """What writing to a file answers whose disk is full or broken."""

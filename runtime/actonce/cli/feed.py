@@ -12,7 +12,7 @@ from actonce.cli.failure import Failure
 from actonce.cli.options import NumberRange
 from actonce.cli.screen import unread
 from actonce.cli.show import cell
-from actonce.demo.feed import Feed, Post
+from actonce.lab.demo.feed import Feed, Post
 
 
 @click.command(epilog="Example: actonce feed --port 7430, and in the agent HttpSink('http://127.0.0.1:7430/posts')")

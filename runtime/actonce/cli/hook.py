@@ -9,8 +9,8 @@ import click
 from actonce.cli.client import check_at
 from actonce.cli.options import asking, read_secret
 from actonce.cli.show import print_json, print_lines
-from actonce.declare.sources import check_path
-from actonce.http.webhooks import hook_token
+from actonce.model.sources import check_path
+from actonce.server.http.webhooks import hook_token
 
 
 @click.command(epilog="Example: actonce hook shop/orders --at example.org:7421 --secret-file ./secret")

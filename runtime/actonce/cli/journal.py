@@ -10,8 +10,8 @@ import click
 
 from actonce.cli.options import json_option
 from actonce.cli.show import print_json, print_lines
-from actonce.edge import care
-from actonce.edge.care import Facts
+from actonce.storage.sqlite import maintenance
+from actonce.storage.sqlite.maintenance import Facts
 
 FILE = click.Path(path_type=Path)
 
@@ -52,7 +52,7 @@ def check(data: Path, as_json: bool) -> None:
     Exit status 0: all is as it was written, to the last row that was on the disk. 1: it is not, and what is damaged is
     named. The replica must not run meanwhile; of one that runs, `actonce journal backup` verifies every row.
     """
-    facts = care.check(data)
+    facts = maintenance.check(data)
     if facts["damage"]:
         lines = [
             f"the journal in {data} is damaged: {facts['damage']}",
@@ -91,7 +91,7 @@ def repair(data: Path, agent: str | None, name: str | None, accept_loss: bool, a
     A journal that is whole is left as it is. But one that was repaired before, and waits for a replica that remembers,
     waits no longer with --accept-loss.
     """
-    facts = care.repair(data, agent=agent, replica=name, alone=accept_loss)
+    facts = maintenance.repair(data, agent=agent, replica=name, alone=accept_loss)
     if not facts["damage"]:
         lines = [f"the journal in {data} is whole: nothing was changed"]
     else:
@@ -114,7 +114,7 @@ def export(file: Path, data: Path, as_json: bool) -> None:
     The file holds what all replicas share: tasks, effects, steps, quotas. To move a single replica to another disk,
     stop it and move its folder instead: then it keeps its votes and rights.
     """
-    _exported(care.export, file, data, as_json)
+    _exported(maintenance.export, file, data, as_json)
 
 
 @journal.command(epilog="Example: actonce journal backup backup-$(date +%F).actonce --data actonce-data/a")
@@ -127,7 +127,7 @@ def backup(file: Path, data: Path, as_json: bool) -> None:
     Backups are for the loss of all replicas at once; against the loss of some the others are there. What happened after
     the backup is forgotten by an import: effects that left after it leave again, unless their sink refuses the key.
     """
-    _exported(care.backup, file, data, as_json)
+    _exported(maintenance.backup, file, data, as_json)
 
 
 def _exported(make: Callable[[Path, Path], Facts], file: Path, data: Path, as_json: bool) -> None:
@@ -160,7 +160,7 @@ def import_(file: Path, data: Path, agent: str, name: str, renew: bool, as_json:
     The replica that is started with --new is the first voter of a new roster. It gets all rights of quotas, too, after
     one window; those of a calendar budget in its next period.
     """
-    facts: dict[str, Any] = care.import_(data, file, agent=agent, replica=name, renew=renew)
+    facts: dict[str, Any] = maintenance.import_(data, file, agent=agent, replica=name, renew=renew)
     lines = [
         f"{facts['entries']} entries of agent {facts['agent']} are in {data}, digest {facts['digest']}",
         f"start it: actonce run ... --name {name} --data {data} --new, and all others with --join, on empty folders",

@@ -11,8 +11,8 @@ import click
 from actonce.cli.client import Client, part
 from actonce.cli.options import asking
 from actonce.cli.show import print_json, print_rows
-from actonce.errors import ConfigError
-from actonce.reports.reporting import moment
+from actonce.core.errors import ConfigError
+from actonce.engine.status.reporting import moment
 
 
 @click.group(epilog="Example: actonce memory ls; actonce memory get mood; actonce memory history mood")

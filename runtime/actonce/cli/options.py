@@ -10,8 +10,8 @@ from typing import Any
 
 import click
 
-from actonce.errors import ConfigError
-from actonce.naming import trim_secret
+from actonce.core.errors import ConfigError
+from actonce.core.naming import trim_secret
 
 DEFAULT_AT = "127.0.0.1:7420"
 

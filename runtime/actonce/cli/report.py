@@ -11,7 +11,7 @@ import click
 from actonce.cli.client import Client
 from actonce.cli.options import asking
 from actonce.cli.show import cell, print_lines
-from actonce.reports.heal import SECTIONS, canonical, counts
+from actonce.engine.status.partition_report import SECTIONS, canonical, counts
 
 
 @click.command(epilog="Example: actonce report --json | sha256sum   # the same on every replica that has synced")

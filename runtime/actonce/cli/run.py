@@ -14,14 +14,14 @@ from actonce.cli.options import read_secret, secret_option
 from actonce.cli.screen import Screen, make_screen
 from actonce.cli.stopping import Stop
 from actonce.cli.watching import watch, watch_leaving
-from actonce.declare.agent import Agent
-from actonce.declare.loading import load_agent
-from actonce.edge.ending import end_within
-from actonce.errors import ActonceError
-from actonce.naming import parse_duration_s
-from actonce.placement import Traits
-from actonce.replica import DEFAULT_LISTEN, Replica
-from actonce.settings import LAN, PRESETS
+from actonce.core.errors import ActonceError
+from actonce.core.naming import parse_duration_s
+from actonce.core.placement import Traits
+from actonce.core.settings import LAN, PRESETS
+from actonce.model.agent import Agent
+from actonce.model.loading import load_agent
+from actonce.server.process_exit import end_within
+from actonce.server.replica import DEFAULT_LISTEN, Replica
 
 THREADS_S = 5.0
 """How long threads of the agent may go on when its replica has ended."""

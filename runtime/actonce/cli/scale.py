@@ -7,11 +7,11 @@ from pathlib import Path
 
 import click
 
-from actonce.bench import scale as scales
-from actonce.bench.plot import check_plot, plot_scale
-from actonce.bench.scale import Scale
 from actonce.cli.failure import Failure
 from actonce.cli.show import on_terminal, print_json, print_lines, print_rendered, table
+from actonce.lab.bench import scale as scales
+from actonce.lab.bench.plot import check_plot, plot_scale
+from actonce.lab.bench.scale import Scale
 
 
 def _read_sizes(context: click.Context, parameter: click.Parameter, text: str) -> list[int]:

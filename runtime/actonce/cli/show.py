@@ -15,7 +15,7 @@ from rich.text import Text
 
 from actonce.cli.client import Client, part
 from actonce.cli.options import asking
-from actonce.reports.reporting import TASK_STATES
+from actonce.engine.status.reporting import TASK_STATES
 
 NOTES = 5
 """Of a replica's notes, the last so many are shown."""

@@ -15,11 +15,11 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from actonce.cli.options import NumberRange
 from actonce.cli.stopping import INTERRUPTED
-from actonce.errors import ConfigError
-from actonce.naming import parse_duration_s
-from actonce.sim.batch import REFUSED, Order, Summary, run_batch
-from actonce.sim.checkers import MISSING, UNDONE
-from actonce.sim.plan import Mix
+from actonce.core.errors import ConfigError
+from actonce.core.naming import parse_duration_s
+from actonce.lab.sim.batch import REFUSED, Order, Summary, run_batch
+from actonce.lab.sim.checkers import MISSING, UNDONE
+from actonce.lab.sim.plan import Mix
 
 SHOWN_MAX = 5
 FAILED = "failed "

@@ -13,7 +13,7 @@ from actonce.cli.client import BrokenOff, Client
 from actonce.cli.failure import Failure
 from actonce.cli.options import NumberRange, asking
 from actonce.cli.show import cell, print_json
-from actonce.errors import ActonceError
+from actonce.core.errors import ActonceError
 from actonce.tasks.inbox import NO_KEY
 
 ONE_WAIT_S = 30.0

@@ -12,10 +12,10 @@ import anyio
 
 from actonce.cli.screen import Screen
 from actonce.cli.stopping import Stop
-from actonce.engine import Engine
-from actonce.errors import ActonceError, ConfigError
-from actonce.replica import Replica
-from actonce.reports import heal, reporting, troubles
+from actonce.core.errors import ActonceError, ConfigError
+from actonce.engine.engine import Engine
+from actonce.engine.status import health, partition_report, reporting
+from actonce.server.replica import Replica
 
 LOOK_S = 0.5
 """Between two looks at the replica, and two refreshes of the table."""
@@ -68,7 +68,7 @@ async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, .
             view=reporting.view_facts(membership.view),
             degraded=reporting.degraded(engine),
             linked=bool(engine.gossip.lines or engine.spread.lines),
-            denials=dict(troubles.denials(engine)),
+            denials=dict(health.denials(engine)),
             patient=engine.views.patient,
             status=reporting.status(engine) if screen.wants_status else None,
             disputed=disputed,
@@ -95,9 +95,9 @@ async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, .
 
 
 def _report(engine: Engine) -> tuple[str, dict[str, int]] | None:
-    found = heal.report(engine.ledger.state)
-    words = heal.summary(found)
-    return (words, heal.counts(found)) if words is not None else None
+    found = partition_report.report(engine.ledger.state)
+    words = partition_report.summary(found)
+    return (words, partition_report.counts(found)) if words is not None else None
 
 
 async def _pause(wait_s: float, stop: Stop) -> None:

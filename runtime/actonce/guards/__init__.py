@@ -1,1 +1,1 @@
-"""What a replica needs beside its claim before it acts: nothing, a majority of the voters, or a lock service."""
+"""What a replica needs beside its claim before it acts: nothing, a majority or a lock service."""

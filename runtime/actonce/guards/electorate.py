@@ -12,14 +12,14 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-from actonce.document.ledger import Ledger
-from actonce.errors import RosterRefused
+from actonce.core.errors import RosterRefused
+from actonce.core.world import World, nothing
 from actonce.guards import roster
 from actonce.guards.roster import BALLOT_MAX, NO_BALLOT, Ballot, Step, Version, Voter
+from actonce.mesh.catch_up import Settled
 from actonce.mesh.membership import Membership
 from actonce.mesh.peers import Peer
-from actonce.mesh.settling import Settled
-from actonce.world import World, nothing
+from actonce.storage.ledger import Ledger
 from actonce_crdt import VOTERS_MAX, Roster
 
 BALLOT_WAIT_LEASES = 1.0

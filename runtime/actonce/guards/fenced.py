@@ -20,17 +20,17 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 
-from actonce.declare.agent import Agent
-from actonce.document.ledger import Ledger
+from actonce.core.lock_service import RETENTION_S_MIN
+from actonce.core.ownership import Member
+from actonce.core.settings import Settings
+from actonce.core.world import World
 from actonce.guards.guard import Granted
 from actonce.guards.lock_session import LockSession
 from actonce.guards.task_locks import Hold, TaskLocks
-from actonce.locks.service import RETENTION_S_MIN
 from actonce.mesh.membership import Membership
-from actonce.ownership import Member
-from actonce.running import Run
-from actonce.settings import Settings
-from actonce.world import World
+from actonce.model.agent import Agent
+from actonce.model.run import Run
+from actonce.storage.ledger import Ledger
 from actonce_crdt import Claim, TaskState
 
 REQUESTS_MAX = 16

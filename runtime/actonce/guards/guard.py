@@ -10,9 +10,9 @@ import math
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
-from actonce.declare.agent import Agent
-from actonce.ownership import Member
-from actonce.running import Run
+from actonce.core.ownership import Member
+from actonce.model.agent import Agent
+from actonce.model.run import Run
 from actonce_crdt import Claim, TaskState
 
 Granted = Callable[[str, int, int], None]

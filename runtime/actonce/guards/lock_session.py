@@ -13,10 +13,10 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from actonce.locks.records import SessionRecord, decode, encode, session_key
-from actonce.locks.service import LockConflict, LockError, LockRefused, LockUnreachable, Register
-from actonce.settings import Settings
-from actonce.world import Locks, World
+from actonce.core.lock_records import SessionRecord, decode, encode, session_key
+from actonce.core.lock_service import LockConflict, LockError, LockRefused, LockUnreachable, Register
+from actonce.core.settings import Settings
+from actonce.core.world import Locks, World
 
 RETRY_S = 0.5
 """Between two tries to reach the service."""

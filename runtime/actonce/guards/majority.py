@@ -17,15 +17,15 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 
-from actonce.document.ledger import Ledger
+from actonce.core.ownership import Member
+from actonce.core.world import World, nothing
 from actonce.guards.electorate import Electorate
 from actonce.guards.guard import Granted
 from actonce.guards.roster import Version, Voter
 from actonce.guards.voting import Voting, holder, released, void_epoch
 from actonce.mesh.membership import Membership
-from actonce.ownership import Member
-from actonce.running import Run
-from actonce.world import World, nothing
+from actonce.model.run import Run
+from actonce.storage.ledger import Ledger
 from actonce_crdt import Claim, Grant, Release, TaskState
 
 Observer = Callable[[str, str, int], None]

@@ -12,11 +12,11 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
+from actonce.core.lock_records import TaskRecord, amended, decode, encode, member_of, reader, taken, task_key, token_of
+from actonce.core.lock_service import LockConflict, LockError, LockRefused, LockUnreachable, Register
+from actonce.core.ownership import Member
+from actonce.core.world import Locks, World
 from actonce.guards.lock_session import Lease, LockSession
-from actonce.locks.records import TaskRecord, amended, decode, encode, member_of, reader, taken, task_key, token_of
-from actonce.locks.service import LockConflict, LockError, LockRefused, LockUnreachable, Register
-from actonce.ownership import Member
-from actonce.world import Locks, World
 
 Then = Callable[[], None]
 OnRead = Callable[[Register | None], None]

@@ -14,11 +14,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from actonce.document.ledger import Ledger
+from actonce.core.ownership import Member
+from actonce.core.world import World
 from actonce.guards.electorate import Electorate
 from actonce.mesh.membership import Membership
-from actonce.ownership import Member
-from actonce.world import World
+from actonce.storage.ledger import Ledger
 from actonce_crdt import Grant, TaskState
 
 

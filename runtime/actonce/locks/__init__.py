@@ -1,9 +1,8 @@
 """Lock services that the user runs already, behind one small protocol: see `service`, and runtime/docs/guards.md."""
 
-from actonce.errors import ConfigError
-from actonce.locks.address import LockAddress, parse_lock_url
-from actonce.locks.etcd import EtcdLocks
-from actonce.locks.service import (
+from actonce.core.errors import ConfigError
+from actonce.core.lock_address import LockAddress, parse_lock_url
+from actonce.core.lock_service import (
     LockConflict,
     LockError,
     LockRefused,
@@ -11,6 +10,7 @@ from actonce.locks.service import (
     LockUnreachable,
     Register,
 )
+from actonce.locks.etcd import EtcdLocks
 
 __all__ = [
     "LockAddress",

@@ -18,8 +18,8 @@ from typing import Any, Protocol, TypeVar
 import anyio
 import pytest
 
-from actonce.locks.records import session_key, task_key
-from actonce.locks.service import REQUEST_S, LockConflict, LockService, LockUnreachable, Register
+from actonce.core.lock_records import session_key, task_key
+from actonce.core.lock_service import REQUEST_S, LockConflict, LockService, LockUnreachable, Register
 
 __all__ = ["LockBench", "LockContract", "put_until"]
 

@@ -16,9 +16,8 @@ from typing import Any
 import anyio
 import httpx
 
-from actonce.locks.address import LockAddress
-from actonce.locks.reasons import told
-from actonce.locks.service import (
+from actonce.core.lock_address import LockAddress
+from actonce.core.lock_service import (
     REQUEST_S,
     RETENTION_S,
     LockConflict,
@@ -26,6 +25,7 @@ from actonce.locks.service import (
     LockUnreachable,
     Register,
 )
+from actonce.locks.reasons import told
 
 RETENTION_LEASE_RENEWED_S = 3_600.0
 """How long new keys are hung on one etcd lease before the next one is asked for."""

@@ -22,9 +22,8 @@ from nats.js import JetStreamContext
 from nats.js.api import KeyValueConfig, StorageType, StreamConfig
 from nats.js.errors import APIError, NotFoundError
 
-from actonce.locks.address import LockAddress
-from actonce.locks.reasons import told
-from actonce.locks.service import (
+from actonce.core.lock_address import LockAddress
+from actonce.core.lock_service import (
     REQUEST_S,
     RETENTION_S,
     RETENTION_S_MIN,
@@ -33,6 +32,7 @@ from actonce.locks.service import (
     LockUnreachable,
     Register,
 )
+from actonce.locks.reasons import told
 
 NO_JETSTREAM = "JetStream does not answer: it is still starting, or it is off (nats-server -js)"
 WRONG_LAST_SEQUENCE = (10071, 10164)

@@ -1,1 +1,1 @@
-"""What replicas know of each other, and how they tell each other all else."""
+"""Membership, gossip, anti-entropy and log compaction."""

@@ -13,21 +13,21 @@ import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
-from actonce.document.ledger import Ledger
-from actonce.document.texts import Texts
-from actonce.errors import ActonceError, MessageInvalid, ReplicaFailed
-from actonce.mesh.about import About
-from actonce.mesh.comparing import Comparing
-from actonce.mesh.discovered import Discovered
-from actonce.mesh.lines import Line, brief, frames
+from actonce.core.errors import ActonceError, MessageInvalid, ReplicaFailed
+from actonce.core.ownership import Member
+from actonce.core.settings import Settings
+from actonce.core.world import World
+from actonce.mesh.anti_entropy import AntiEntropy
+from actonce.mesh.discovery import Discovery
 from actonce.mesh.membership import Membership
+from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.peers import Peer, refusing
+from actonce.mesh.session import PeerSession, brief, frames
 from actonce.mesh.state_transfer import StateTransfer
-from actonce.mesh.texting import Texting
-from actonce.ownership import Member
-from actonce.settings import Settings
-from actonce.wire.compare_messages import Rows, Sums
-from actonce.wire.messages import (
+from actonce.mesh.text_sync import TextSync
+from actonce.mesh.texts import Texts
+from actonce.mesh.wire.anti_entropy_messages import Rows, Sums
+from actonce.mesh.wire.messages import (
     BEAT_DIGEST_BYTES,
     Ack,
     Announce,
@@ -43,8 +43,8 @@ from actonce.wire.messages import (
     TextDigest,
     Want,
 )
-from actonce.wire.transfer_messages import Offer, Part, Take
-from actonce.world import World
+from actonce.mesh.wire.transfer_messages import Offer, Part, Take
+from actonce.storage.ledger import Ledger
 from actonce_crdt import DocumentPoisoned, UpdateGap, UpdateInvalid
 from actonce_transports import End, Identity, Link, Reach
 
@@ -56,7 +56,7 @@ class Gossip:
         self,
         world: World,
         settings: Settings,
-        about: About,
+        about: PeerMetadata,
         ledger: Ledger,
         membership: Membership,
         texts: Texts,
@@ -66,7 +66,7 @@ class Gossip:
         crowded: Callable[[], Iterable[str]],
         on_word: Callable[[], None],
         on_contact: Callable[[], None],
-        on_ended: Callable[[About, str], None],
+        on_ended: Callable[[PeerMetadata, str], None],
         on_denied: Callable[[str, str], None],
         on_failed: Callable[[ActonceError], None],
         on_want: Callable[[str, Want], None],
@@ -79,7 +79,7 @@ class Gossip:
             crowded: kinds of which we begin no more for now.
             on_word: somebody announced a view, perhaps one without us.
             on_contact: something came that may let us act.
-            on_ended: the link of this replica (its `About`, its name) was read to its end.
+            on_ended: the link of this replica (its `PeerMetadata`, its name) was read to its end.
             on_denied: a peer at this address refused us for this reason.
             on_failed: the replica must be started again: its document is unusable, or it is an older copy of itself.
             on_want: the replica of this name says what it needs of limited resources.
@@ -91,17 +91,17 @@ class Gossip:
         """Heartbeats for which there was no link to a replica in play."""
         self._on_contact, self._on_ended, self._on_denied = on_contact, on_ended, on_denied
         self._on_failed, self._on_want, self._note = on_failed, on_want, note
-        self.lines: dict[str, Line] = {}
+        self.lines: dict[str, PeerSession] = {}
         self.counts: Counter[str] = Counter()
         """Traffic since the start: frames and bytes sent, updates refused, gaps, asks, overflows."""
         self._acks: dict[str, None] = {}
-        self.discovered = Discovered(world, membership, about.address)
+        self.discovered = Discovery(world, membership, about.address)
         self._kept: dict[int, int] = {}
         self.transfer = StateTransfer(
             *(world, settings, ledger), send=self._send, refuse=self._refuse, arrived=self._arrived, note=note
         )
-        self.comparing = Comparing(world, settings, ledger, self.transfer, self._stated)
-        self.texting = Texting(world, settings, ledger, texts, self.transfer)
+        self.anti_entropy = AntiEntropy(world, settings, ledger, self.transfer, self._stated)
+        self.text_sync = TextSync(world, settings, ledger, texts, self.transfer)
         self.mutes: Callable[[Member], bool] = lambda member: False
         """Whose heartbeats must not be answered for the moment: see `Voting.mutes`."""
 
@@ -120,7 +120,7 @@ class Gossip:
 
     def link_up(self, link: Link) -> None:
         """A new link, perhaps in place of an old one: say who we hold to be live, and ask for all that we lack."""
-        line = Line(self._world, link, About.of(link), self.counts, self._is_live)
+        line = PeerSession(self._world, link, PeerMetadata.of(link), self.counts, self._is_live)
         known = self._membership.peers.get(link.peer.name)
         if known is not None and known.member.incarnation > line.about.incarnation:
             link.close()  # it was on its way when its process ended; the next one is here already
@@ -135,12 +135,12 @@ class Gossip:
         self._announce(line, self._world.now())
         self._send_heartbeat(line)
         self.ask(link.peer.name)
-        self.texting.link_up(line)
+        self.text_sync.link_up(line)
 
-    def _is_live(self, line: Line) -> bool:
+    def _is_live(self, line: PeerSession) -> bool:
         return self.lines.get(line.name) is line
 
-    def _send(self, line: Line, message: Message) -> bool:
+    def _send(self, line: PeerSession, message: Message) -> bool:
         return self._is_live(line) and line.send(message)
 
     def link_down(self, link: Link, end: End) -> None:
@@ -150,12 +150,12 @@ class Gossip:
         if line is None or line.link is not link:
             return
         del self.lines[name]
-        self.comparing.link_down(line)
-        self.texting.link_down(line)
+        self.anti_entropy.link_down(line)
+        self.text_sync.link_down(line)
         self._membership.lost(name, ended=end is End.EOF)
         if end in (End.EOF, End.LOST):  # the latter, too, when a relay has lost it: only a proof counts then
             # Not the address at which we see it: a router that refuses connections there proves nothing.
-            self._on_ended(About.decode(link.peer.about), name)
+            self._on_ended(PeerMetadata.decode(link.peer.about), name)
 
     def dial_failed(self, address: str, reach: Reach, reason: str) -> None:
         """Only a denial needs the user; the rest is tried again by the transport."""
@@ -182,13 +182,13 @@ class Gossip:
         else:
             self._take(link.peer.name, line, message)
 
-    def _take(self, name: str, line: Line, message: Message) -> None:
+    def _take(self, name: str, line: PeerSession, message: Message) -> None:
         membership, now = self._membership, self._world.now()
         match message:
             case Heartbeat():
                 peer = membership.hear(name)
                 first, answered = peer.their_sent == -math.inf, peer.echoed
-                peer.unsaid = self.comparing.heard(line, message.basis, message.first)
+                peer.unsaid = self.anti_entropy.heard(line, message.basis, message.first)
                 if peer.unsaid and not message.basis and not line.missed:
                     line.missed, line.asked_at = True, -math.inf  # at once: nobody may act meanwhile
                     self.ask(name)
@@ -212,10 +212,10 @@ class Gossip:
                 self._integrate(name, line, update, text)
             case TextAsk(state_vector):
                 membership.hear(name)
-                self.texting.answer(line, state_vector)
+                self.text_sync.answer(line, state_vector)
             case TextDigest(digest):
                 membership.hear(name)
-                self.texting.digest(line, digest)
+                self.text_sync.digest(line, digest)
             case Ack(clock):
                 peer = membership.hear(name)
                 peer.has_read({self._about.client: clock}, self._ledger.reach, now)
@@ -232,7 +232,7 @@ class Gossip:
                 self.transfer.take(line, message)
             case Sums() | Rows():
                 membership.hear(name)
-                self.comparing.take(line, message)
+                self.anti_entropy.take(line, message)
             case Bye():
                 membership.died(membership.hear(name).member, "it said goodbye")
                 self._on_contact()
@@ -256,7 +256,7 @@ class Gossip:
 
     def push(self, update: bytes) -> None:
         """Send an update, which is on disk, to every linked peer. A peer with a full queue will ask for it."""
-        parts = frames(brief(self.texting.texts.message(update), self._about.client))
+        parts = frames(brief(self.text_sync.texts.message(update), self._about.client))
         for line in self.lines.values():
             line.send_frames(parts)
 
@@ -266,24 +266,24 @@ class Gossip:
         if now - line.asked_at >= self._settings.ask_again_s and not self.transfer.busy:
             line.asked_at = now
             self.counts["asks"] += 1
-            self.comparing.ask(line)
+            self.anti_entropy.ask(line)
 
-    def _arrived(self, line: Line, message: Message) -> None:
+    def _arrived(self, line: PeerSession, message: Message) -> None:
         self._take(line.name, line, message)
         for other in list(self.lines.values()):
             other.asked_at = -math.inf  # what was written meanwhile
             self.ask(other.name)
 
-    def _stated(self, line: Line, equal: dict[int, int], rest: Mapping[int, int]) -> None:
+    def _stated(self, line: PeerSession, equal: dict[int, int], rest: Mapping[int, int]) -> None:
         peer = self._membership.hear(line.name)
-        peer.unsaid = self.comparing.owes(line)
+        peer.unsaid = self.anti_entropy.owes(line)
         peer.stated(equal, rest, self._ledger.reach, self._world.now())
         self._has_read(peer)
 
-    def _integrate(self, name: str, line: Line, update: bytes, text: bytes = b"") -> None:
+    def _integrate(self, name: str, line: PeerSession, update: bytes, text: bytes = b"") -> None:
         try:
             if text:
-                self.texting.texts.integrate(update, text)
+                self.text_sync.texts.integrate(update, text)
             else:
                 self._ledger.integrate(update)
         except UpdateGap:
@@ -291,7 +291,7 @@ class Gossip:
             if not line.receiving:  # else what is missing is just coming in
                 self.ask(name)
             if text:
-                self.texting.ask(line)
+                self.text_sync.ask(line)
             return
         except UpdateInvalid as error:
             self._refuse(line, str(error))
@@ -329,7 +329,7 @@ class Gossip:
             if missed and now - line.announced_at >= self._settings.ask_again_s:
                 self._announce(line, now)  # a relay may have died with it
             self._send_heartbeat(line)
-            self.texting.beat(line)
+            self.text_sync.beat(line)
             lags = now - peer.behind_since >= self._settings.ask_again_s or self._diverged(name)
             if lags and not line.receiving:
                 self.ask(name)
@@ -356,7 +356,7 @@ class Gossip:
             self._announce(line, self._world.now())
             self._send_heartbeat(line)
 
-    def _announce(self, line: Line, now: float) -> bool:
+    def _announce(self, line: PeerSession, now: float) -> bool:
         line.announced_at = now if line.send(self._announcement(line)) else -math.inf
         return line.announced_at == now
 
@@ -365,7 +365,7 @@ class Gossip:
         for line in list(self.lines.values()):
             line.send(word)
 
-    def _announcement(self, to: Line) -> Announce:
+    def _announcement(self, to: PeerSession) -> Announce:
         addresses = tuple(sorted({line.about.address for line in self.lines.values() if line is not to} - {""}))
         membership = self._membership
         settled, accused = membership.settled_durably, membership.accused
@@ -373,10 +373,10 @@ class Gossip:
             *(membership.announced, settled, membership.leaving, membership.vouches and settled, accused, addresses)
         )
 
-    def _send_heartbeat(self, line: Line) -> None:
+    def _send_heartbeat(self, line: PeerSession) -> None:
         if line.announced_at == -math.inf and not self._announce(line, self._world.now()):
             return  # the queue is full: nothing may count under what we said before
-        news, basis, first = self.comparing.news(line)
+        news, basis, first = self.anti_entropy.news(line)
         peer = self._membership.peers[line.link.peer.name]
         beat = Heartbeat(
             self._world.now(),
@@ -391,9 +391,9 @@ class Gossip:
             *(basis, first, tuple(sorted(self._crowded()))),
         )
         if line.send(beat):
-            self.comparing.told(line, news)
+            self.anti_entropy.told(line, news)
 
-    def _refuse(self, line: Line, reason: str) -> None:
+    def _refuse(self, line: PeerSession, reason: str) -> None:
         """Bytes that no correct replica sends: count, say so, and drop the link. Anti-entropy starts over."""
         self.counts["refused"] += 1
         self._note(f"refused a message of {line.link.peer.name}: {reason}")

@@ -14,13 +14,13 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 
+from actonce.core.ownership import Member, View, in_play, required
+from actonce.core.settings import Settings
 from actonce.mesh import suspicion
-from actonce.mesh.about import About
+from actonce.mesh.catch_up import Settled, Waited, first_members, may_have_acted_alone, newcomers, try_settle
+from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.peers import Peer
-from actonce.mesh.settling import Settled, Waited, first_members, may_have_acted_alone, newcomers, try_settle
-from actonce.ownership import Member, View, in_play, required
-from actonce.settings import Settings
-from actonce.wire.messages import Announce, Heartbeat
+from actonce.mesh.wire.messages import Announce, Heartbeat
 
 HEARD_NUMBER_MAX = 2**39
 """A faulty peer that announces a higher number must not drive ours, or our epochs, beyond what others accept."""
@@ -80,7 +80,7 @@ class Membership:
 
     # What others say
 
-    def met(self, name: str, about: About) -> None:
+    def met(self, name: str, about: PeerMetadata) -> None:
         """A link to `name` came up. A later incarnation proves that the earlier one ended (it held the journal)."""
         member = Member(name, about.incarnation, about.traits)
         peer = self.peers.get(name)

@@ -9,9 +9,9 @@ import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from actonce.mesh.about import About
-from actonce.ownership import Member, View
-from actonce.wire.messages import Announce, Heartbeat
+from actonce.core.ownership import Member, View
+from actonce.mesh.peer_metadata import PeerMetadata
+from actonce.mesh.wire.messages import Announce, Heartbeat
 from actonce_crdt.updates import DEFAULT_LIMITS
 
 READ_MAX = DEFAULT_LIMITS.known_clients_max
@@ -26,7 +26,7 @@ class Peer:
     """Mutable record of one incarnation of one other replica. All times are seconds on our own clock."""
 
     member: Member
-    about: About | None = None
+    about: PeerMetadata | None = None
     """None while it is known only from somebody's view."""
     earlier: tuple[Member, ...] = ()
     """The latest of its name that we met before it, with the same journal."""
@@ -175,7 +175,7 @@ class Peer:
         self.behind.clear()
         self.behind_since, self.unsaid = math.inf, False
 
-    def bars(self, about: About, *, live: bool) -> str | None:
+    def bars(self, about: PeerMetadata, *, live: bool) -> str | None:
         """Why another process may not link under its name, as a sentence for whoever started that one.
 
         Args:

@@ -22,10 +22,10 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from actonce.errors import MessageInvalid
-from actonce.settings import Settings
-from actonce.wire.envelopes import Envelope, Kind, is_envelope, open_envelope, seal
-from actonce.world import World
+from actonce.core.errors import MessageInvalid
+from actonce.core.settings import Settings
+from actonce.core.world import World
+from actonce.mesh.wire.envelopes import Envelope, Kind, is_envelope, open_envelope, seal
 from actonce_transports import FRAME_BYTES_MAX, End, Identity, Link, Reach, Receiver
 
 TRIES_TO_RETURN = 2

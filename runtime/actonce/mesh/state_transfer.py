@@ -25,14 +25,14 @@ import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from actonce.document.ledger import Ledger
-from actonce.errors import MessageInvalid
-from actonce.mesh.lines import CHUNK_BYTES, Line, decode_large
-from actonce.settings import Settings
-from actonce.wire.messages import Edit, Message, Push, encode
-from actonce.wire.said import DIGEST_BYTES
-from actonce.wire.transfer_messages import Offer, Part, Take, TransferMessage
-from actonce.world import World
+from actonce.core.errors import MessageInvalid
+from actonce.core.settings import Settings
+from actonce.core.world import World
+from actonce.mesh.session import CHUNK_BYTES, PeerSession, decode_large
+from actonce.mesh.wire.base import DIGEST_BYTES
+from actonce.mesh.wire.messages import Edit, Message, Push, encode
+from actonce.mesh.wire.transfer_messages import Offer, Part, Take, TransferMessage
+from actonce.storage.ledger import Ledger
 from actonce_crdt import StateVectorInvalid, parse_state_vector
 
 OFFER_BYTES_MIN = 256 * 1024
@@ -76,7 +76,7 @@ class _Kept:
 class _Coming:
     """What we take."""
 
-    line: Line
+    line: PeerSession
     digest: bytes
     size: int
     heard: float
@@ -98,9 +98,9 @@ class StateTransfer:
         settings: Settings,
         ledger: Ledger,
         *,
-        send: Callable[[Line, Message], bool],
-        refuse: Callable[[Line, str], None],
-        arrived: Callable[[Line, Message], None],
+        send: Callable[[PeerSession, Message], bool],
+        refuse: Callable[[PeerSession, str], None],
+        arrived: Callable[[PeerSession, Message], None],
         note: Callable[[str], None],
     ) -> None:
         """
@@ -121,7 +121,7 @@ class StateTransfer:
 
     # What we give
 
-    def asked(self, line: Line, state_vector: bytes) -> None:
+    def asked(self, line: PeerSession, state_vector: bytes) -> None:
         """A peer asks for all that a replica with this state vector lacks."""
         try:
             theirs = parse_state_vector(state_vector)
@@ -131,7 +131,7 @@ class StateTransfer:
         if not self.repeats(line, Push):
             self._ledger.difference(theirs, lambda difference: self.give(line, Push(difference)))
 
-    def repeats(self, line: Line, kind: type[Push | Edit]) -> bool:
+    def repeats(self, line: PeerSession, kind: type[Push | Edit]) -> bool:
         """Whether the answer to an earlier question is on its way still, or is offered once more."""
         if line.backlog:
             return True
@@ -142,7 +142,7 @@ class StateTransfer:
         self.send(line, Offer(kept.digest, len(kept.data)))
         return True
 
-    def give(self, line: Line, message: Push | Edit) -> None:
+    def give(self, line: PeerSession, message: Push | Edit) -> None:
         """Answer: at once, or with an offer. An earlier one stands, unless much less is missing by now: on a slow link
         the next question is here before the word that the first answer is taken."""
         size, key = sum(map(len, _bytes_of(message))), (line.about.client, type(message))
@@ -169,7 +169,7 @@ class StateTransfer:
         else:
             del self._kept[key]
 
-    def _send_parts(self, line: Line, wanted: Take) -> None:
+    def _send_parts(self, line: PeerSession, wanted: Take) -> None:
         for key, kept in list(self._kept.items()):
             if key[0] != line.about.client or kept.digest != wanted.digest:
                 continue
@@ -193,7 +193,7 @@ class StateTransfer:
     def _goes_on(self, coming: _Coming) -> bool:
         return self._world.now() - coming.heard < self._stall_s and coming.line.is_live(coming.line)
 
-    def take(self, line: Line, message: TransferMessage) -> None:
+    def take(self, line: PeerSession, message: TransferMessage) -> None:
         """A peer offers, takes or sends."""
         match message:
             case Offer(digest, size):
@@ -203,7 +203,7 @@ class StateTransfer:
             case Part(digest, offset, data):
                 self._part(line, digest, offset, data)
 
-    def _offered(self, line: Line, digest: bytes, size: int) -> None:
+    def _offered(self, line: PeerSession, digest: bytes, size: int) -> None:
         coming, now = self._coming.get(digest), self._world.now()
         if digest in self._over:
             del self._over[digest]
@@ -243,7 +243,7 @@ class StateTransfer:
         coming.asked_at, coming.until = self._world.now(), min(len(coming.data) + coming.count, coming.size)
         self.send(coming.line, Take(coming.digest, len(coming.data), coming.until - len(coming.data)))
 
-    def _part(self, line: Line, digest: bytes, offset: int, data: bytes) -> None:
+    def _part(self, line: PeerSession, digest: bytes, offset: int, data: bytes) -> None:
         coming, now = self._coming.get(digest), self._world.now()
         if coming is None or offset != len(coming.data):
             return  # of an offer that was left for another one

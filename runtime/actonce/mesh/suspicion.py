@@ -24,9 +24,9 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 
+from actonce.core.ownership import Member
+from actonce.core.settings import Settings
 from actonce.mesh.peers import Peer
-from actonce.ownership import Member
-from actonce.settings import Settings
 
 STEADY_S = 30.0
 """A member that stayed this long is not flapping when it is removed again."""

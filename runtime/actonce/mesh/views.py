@@ -5,16 +5,16 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-from actonce.errors import ActonceError, NameTaken
-from actonce.journal import Row
-from actonce.mesh.about import LATER, About
-from actonce.mesh.deaths import Deaths
+from actonce.core.errors import ActonceError, NameTaken
+from actonce.core.journal import Row
+from actonce.core.ownership import Member, View
+from actonce.core.world import World
+from actonce.mesh.death_proof import DeathProver
 from actonce.mesh.gossip import Gossip
 from actonce.mesh.membership import Membership
-from actonce.ownership import Member, View
-from actonce.running import Gate
-from actonce.wire.messages import pack_view
-from actonce.world import World
+from actonce.mesh.peer_metadata import LATER, PeerMetadata
+from actonce.mesh.wire.messages import pack_view
+from actonce.model.run import Gate
 
 ELSEWHERE = ("this is agent ", "a follower: ")
 """How somebody refuses us who does not act for our agent."""
@@ -36,7 +36,7 @@ class Views:
     ) -> None:
         self._world, self._membership, self._gossip, self._gate = world, membership, gossip, gate
         self._wake, self._note, self._fail = wake, note, fail
-        self._deaths = Deaths(world, is_back=self._is_linked, on_proof=self._proved, on_refused=self._refused)
+        self._deaths = DeathProver(world, is_back=self._is_linked, on_proof=self._proved, on_refused=self._refused)
         self.patient = False
         """Whether our name may be taken by our own predecessor, whose journal was another one."""
         self.denials: dict[str, str] = {}
@@ -73,7 +73,7 @@ class Views:
         self._gossip.announce()
         self._wake()
 
-    def ended(self, about: About, name: str) -> None:
+    def ended(self, about: PeerMetadata, name: str) -> None:
         """The link to this replica was read to its end, or lost."""
         self._deaths.ended(about, name)
 

@@ -18,8 +18,8 @@ from typing import Any, Protocol
 import anyio
 import pytest
 
-from actonce.errors import GateClosed, SinkError, SinkRefused, SinkUnknown
-from actonce.sinks.sink import Sink, Stamping
+from actonce.core.errors import GateClosed, SinkError, SinkRefused, SinkUnknown
+from actonce.core.sink import Sink, Stamping
 from actonce_crdt import Json, pack_value
 
 __all__ = ["SinkBench", "SinkContract"]

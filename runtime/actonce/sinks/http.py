@@ -20,8 +20,8 @@ from urllib.parse import quote
 import anyio
 import httpx
 
-from actonce.errors import ConfigError, SinkRefused, SinkUnknown
-from actonce.sinks.complaints import http_date, reset_s
+from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown
+from actonce.core.limit_headers import http_date, reset_s
 from actonce.sinks.http_stream import GateTransport
 from actonce_crdt import CrdtError, Json, pack_value
 

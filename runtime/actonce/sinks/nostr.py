@@ -19,7 +19,7 @@ from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import InvalidURI, WebSocketException
 from websockets.uri import parse_uri
 
-from actonce.errors import ConfigError, SinkRefused, SinkUnknown
+from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown
 from actonce.sinks.http_stream import all_addresses
 from actonce_crdt import Json
 

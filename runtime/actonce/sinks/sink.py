@@ -1,9 +1,4 @@
-"""Where effects go: the seam, and the sinks for files and functions.
-
-A sink does one effect and says how it ended, as exactly as it can: a receipt, `SinkRefused` (surely not done), or
-`SinkUnknown` (perhaps done). What it can do about duplicates it declares in its attributes, and the outbox settles
-doubts by them. Sinks run where handlers run, on the user's event loop, never on the engine's thread.
-"""
+"""Sinks that call a Python function or append to a file."""
 
 from __future__ import annotations
 
@@ -15,68 +10,17 @@ import os
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, TypeVar
 
 import anyio
 import anyio.from_thread
 import anyio.to_thread
 
-from actonce.errors import ConfigError, GateClosed, SinkError, SinkRefused, SinkUnknown
-from actonce.sinks.http import HttpSink
+from actonce.core.errors import ConfigError, GateClosed, SinkError, SinkRefused, SinkUnknown
+from actonce.core.sink import Gate
 from actonce_crdt import Json
 
-__all__ = ["CallableSink", "FileSink", "HttpSink", "Sink"]
-
-Gate = Callable[[], None]
 T = TypeVar("T")
-
-
-class Sink(Protocol):
-    """Does effects, and can perhaps be asked about them."""
-
-    dedupe_window_s: float
-    """How long it refuses a repeated key: 0 never, `math.inf` always."""
-    publish_timeout_s: float
-    """After this long no request of a replica that died can still arrive, or be under way: an "absent" found earlier
-    proves nothing, and no key is repeated earlier."""
-    can_lookup: bool
-
-    async def publish(self, body: Any, key: str, fence: int, gate: Gate) -> Any:
-        """Do the effect; returns its receipt, JSON-like: anything else is remembered as None.
-
-        `gate` is to be called at the last moment before anything leaves, on this event loop, once for each try. What
-        it raises (GateClosed) passes through, and nothing may have been done then. `fence` is
-        that of `Context.fence`.
-
-        Raises:
-            SinkRefused, SinkUnknown: anything else that is raised counts as SinkUnknown.
-        """
-        ...
-
-    async def lookup(self, key: str) -> Any:
-        """The receipt of an effect that was done, None when it was not. Only where `can_lookup`.
-
-        Raises SinkUnknown when that cannot be told now.
-        """
-        ...
-
-    async def aclose(self) -> None:
-        """Let go of connections. Called when the last replica of this program that uses the sink has ended, on its
-        event loop; all sinks together have five seconds, and an error is only reported. No publish or lookup follows,
-        unless such a replica is started again.
-        """
-        ...
-
-
-@runtime_checkable
-class Stamping(Protocol):
-    """A sink whose effects hold the time at which they were first posted: it becomes part of the recorded body, so that
-    whoever sends it again sends the same.
-    """
-
-    def stamped(self, body: Any, wall_s: float) -> Any:
-        """The body, complete. Anything that cannot be completed comes back as it is, to be refused by `publish`."""
-        ...
 
 
 class CallableSink:

@@ -1,1 +1,1 @@
-"""Which tasks are ours, when they may begin, how they run, and how they end."""
+"""Task intake, ownership, claims and execution."""

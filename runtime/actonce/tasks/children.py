@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from hashlib import blake2b
 
-from actonce.errors import GateClosed
-from actonce.running import Run
-from actonce.settings import KEY_BYTES_MAX
+from actonce.core.errors import GateClosed
+from actonce.core.settings import KEY_BYTES_MAX
+from actonce.core.world import nothing
+from actonce.model.run import Run
 from actonce.tasks.executor import Executor
 from actonce.tasks.inbox import Inbox
-from actonce.world import nothing
 from actonce_crdt import Done
 
 

@@ -5,21 +5,21 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Mapping
 
-from actonce.declare.agent import TaskSpec
-from actonce.document.ledger import Ledger
+from actonce.core.ownership import Member, is_first, next_epoch, owner
+from actonce.core.placement import SPREAD
+from actonce.core.world import World
 from actonce.guards.guard import Guards
 from actonce.mesh.membership import Membership
 from actonce.mesh.suspicion import is_out
-from actonce.ownership import Member, is_first, next_epoch, owner
-from actonce.placement import SPREAD
+from actonce.model.agent import TaskSpec
+from actonce.storage.ledger import Ledger
 from actonce.tasks.contenders import Contenders, stand_in_s
+from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.delegation import DELEGATE_PATIENCE_S, is_any_able, is_delegated_to, may_start, pick
 from actonce.tasks.executor import Executor
-from actonce.tasks.looked import Looked
 from actonce.tasks.poison import Poison
 from actonce.tasks.readiness import Readiness, waits
-from actonce.tasks.standing import Standing
-from actonce.world import World
+from actonce.tasks.rescan import RescanTracker
 from actonce_crdt import Claim, TaskState
 
 RETRY_WAIT_S_MAX = 60.0
@@ -43,7 +43,7 @@ class Claims:
         executor: Executor,
         guards: Guards,
         poison: Poison,
-        standing: Standing,
+        standing: ActiveControls,
         kinds: Mapping[str, TaskSpec],
         *,
         on_takeover: Callable[[str, Claim], None],
@@ -59,7 +59,7 @@ class Claims:
         self.open: dict[str, None] = {}
         """Tasks without an outcome, in the order in which they came."""
         self._ready = Readiness(world, self.changed)
-        self._looked = Looked(membership)
+        self._rescan = RescanTracker(membership)
         self._apart: dict[str, None] = {}
         """Ready, but they saw a process die, and so did a task that runs here: see `poison`. Looked at again once that
         has changed."""
@@ -105,7 +105,7 @@ class Claims:
         """It has an outcome, or was forgotten."""
         for known in (self.open, self._apart, self._given_up, self._granted, self._delegated, self._waited):
             known.pop(task, None)
-        self._looked.drop(task)
+        self._rescan.drop(task)
         self._poison.over(task)
         self._ready.over(task)
 
@@ -149,7 +149,7 @@ class Claims:
         elif delegated:
             self._delegated.setdefault(task, self._world.now() + DELEGATE_PATIENCE_S)
         if has or delegated or task in self._given_up or task in self._granted:
-            self._looked.loosen(task)
+            self._rescan.mark_dirty(task)
         else:
             self._remember(task, state, waits=wait is not None)
 
@@ -158,11 +158,11 @@ class Claims:
         asked = state.task
         spec = self._kinds.get(asked.kind) if asked is not None else None
         if asked is None or asked.after or state.cancel is not None or (spec is not None and spec.guard != "available"):
-            self._looked.loosen(task)
+            self._rescan.mark_dirty(task)
         elif waits:
-            self._looked.waits(task, asked.not_before_ms)
+            self._rescan.waits(task, asked.not_before_ms)
         else:
-            self._looked.sorted(task, asked.not_before_ms)
+            self._rescan.sorted(task, asked.not_before_ms)
 
     @property
     def free(self) -> int:
@@ -195,7 +195,7 @@ class Claims:
     def reordered(self) -> None:
         """Orders have changed: look at everything anew, and begin again what may go on."""
         self._seen_version = -1
-        self._looked.all_stale(self.open)
+        self._rescan.all_stale(self.open)
 
     def hand_on(self, task: str) -> None:
         """By order: what runs here, or waits here for another attempt, is for others to do."""
@@ -225,7 +225,7 @@ class Claims:
         for task in tasks:
             if task in self.open:  # else its handler outlived the task, which may be forgotten by now
                 self._given_up[task] = None  # still ours: if nobody takes it over, nobody ever will
-                self._looked.loosen(task)
+                self._rescan.mark_dirty(task)
         for task, (epoch, _) in list(self._granted.items()):  # voters would wait for us as long as we live
             self._guards.of(self._kind(task)).ended(task, epoch)
         return bool(tasks)
@@ -233,7 +233,7 @@ class Claims:
     @property
     def waits(self) -> bool:
         """A view has changed, or a task has no room yet: another replica may have some."""
-        tasks = self._ready or self._delegated or self._granted or self._apart or self._barred or self._looked.left
+        tasks = self._ready or self._delegated or self._granted or self._apart or self._barred or self._rescan.left
         return self._seen_version != self._membership.version or bool(tasks)
 
     def pump(self) -> None:
@@ -242,9 +242,9 @@ class Claims:
             self._seen_version = self._membership.version
             self._poison.look(self._membership.in_play(), self.open)
             self._executor.serve_due()
-            self._looked.left = self._looked.stale(self.open, self._world.wall() * 1000)
-        self.changed(self._looked.some())
-        if self._looked.left:
+            self._rescan.left = self._rescan.stale(self.open, self._world.wall() * 1000)
+        self.changed(self._rescan.some())
+        if self._rescan.left:
             return  # what was ours may be somebody else's by now
         if ended := [task for task in self._still_here if not self._executor.has(task)]:
             for task in ended:
@@ -287,7 +287,7 @@ class Claims:
                 break
             place = self._ready.pop()
             task = place[2]
-            self._looked.loosen(task)
+            self._rescan.mark_dirty(task)
             kind, state = self._kind(task), self._ledger.state.tasks[task]
             out = self._standing.stands_by
             if self._is_held(kind) and state.cancel is None:  # one that was called off only gets its outcome

@@ -6,11 +6,11 @@ import math
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from actonce.declare.agent import TaskSpec
-from actonce.errors import ConfigError
+from actonce.core.errors import ConfigError
+from actonce.core.ownership import Member
+from actonce.core.placement import Placement, preference, stands_in
 from actonce.mesh.membership import Membership
-from actonce.ownership import Member
-from actonce.placement import Placement, preference, stands_in
+from actonce.model.agent import TaskSpec
 
 
 def declared(membership: Membership, kind: str) -> list[str]:

@@ -18,19 +18,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from actonce.declare.agent import Agent
-from actonce.declare.sources import POLLER
-from actonce.document.ledger import Ledger
-from actonce.errors import NoSuchTarget, NotSettled, PayloadInvalid, WrongState
+from actonce.core.errors import NoSuchTarget, NotSettled, PayloadInvalid, WrongState
+from actonce.core.ownership import Member
+from actonce.core.settings import Settings
+from actonce.core.world import World
 from actonce.mesh.membership import Membership
-from actonce.ownership import Member
-from actonce.running import Gate
-from actonce.settings import Settings
+from actonce.model.agent import Agent
+from actonce.model.run import Gate
+from actonce.model.sources import POLLER
+from actonce.storage.ledger import Ledger
 from actonce.tasks.claims import Claims
+from actonce.tasks.control_state import ActiveControls, Target, describe
 from actonce.tasks.executor import Executor
 from actonce.tasks.inbox import Inbox
-from actonce.tasks.standing import Standing, Target, describe
-from actonce.world import World
 from actonce_crdt import AGENT, MODES, REASON_CHARS_MAX, ControlState, Shut, Switch, kind_target, replica_target
 
 
@@ -73,7 +73,7 @@ class Control:
         executor: Executor,
         claims: Claims,
         inbox: Inbox,
-        standing: Standing,
+        standing: ActiveControls,
         note: Callable[[str], None],
     ) -> None:
         self._world, self._settings, self._agent, self._ledger = world, settings, agent, ledger

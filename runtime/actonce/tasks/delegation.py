@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from actonce.core.ownership import Member, View
 from actonce.mesh.membership import Membership
 from actonce.mesh.peers import Peer
-from actonce.ownership import Member, View
 from actonce_crdt import Claim
 
 DELEGATE_PATIENCE_S = 0.5

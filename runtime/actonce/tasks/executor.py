@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from actonce.declare.agent import Agent, TaskSpec
-from actonce.declare.reclaim import RECLAIM
-from actonce.document.ledger import Ledger
-from actonce.errors import printable
+from actonce.core.errors import printable
+from actonce.core.ownership import Member
+from actonce.core.settings import Settings
+from actonce.core.world import Cancel, World
 from actonce.guards.guard import Guards
-from actonce.ownership import Member
-from actonce.running import Run
-from actonce.settings import Settings
+from actonce.model.agent import Agent, TaskSpec
+from actonce.model.reclaim import RECLAIM
+from actonce.model.run import Run
+from actonce.storage.ledger import Ledger
+from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.poison import APART_S, DEATHS_MAX, WAITED_LONG_S, Poison, must_be_apart
 from actonce.tasks.readiness import failed_before
-from actonce.tasks.standing import Standing
-from actonce.world import Cancel, World
 from actonce_crdt import Done, TaskState, Try, pack_value
 
 ERROR_CHARS_MAX = 2_000
@@ -53,7 +53,7 @@ class Executor:
         ledger: Ledger,
         guards: Guards,
         poison: Poison,
-        standing: Standing,
+        standing: ActiveControls,
         *,
         perform: Callable[[Run], Cancel],
         when_safe: Callable[[Run, Callable[[], None]], None],
@@ -361,7 +361,7 @@ class Executor:
     def _end_waits(self) -> None:
         """If all handlers that are left wait for other tasks, a person, or a sink that wants more time than we have."""
         now, runs = self._world.now(), self.running.values()
-        idle = {run for run in runs if run.rests_until > now + self._settings.drain_s and len(run.doing) == 1}
+        idle = {run for run in runs if run.backoff_until > now + self._settings.drain_s and len(run.doing) == 1}
         if any(run not in idle and (run not in self._parked or run.doing or run.spec.kind == RECLAIM) for run in runs):
             self._waits_until = now + WAITS_S
         elif now >= self._waits_until:

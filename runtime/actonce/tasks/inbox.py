@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from actonce.declare.agent import Agent
-from actonce.document.ledger import Ledger
-from actonce.errors import Draining, KeyReused, PayloadInvalid, PayloadTooLarge, UnknownKind
+from actonce.core.errors import Draining, KeyReused, PayloadInvalid, UnknownKind
+from actonce.core.placement import Way
+from actonce.core.settings import KEY_BYTES_MAX
+from actonce.core.world import World, nothing
 from actonce.mesh.membership import Membership
-from actonce.placement import Way
-from actonce.settings import KEY_BYTES_MAX, PAYLOAD_BYTES_MAX
+from actonce.model.agent import Agent
+from actonce.storage.ledger import Ledger
+from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.readiness import Terms
-from actonce.tasks.standing import Standing
-from actonce.world import World, nothing
-from actonce_crdt import Done, Task, ValueInvalid, pack_value
+from actonce_crdt import Done, Task
 
 CROWD = 100
 """While more wait than this, they are not looked through for each one that comes: the engine does so soon."""
@@ -33,22 +33,6 @@ class Submitted:
 
     task: str
     new: bool
-
-
-def pack_payload(what: str, value: object) -> bytes:
-    """Canonical bytes of a payload, an effect's body or a result; `what` it is, in messages, as "the payload".
-
-    Raises:
-        PayloadInvalid: it is not JSON-like; the message names the place.
-        PayloadTooLarge: it has more than PAYLOAD_BYTES_MAX bytes.
-    """
-    try:
-        packed = pack_value(value, name=what.removeprefix("the ").split()[0])
-    except ValueInvalid as error:
-        raise PayloadInvalid(f"{what} cannot be stored: {error}") from None
-    if len(packed) > PAYLOAD_BYTES_MAX:
-        raise PayloadTooLarge(f"{what} has {len(packed):,} bytes; the limit is {PAYLOAD_BYTES_MAX:,} bytes")
-    return packed
 
 
 def task_id(kind: str, key: object) -> str:
@@ -78,7 +62,9 @@ def check_kind(agent: Agent, kind: object) -> None:
 class Inbox:
     """Submissions that wait to be safe, and callers that wait for outcomes."""
 
-    def __init__(self, world: World, agent: Agent, ledger: Ledger, membership: Membership, standing: Standing) -> None:
+    def __init__(
+        self, world: World, agent: Agent, ledger: Ledger, membership: Membership, standing: ActiveControls
+    ) -> None:
         self._standing = standing
         self._world, self._agent, self._ledger, self._membership = world, agent, ledger, membership
         self._declared = frozenset(agent.tasks)

@@ -24,11 +24,11 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable
 
-from actonce.declare.reclaim import RECLAIM
-from actonce.document.ledger import Ledger
+from actonce.core.ownership import Member
 from actonce.guards.guard import Guards
 from actonce.mesh.membership import Membership
-from actonce.ownership import Member
+from actonce.model.reclaim import RECLAIM
+from actonce.storage.ledger import Ledger
 from actonce_crdt import Claim, Intent, Passed, Step, TaskState, Try
 
 DEATHS_MAX = 3

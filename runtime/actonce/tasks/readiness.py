@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from actonce.errors import ConfigError, PayloadInvalid
-from actonce.naming import parse_duration_s
-from actonce.world import Cancel, World
+from actonce.core.errors import ConfigError, PayloadInvalid
+from actonce.core.naming import parse_duration_s
+from actonce.core.world import Cancel, World
 from actonce_crdt import AFTER_MAX, PRIORITY_MAX, Task, TaskState
 
 STALE_MAX = 1_000

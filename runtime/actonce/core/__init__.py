@@ -1,0 +1,1 @@
+"""Errors, settings, ownership rules and the protocols that all other packages share."""

@@ -1,0 +1,100 @@
+"""One question from any task of the user's loop to the engine, and its answer."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Any, TypeVar
+
+from actonce.core.errors import ActonceError, ReplicaFailed
+from actonce.core.world import HandlerRunner
+
+Answer = TypeVar("Answer")
+ELSEWHERE = (
+    "this is another event loop than the replica's, as asyncio.run() or a run_sync() makes one: from there, "
+    "call it by asyncio.run_coroutine_threadsafe(..., loop)"
+)
+
+
+async def ask(
+    runner: HandlerRunner,
+    call: Callable[[Callable[[Answer], None]], None],
+    unanswered: set[asyncio.Future[Any]] | None = None,
+    limit_s: float | None = None,
+) -> Answer:
+    """Run `call(reply)` on the engine and wait until it, now or later, calls `reply` with the answer.
+
+    An `ActonceError` that `call` raises is raised here. When the caller is cancelled, the answer is dropped.
+
+    Args:
+        unanswered: holds this question while it is open; whoever sets an exception there ends the waiting.
+        limit_s: how long to wait. If somebody blocks the loop for longer, an answer that came meanwhile counts.
+
+    Raises:
+        TimeoutError: no answer within `limit_s`.
+    """
+    loop = asyncio.get_running_loop()
+    if loop is not runner.loop:  # which the answer would not wake
+        raise ReplicaFailed(ELSEWHERE)
+    answered: asyncio.Future[Answer] = loop.create_future()
+
+    def arrive(answer: Answer) -> None:
+        if not answered.done():
+            answered.set_result(answer)
+
+    def refuse(error: Exception) -> None:
+        if not answered.done():
+            answered.set_exception(error)
+
+    def on_engine() -> None:
+        try:
+            call(lambda answer: runner.post(lambda: arrive(answer)))
+        except ActonceError as error:
+            runner.post(partial(refuse, error))
+
+    timer = None
+    if limit_s is not None:  # a turn later than it is due: who blocked the loop may have kept the answer from us
+        timer = loop.call_later(limit_s, lambda: loop.call_soon(refuse, TimeoutError()))
+    if unanswered is not None:
+        unanswered.add(answered)
+        answered.add_done_callback(unanswered.discard)
+    runner.engine(on_engine)
+    try:
+        return await answered
+    finally:
+        if timer is not None:
+            timer.cancel()
+
+
+async def ask_unless(
+    runner: HandlerRunner,
+    call: Callable[[Callable[[Answer], None]], Callable[[], None]],
+    unanswered: set[asyncio.Future[Any]] | None = None,
+    limit_s: float | None = None,
+) -> Answer:
+    """As `ask`, for what may take for ever: if the caller is cancelled, what `call` returned runs on the engine."""
+    stops: list[Callable[[], None]] = []
+
+    def stop() -> None:
+        for one in stops:
+            one()
+
+    try:
+        return await ask(runner, lambda reply: stops.append(call(reply)), unanswered, limit_s)
+    except BaseException:
+        runner.engine(stop)  # after the question, which may be on its way still
+        raise
+
+
+async def wait(
+    runner: HandlerRunner,
+    call: Callable[[Callable[[], None]], None],
+    unanswered: set[asyncio.Future[Any]] | None = None,
+) -> None:
+    """`ask` for an answer without content."""
+
+    def ask_nothing(reply: Callable[[None], None]) -> None:
+        call(lambda: reply(None))
+
+    await ask(runner, ask_nothing, unanswered)

@@ -1,1 +1,0 @@
-"""The edge: where the engine meets the clock, the disk, threads, the event loop and the process table."""

@@ -1,1 +1,0 @@
-"""Effects and steps: written down before and after, and what is done about doubts."""

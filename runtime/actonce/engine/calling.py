@@ -1,0 +1,35 @@
+"""Calls the function that the user declared for a task, and tells where in it an error was raised."""
+
+from __future__ import annotations
+
+import inspect
+import traceback
+from typing import Any
+
+from actonce.engine.context import Context, SyncContext
+from actonce.engine.services import HandlerServices
+from actonce.features.steps.api import inside
+from actonce.model.run import Run
+
+
+async def call_handler(services: HandlerServices, run: Run, context: Context, payload: Any) -> Any:
+    """What the handler of `run` returns: an async one runs here, a plain one in a worker thread.
+
+    A thread cannot be stopped from outside. When its task is taken over it is left alone; the gate is shut for it.
+    """
+    handler = run.spec.handler
+    inside.set("")
+    if not run.spec.is_async:
+        return await services.world.runner.plain(lambda run_async: handler(SyncContext(context, run_async), payload))
+    value = handler(context, payload)
+    return await value if inspect.isawaitable(value) else value  # a decorator may have an answer of its own
+
+
+def trace(error: BaseException) -> str:
+    """Where it was raised, from the handler on: what called that says nothing to its author."""
+    first = found = error.__traceback__
+    while found is not None:
+        if found.tb_frame.f_code.co_filename == __file__:
+            first = found.tb_next or first
+        found = found.tb_next
+    return "".join(traceback.format_exception(type(error), error, first))

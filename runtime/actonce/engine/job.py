@@ -1,0 +1,133 @@
+"""Runs one handler over at the hands and reports how it ended. Never raises, but for cancellation."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+
+import anyio
+
+from actonce.core.errors import ActonceError, PayloadInvalid, PayloadTooLarge, StepsChanged, printable, told
+from actonce.core.payloads import pack_payload
+from actonce.engine.calling import call_handler, trace
+from actonce.engine.context import Context
+from actonce.engine.services import HandlerServices
+from actonce.features.memory.merge_runner import resolve
+from actonce.features.sources.poll_runner import poll_forever
+from actonce.features.steps.api import is_cancelled
+from actonce.model.run import Run
+from actonce.tasks.executor import Finished
+from actonce_crdt import Json, unpack_value
+
+log = logging.getLogger("actonce.handlers")
+
+CANCELLED = Finished(None, "the handler was cancelled")
+LEAVES_S = 5.0
+"""Who cancels a handler, and is not its replica, mostly ends the program: `asyncio.run` cancels all tasks at its end.
+So long the replica has to begin to leave: then the handler has not failed, and others go on with its task."""
+
+
+async def run_handler(services: HandlerServices, run: Run) -> None:
+    """Run the handler of `run` and tell the executor. A revoked run is cancelled from outside."""
+    how = CANCELLED
+    try:
+        ended = await _attempt(services, run)
+        if _is_effect(run):
+            await services.wait(lambda reply: services.outbox.when_open(run, reply))
+        how = ended  # not earlier: who is cancelled while it waits has written nothing
+    finally:
+        until = services.world.now() + LEAVES_S
+        services.tell(lambda: _finish(services, run, how, until))
+
+
+def _is_effect(run: Run) -> bool:
+    """Whether its outcome is an effect, too: the side that may not act writes none."""
+    return run.spec.guard != "available" or bool(run.writes)
+
+
+def _finish(services: HandlerServices, run: Run, how: Finished, until: float) -> None:
+    waits = how.result is None or _is_effect(run)  # whoever has the task by now may yet succeed
+    if how is not CANCELLED and waits and not (run.revoked or services.gate.is_open(run)):
+        # It closed on the way from over there, where other handlers may block the loop for long, or while we slept.
+        services.outbox.when_open(run, lambda: _finish(services, run, how, until))
+        return
+    if how.again:
+        services.steps.start_over(run)
+    elif how is CANCELLED and not run.revoked:
+        if services.executor.leaving:
+            how = Finished(None, again=True)
+        elif services.world.now() < until:
+            services.world.call_later(services.settings.tick_s, lambda: _finish(services, run, how, until))
+            return
+    services.steps.forget(run)
+    if how.result is None and how.ends(run) and not run.revoked:
+        again = f"`actonce dead list` shows it, `actonce dead retry {run.task}` tries it again"
+        said = ("task %s failed for good, at attempt %d: %s", run.task, run.attempt, again)
+        services.world.runner.post(lambda: log.error(*said))  # a log that sends mail must not hold up the engine
+    services.executor.finished(run, how)
+
+
+async def _attempt(services: HandlerServices, run: Run) -> Finished:
+    no_failures = (anyio.get_cancelled_exc_class(), GeneratorExit, KeyboardInterrupt)
+    try:
+        with anyio.fail_after(run.spec.timeout_s) as scope:
+            try:
+                value = await _call(services, run, scope)
+            except ExceptionGroup as group:
+                final = _final(group)
+                if final is None:
+                    raise
+                raise final from None
+            except no_failures[0] as error:
+                _tell_where(run, error, late=scope.cancel_called)
+                raise
+        return Finished(pack_payload("the result", value))
+    except (PayloadInvalid, PayloadTooLarge) as error:
+        log.warning("task %s failed, and is not tried again: %s", run.task, error)
+        return Finished(None, str(error), final=True)
+    except StepsChanged as error:
+        again = run.spec.on_changed == "restart" or run.reopened  # whoever asks for it again, has seen the outcome
+        return Finished(None, _describe(run, error), final=True, again=again)
+    except TimeoutError as error:
+        late = scope.cancelled_caught
+        return Finished(None, f"timed out after {run.spec.timeout_s:g} s" if late else _describe(run, error))
+    except no_failures:
+        raise
+    except BaseException as error:  # sys.exit() must not end one replica after the other; and Rust code may panic
+        return Finished(None, _describe(run, error))
+
+
+async def _call(services: HandlerServices, run: Run, scope: anyio.CancelScope) -> Json:
+    context, payload = Context(services, run), unpack_value(run.payload)
+    context.patience.scope = scope
+    if run.spec.poll is not None:
+        return await poll_forever(services, run, run.spec.poll)
+    if run.spec.merge is not None:
+        return await resolve(services, run, context)
+    value: Json = await call_handler(services, run, context, payload)
+    return value
+
+
+def _final(group: ExceptionGroup) -> Exception | None:
+    """Of the errors of what ran at once, as steps in an `asyncio.TaskGroup`: one after which no plain retry helps."""
+    found = group.subgroup((StepsChanged, PayloadInvalid, PayloadTooLarge))
+    return next(iter(_leaves(found))) if found is not None else None
+
+
+def _leaves(group: ExceptionGroup) -> Iterator[Exception]:
+    for error in group.exceptions:
+        yield from _leaves(error) if isinstance(error, ExceptionGroup) else (error,)
+
+
+def _tell_where(run: Run, error: BaseException, *, late: bool) -> None:
+    """Where a handler stood when its time was up, or when what it awaited was cancelled. Whoever cancels it knows."""
+    if late or not is_cancelled():
+        why = f"timed out after {run.spec.timeout_s:g} s" if late else "awaits what was cancelled"
+        log.warning("task %s, attempt %d %s: %s", run.task, run.attempt, why, printable(trace(error)))
+
+
+def _describe(run: Run, error: BaseException) -> str:
+    expected = isinstance(error, ActonceError)
+    text = printable(str(error) if expected else trace(error))
+    log.warning("task %s, attempt %d failed: %s", run.task, run.attempt, text)
+    return told(error)

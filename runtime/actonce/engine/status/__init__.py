@@ -1,0 +1,1 @@
+"""Status of a replica for people and programs: reports, health warnings and wait reasons."""

@@ -1,0 +1,85 @@
+"""Orders as `status`, `explain` and the control commands show them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from actonce.core.errors import NotConfirmed
+from actonce.engine.engine import Engine
+from actonce.tasks.control import Ordered
+from actonce.tasks.control_state import describe, target_of
+from actonce_crdt import Switch, TaskState, stamp_wall_s
+
+CONFIRM_S = 10.0
+"""How long an emergency stop is waited for, unless the caller says otherwise."""
+CONFIRM_S_MAX = 60.0
+
+
+def orders(engine: Engine) -> list[dict[str, Any]]:
+    """All orders in force, as this replica has read them."""
+    return [_facts(engine, switch) for switch in engine.standing.all]
+
+
+def _facts(engine: Engine, switch: Switch) -> dict[str, Any]:
+    progress = engine.control.progress(switch, target_of(switch.key))
+    return {
+        "target": switch.key,
+        "mode": switch.mode,
+        "since_unix_s": round(stamp_wall_s(switch.stamp), 3),
+        "at": switch.author,
+        "reason": switch.reason,
+        "sentence": describe(switch),
+        "confirmed": list(progress.confirmed),
+        "missing": dict(progress.missing),
+        "beyond": list(progress.beyond),
+    }
+
+
+def degraded(engine: Engine) -> list[str]:
+    """Every order in force, as a sentence; of an emergency stop, who has not confirmed it."""
+    found = []
+    for switch in engine.standing.all:
+        progress = engine.control.progress(switch, target_of(switch.key))
+        missing = "; ".join(f"{name} {why}" for name, why in progress.missing)
+        found.append(describe(switch) + (f", not confirmed: {missing}" if missing else ""))
+    return found
+
+
+def held(engine: Engine, state: TaskState, owner: str | None) -> str | None:
+    """Why an open task does not begin, if that was ordered."""
+    if state.task is None or state.done is not None:
+        return None
+    why = engine.standing.why(state.task.kind, owner or engine.me.name)
+    return f"does not begin: {why}" if why else None
+
+
+def answer(engine: Engine, ordered: Ordered) -> dict[str, Any]:
+    """What became of an order."""
+    target = target_of(ordered.switch.key)
+    ends = ordered.switch.mode == "run"  # only what its replica had read: what it had not, stands
+    standing = [switch for switch in engine.standing.all if ends or switch.key != target.key]
+    return {
+        "target": target.key,
+        "mode": ordered.switch.mode,
+        "confirmed": list(ordered.confirmed),
+        "missing": dict(ordered.missing),
+        "beyond": list(ordered.beyond),
+        "open": engine.control.open_tasks(target),
+        "also": [describe(switch) for switch in standing],
+    }
+
+
+def unconfirmed(ordered: Ordered, limit_s: float) -> NotConfirmed:
+    """For whoever ordered an emergency stop and waited in vain."""
+    names = ", ".join(f"{name} ({why})" for name, why in ordered.missing) or "any live peer"
+    return NotConfirmed(
+        f"ordered, and obeyed by whoever reads it; not confirmed within {limit_s:g} s by {names}: each shuts its gate "
+        "when it reads the order, before any further effect; see `actonce status`",
+        tuple(dict(ordered.missing)),
+    )
+
+
+def undone(ordered: Ordered) -> NotConfirmed:
+    """For whoever waited until somebody else ended the emergency stop."""
+    names = tuple(dict(ordered.missing))
+    return NotConfirmed(f"somebody ended the emergency stop before {', '.join(names)} had confirmed it", names)

@@ -1,0 +1,401 @@
+"""What a replica can tell about itself and the mesh, as JSON-like dictionaries. Reads the engine, changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import Any
+
+from actonce.core.ownership import Member, View, owner
+from actonce.core.placement import SPREAD, Placement
+from actonce.engine.engine import Engine
+from actonce.engine.status import control, counts, elections, followers, wait_reasons
+from actonce.engine.status import quotas as quota_report
+from actonce.engine.status.health import refusals, troubles
+from actonce.features.sources.scheduler import mesh_wall
+from actonce.mesh.peers import Peer
+from actonce.model.schedule import slot_text
+from actonce.tasks.readiness import LATEST_S, Wait, waits
+from actonce_crdt import (
+    Cancel,
+    Claim,
+    Cool,
+    Cursor,
+    Done,
+    Doubt,
+    EffectState,
+    Gift,
+    Grant,
+    Intent,
+    Mark,
+    Passed,
+    Receipt,
+    Record,
+    Release,
+    Reopen,
+    Share,
+    Shut,
+    Step,
+    Switch,
+    Task,
+    TaskState,
+    Try,
+    Unknown,
+    stamp_wall_s,
+    unpack_value,
+)
+
+Facts = dict[str, Any]
+HOWS = {how: how for how in ("cancelled", "dropped", "late", "skipped")} | {"": "failed", "aside": "set aside"}
+DEAD = ("failed", "set aside", "cancelled", "late")
+TASK_STATES = ("open", "held", "running", "waiting", "done", "skipped", *DEAD, "dropped")
+"""Open: claimed by nobody. Held: for a time or other tasks. Waiting: for another attempt. The rest have an outcome."""
+
+EFFECT_WORDS = {"open": "in doubt", "skipped": "skipped", "posted": "posted", "refused": "refused"}
+DOUBT_WORDS = {"sending": "was about to send again", "open": "cannot tell about", "refused": "could not post"}
+EFFECT_STATES = ("posted", "under way", "skipped", "in doubt", "refused")
+"""Skipped: a doubt given up, by rule or by a person. Refused: surely not done; tried again while its task goes on."""
+
+
+def degraded(engine: Engine) -> list[str]:
+    """Reasons why this replica does less than it should, each a sentence; empty when all is well."""
+    membership, facts = engine.membership, followers.degraded(engine)
+    peers = membership.peers
+    if engine.follow:
+        return [*facts, *troubles(engine)]
+    if membership.settled is None:
+        last = sorted(m.name for m in membership.view.members | membership.view.lingering if m.name != engine.me.name)
+        whom = f"its last view: {', '.join(last)}" if last else "any settled replica"
+        refused = refusals(engine)
+        unanswered = engine.front.unanswered()
+        found = bool(refused) or 0 < len(engine.front.joins) == len(unanswered)
+        first = "" if last or found else f"; {followers.begin(engine)}"
+        facts += [f"not settled: does not act until it has synced with {whom}{first}", *refused, *unanswered]
+    elif membership.settled.name == "ALONE" and not any(p.view and engine.me in p.view.members for p in peers.values()):
+        facts.append("acts alone since its start: the replicas of its last view did not come")
+    for member in sorted(membership.required()) if membership.settled is not None else []:
+        peer = peers.get(member.name)
+        if member.name == engine.me.name:
+            facts.append(f"waits until {_whom(engine, member)} is given up as dead: it is in a view of before")
+        elif peer is None or not peer.linked:
+            facts.append(f"no link to {member.name}")
+        elif not peer.promises(engine.me):
+            facts.append(f"{member.name} does not hold us to be live")
+    facts += [f"{_whom(engine, member)} is silent and may be dead" for member in sorted(membership.view.lingering)]
+    if membership.settled is not None and engine.world.now() >= membership.act_until():
+        facts.append("does not act now: contact with the others is not fresh")
+    facts += elections.degraded(engine)
+    if membership.leaving:
+        facts.append("leaving: takes no new work")
+    if trouble := engine.fenced.trouble():
+        facts.append(trouble)
+    return [*facts, *control.degraded(engine), *quota_report.warnings(engine), *troubles(engine)]
+
+
+def _whom(engine: Engine, member: Member) -> str:
+    own = member.name == engine.me.name
+    return f"its own earlier process (incarnation {member.incarnation})" if own else member.name
+
+
+def status(engine: Engine) -> Facts:
+    """Everything on one page. Durations in seconds, ages relative to now."""
+    membership, ledger, known = engine.membership, engine.ledger, engine.ledger.state
+    tasks = counts.tasks(known.tasks, lambda task, state: task_state(engine, task, state))
+    effects = counts.effects(known, effect_state)
+    return {
+        "agent": engine.agent.name,
+        "replica": engine.me.name,
+        "incarnation": engine.me.incarnation,
+        "settled": membership.settled.value if membership.settled else None,
+        "acting": not engine.gate.shut and engine.world.now() < membership.act_until(),
+        "degraded": degraded(engine),
+        "view": view_facts(membership.view),
+        "replicas": [
+            _self_facts(engine),
+            *(_peer_facts(engine, peer) for _, peer in sorted(membership.peers.items())),
+            *followers.neighbours(engine),
+        ],
+        "overlay": followers.facts(engine),
+        "tasks": {name: tasks[name] for name in TASK_STATES},
+        "effects": {name: effects[name] for name in EFFECT_STATES},
+        "doubts": sum(was_doubt(known.effects[key]) for key in known.disputes.disputed if key in known.effects),
+        "roster": elections.roster_facts(engine),
+        "orders": control.orders(engine),
+        "slots": {"all": engine.settings.slots, "free": engine.executor.free},
+        "quotas": {
+            key: {
+                "held": slot.account.held,
+                "in_use": slot.permits.in_use + slot.permits.busy_total,
+                "waiting": slot.permits.queued,
+                "taken": slot.permits.taken,
+                "transfers": slot.account.transfers,
+                "overshoot": slot.permits.overshoot,
+            }
+            for key, slot in sorted(engine.quotas.slots.items())
+        },
+        "document": {"entries": ledger.document.entry_count, "digest": ledger.document.digest.hex()},
+        "locks": engine.fenced.facts(),
+        "sources": engine.listeners.facts() | engine.services.polls.facts(),
+        "gossip": dict(sorted(engine.gossip.counts.items())),
+        "notes": [f"{moment(at)} {text}" for at, text in list(engine.notes)[-20:]],
+    }
+
+
+def _self_facts(engine: Engine) -> Facts:
+    state = "self" if engine.membership.settled is not None else "self, unsettled"
+    state = "self, only follows" if engine.follow else state
+    return {"name": engine.me.name, "incarnation": engine.me.incarnation, "state": state}
+
+
+def _peer_facts(engine: Engine, peer: Peer) -> Facts:
+    membership, age = engine.membership, engine.world.now() - peer.contact
+    state = "gone"
+    if peer.member in membership.view.members:
+        state = "member"
+    elif peer.member in membership.view.lingering:
+        state = "silent"
+    elif peer.linked:  # a process that hangs keeps its links
+        state = "joining" if age < engine.settings.contact_window_s else "silent"
+    return {
+        "name": peer.member.name,
+        "incarnation": peer.member.incarnation,
+        "state": state,
+        "linked": peer.linked,
+        "contact_age_s": round(age, 3) if age < 1e9 else None,
+        "view": view_facts(peer.view) if peer.view else None,
+        "address": peer.about.address if peer.about else "",
+    }
+
+
+def view_facts(view: View) -> Facts:
+    """A view by names."""
+    return {
+        "number": view.number,
+        "members": sorted(member.name for member in view.members),
+        "lingering": sorted(member.name for member in view.lingering),
+    }
+
+
+def task_state(engine: Engine, task: str, state: TaskState) -> str:
+    """One of `TASK_STATES`."""
+    if state.done is not None:
+        return "done" if state.done.ok and not state.done.how else HOWS[state.done.how]
+    claim = state.standing
+    here = engine.follow or engine.claims.holders(state) & engine.membership.in_play()  # who follows cannot tell
+    if claim is None or not here:
+        ordered = state.task is not None and engine.standing.held(state.task.kind)  # a short way: there may be many
+        return "held" if ordered or _held(engine, state) is not None else "open"
+    if _ordered(engine, state) is not None:
+        return "held"
+    if task not in engine.executor.running and engine.fenced.waiting(task):
+        return "waiting"
+    if task not in engine.executor.running and elections.undecided(engine, state):
+        return "waiting"
+    tried = state.tries is not None and state.tries.epoch == claim.epoch
+    return "waiting" if tried and task not in engine.executor.running else "running"
+
+
+def effect_state(effect: EffectState) -> str:
+    """One of `EFFECT_STATES`."""
+    word = effect.doubt.settled if effect.doubt is not None else ""
+    return "posted" if effect.receipt is not None else EFFECT_WORDS.get(word, "under way")
+
+
+def was_doubt(effect: EffectState) -> bool:
+    """Whether it was ever in doubt. To be tried again after a refusal is no doubt."""
+    return effect.doubt is not None and effect.doubt.settled not in ("refused", "sending")
+
+
+def tasks(engine: Engine, wanted: str | None, limit: int) -> list[Facts]:
+    """Tasks, newest first."""
+    rows: list[Facts] = []
+    for task, state in reversed(list(engine.ledger.state.tasks.items())):
+        name = task_state(engine, task, state)
+        if len(rows) >= limit:
+            break
+        if state.task is not None and wanted in (None, name):
+            claim = state.claim
+            why = wait_reasons.person(engine, task) or wait_reasons.sink(engine, task) or _held(engine, state)
+            why = why or elections.waits(engine, state)
+            rows.append(
+                {
+                    "task": task,
+                    "state": name,
+                    "submitted": moment(stamp_wall_s(state.task.stamp)),
+                    "claimed_by": claim.claimant[0] if claim else None,
+                    "epoch": claim.epoch if claim else None,
+                    "retries": state.attempts,
+                    "deaths": state.deaths,
+                    "result": unpack_value(state.done.result) if state.done else None,
+                    "waits": why,
+                }
+            )
+    return rows
+
+
+def posts(engine: Engine, limit: int) -> list[Facts]:
+    """Effects, newest first."""
+    rows: list[Facts] = []
+    for key, effect in reversed(list(engine.ledger.state.effects.items())):
+        if len(rows) >= limit:
+            break
+        intent = effect.intent
+        rows.append(
+            {
+                "effect": key,
+                "state": effect_state(effect),
+                "doubt": effect.doubt.settled if effect.doubt else None,
+                "sink": intent.sink if intent else None,
+                "body": unpack_value(intent.body) if intent else None,
+                "by": effect.receipt.author if effect.receipt else None,
+                "receipt": unpack_value(effect.receipt.receipt) if effect.receipt else None,
+            }
+        )
+    return rows
+
+
+def schedules(engine: Engine) -> list[Facts]:
+    """Schedules by name: rules, next slot, and the mark up to which all slots are settled."""
+    rows: list[Facts] = []
+    wall = mesh_wall(engine.world, engine.membership)
+    for name, schedule in sorted(engine.agent.schedules.items()):
+        mark = engine.ledger.state.marks.get(name)
+        members, able = engine.membership.in_play(), engine.membership.able(schedule.kind)
+        keeper = owner(schedule.kind, members, able)
+        rows.append(
+            {
+                "schedule": name,
+                "when": schedule.rhythm.describe(),
+                "missed": schedule.missed,
+                "overlap": schedule.overlap,
+                "next": slot_text(next(schedule.rhythm.slots(max(int(wall), mark.slot if mark else 0)))),
+                "settled_up_to": slot_text(mark.slot) if mark is not None else None,
+                "kept_by": keeper.name if keeper else None,
+            }
+        )
+    return rows
+
+
+def explain(engine: Engine, task: str) -> Facts | None:
+    """The story of a task: who claimed what, when, why. None for a task that is not known here."""
+    state = engine.ledger.state.tasks.get(task)
+    if state is None or state.task is None:
+        return None
+    members = engine.membership.in_play() if not engine.follow else frozenset()
+    able = engine.membership.able(state.task.kind)
+    placement = engine.agent.tasks[state.task.kind].placement if state.task.kind in engine.agent.tasks else SPREAD
+    ranked = _ranking(task, members, placement)
+    first = owner(task, members, able, placement)
+    records = engine.ledger.state.history(task)
+    notes = {note for note in engine.notes if task in note[1]} | {*wait_reasons.noted(engine, state, records)}
+    return {
+        "task": task,
+        "state": task_state(engine, task, state),
+        "payload": unpack_value(state.task.payload),
+        "result": unpack_value(state.done.result) if state.done else None,
+        "rank": [f"{member.name}{'' if able(member) else ' (cannot take it)'}" for member in ranked],
+        "owner_now": first.name if first else None,
+        "guard": elections.guard_facts(engine, task, state),
+        "held": (held := _held(engine, state)),
+        "waits": wait_reasons.waits(engine, task, state, first) if held is None else None,
+        "views": wait_reasons.views(engine) if state.done is None and not engine.follow else [],
+        "story": [_sentence(record) for record in records],
+        "notes": [f"{moment(at)} {text}" for at, text in sorted([*notes, *quota_report.waits(engine, task)])],
+    }
+
+
+def _wait(engine: Engine, state: TaskState) -> Wait | None:
+    """What an open task waits for, before anybody may take it."""
+    if state.done is not None or state.task is None or state.standing is not None:
+        return None
+    return waits(state, engine.ledger.state.tasks, engine.world.wall() * 1000)
+
+
+def _held(engine: Engine, state: TaskState) -> str | None:
+    """What an open task waits for, or why it may not begin by order, as a sentence."""
+    tasks, wait = engine.ledger.state.tasks, _wait(engine, state)
+    if wait is None:
+        return _ordered(engine, state)
+    if wait.on:
+        known = wait.on in tasks and tasks[wait.on].task is not None
+        return f"waits for {wait.on}" + ("" if known else ", which is not known here")
+    return f"waits until {moment(wait.until_ms / 1000)}"
+
+
+def _ordered(engine: Engine, state: TaskState) -> str | None:
+    """Why an open task does not go on by order, as far as this replica can tell."""
+    if state.task is None or not engine.standing.concerns(state.task.kind):
+        return None
+    task, kind, members = state.task.key, state.task.kind, engine.membership.in_play()
+    holders = engine.claims.holders(state) & members
+    if task in engine.executor.running:
+        return None
+    if holders and engine.me not in holders:
+        cut = engine.standing.cut_by(kind, engine.world.wall(), engine.settings.drain_s)
+        return control.held(engine, state, min(holders).name) if cut else None
+    placement = engine.agent.tasks[kind].placement if kind in engine.agent.tasks else SPREAD
+    first = engine.me if holders else owner(task, members, engine.membership.able(kind), placement)
+    return control.held(engine, state, first.name if first is not None else None)
+
+
+def _ranking(task: str, members: frozenset[Member], placement: Placement) -> list[Member]:
+    left, ranked = set(members), []
+    while left:
+        first = owner(task, left, lambda member: True, placement)
+        assert first is not None
+        ranked.append(first)
+        left.remove(first)
+    return ranked
+
+
+def _sentence(record: Record) -> str:
+    return f"{moment(stamp_wall_s(record.stamp))} {record.author} {' '.join(_words(record))}"
+
+
+def _words(record: Record) -> Iterator[str]:
+    match record:
+        case Task():
+            yield "took it in"
+        case Claim():
+            name, incarnation = record.claimant
+            what = f"delegated it to {name}" if record.holder else "claimed it"
+            yield f"{what}: epoch {record.epoch}, incarnation {incarnation}"
+        case Try():
+            yield f"failed attempt {record.attempt} (epoch {record.epoch}): {record.error}"
+        case Done():
+            yield f"{'finished it' if record.ok else 'gave it up'} (epoch {record.epoch}) {record.how}".rstrip()
+        case Intent():
+            yield f"was about to post {record.key} to {record.sink} (epoch {record.epoch})"
+        case Receipt():
+            yield f"has the receipt of {record.key} (epoch {record.epoch})"
+        case Doubt():
+            yield f"{DOUBT_WORDS.get(record.settled, 'settled the doubt about')} {record.key}: {record.settled}"
+            yield f"(epoch {record.epoch})"
+        case Step():
+            yield f"finished step {record.name!r} (epoch {record.epoch})" if record.name else "forgot all steps"
+        case Passed():
+            yield f"counted the processes that died with it, up to epoch {record.epoch}: {record.deaths}"
+        case Cancel():
+            yield "called it off"
+        case Reopen():
+            yield "asked for it to be tried again"
+        case Mark():
+            yield f"settled all slots up to {slot_text(record.slot)}"
+        case Cursor():
+            yield f"read source {record.key} up to cursor {record.number} (epoch {record.epoch})"
+        case Grant():
+            yield f"granted epoch {record.epoch} to {record.claimant}, incarnation {record.incarnation}"
+            yield f"(roster {record.roster}{f', over epoch {record.over}' if record.over else ''})"
+        case Release():
+            yield f"gave up its claims up to epoch {record.epoch}"
+        case Gift() | Share() | Cool():
+            yield "moved rights of a quota"
+        case Switch() | Shut():
+            yield "gave or confirmed an order"
+        case Unknown():
+            yield f"wrote an entry that this version does not know: {record.code}"
+
+
+def moment(unix_s: float) -> str:
+    """UTC with milliseconds, as people read it."""
+    return datetime.fromtimestamp(min(unix_s, LATEST_S), UTC).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3] + "Z"

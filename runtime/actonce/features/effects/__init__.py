@@ -1,0 +1,1 @@
+"""Effects: intent, gate, publish, receipt; and the resolution of in-doubt effects."""

@@ -1,0 +1,242 @@
+"""One effect from the handler's side: ask the engine, pass the gate, publish, settle doubts, remember the receipt."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+
+import anyio
+
+from actonce.core.errors import EffectFailed, GateClosed, PayloadInvalid, PayloadTooLarge, SinkRefused, SinkUnknown
+from actonce.core.payloads import pack_payload
+from actonce.core.sink import Sink, Stamping
+from actonce.engine.services import HandlerServices
+from actonce.features.effects.endpoints import EndpointPool
+from actonce.features.effects.outbox import Plan, Publish, Refuse, Replay, Settle
+from actonce.model.run import Run
+from actonce.tasks.deadline import SLOT_KEPT_S, AttemptDeadline
+from actonce_crdt import Json, unpack_value
+
+log = logging.getLogger("actonce.handlers")
+
+CLOCK_ERROR_S = 5.0
+"""By how much the wall clocks of two replicas may differ before the age of an intent means nothing."""
+OTHER_BODY = (
+    "effect %s was recorded with another body, so this one is not posted: where both are meant, give each its own key"
+)
+
+
+@dataclass(slots=True)
+class Effect:
+    """One `ctx.post` under way."""
+
+    services: HandlerServices
+    run: Run
+    key: str
+    sink_name: str
+    sink: Sink
+    body: bytes
+    patience: AttemptDeadline = field(default_factory=AttemptDeadline)
+    in_doubt: bool = False
+    """Whether it may have been done before, by anybody."""
+    slot_kept_s: float = SLOT_KEPT_S
+    """Only once: a sink that is gone wakes those that wait for it again and again."""
+
+    async def perform(self) -> Json:
+        """The sink's receipt, from now or from an earlier attempt; None for a doubt that was given up by rule.
+
+        Raises:
+            EffectFailed: refused for good, or not done after `effect_attempts_max` attempts.
+            KeyReused: the key is that of an effect of another task, or of one for another sink.
+            GateClosed: the task was taken over; the handler is being cancelled.
+        """
+        self.run.doing.add(self.key)
+        try:
+            return await self._perform()
+        finally:
+            self.run.doing.discard(self.key)
+
+    async def _perform(self) -> Json:
+        services, attempt = self.services, 0
+        while True:
+            with self.patience.for_others(services.gate, self.run):
+                plan: Plan = await services.ask(self._prepare)
+            try:
+                match plan:
+                    case Refuse(error):
+                        raise error
+                    case Replay(receipt, recorded):
+                        if recorded not in (None, self.body) and not isinstance(self.sink, Stamping):
+                            log.warning(OTHER_BODY, self.key)
+                        return None if receipt is None else unpack_value(receipt)
+                    case Publish(body, settled):
+                        self.in_doubt = settled is not None
+                        if self._line.rests:
+                            self._put_off()
+                            await self._left_alone(self._line.rested)
+                            continue
+                        return await self._publish(body, settled)
+                    case Settle():
+                        self.in_doubt = True
+                        if await self._is_settled(plan) or await self._is_answered():
+                            continue  # what is known now, the next plan says
+                        return await self._publish(plan.body, "resent", plan)
+            except GateClosed:
+                if self.run.revoked:
+                    raise
+                # Out of contact, or short of lease: nothing left. Wait for the gate, and ask again what is known then.
+                with self.patience.waiting():
+                    await services.wait(lambda reply: services.outbox.when_open(self.run, reply))
+            except (SinkRefused, SinkUnknown) as error:
+                attempt += 1
+                await self._pause(error, attempt)
+
+    @property
+    def _line(self) -> EndpointPool:
+        return self.services.lines.to(self.sink_name, self.sink)
+
+    def _prepare(self, reply: Callable[[Plan], None]) -> None:
+        self.services.outbox.prepare(self.run, self.key, self.sink_name, self.body, reply)
+
+    async def _pause(self, error: SinkRefused | SinkUnknown, attempt: int) -> None:
+        """Exponential backoff with full jitter, on top of what the sink asked for; or the end, written down."""
+        log.warning(
+            "effect %s, try %d, sink %s: %s", self.key, attempt, self.sink_name, error.reason, exc_info=error.__cause__
+        )
+        settings, asked_s, failure = self.services.settings, 0.0, ""
+        if isinstance(error, SinkRefused):
+            asked_s = error.retry_after_s or 0.0
+            failure = f"{self.sink_name} refused effect {self.key!r}: {error.reason}" if error.permanent else ""
+        if not failure and attempt >= settings.effect_attempts_max:
+            failure = f"effect {self.key!r} failed {attempt} times: {error.reason}"
+        if failure:
+            given_up, doubt = self.services.outbox.given_up, self.in_doubt
+            await self.services.wait(lambda reply: given_up(self.run, self.key, in_doubt=doubt, reply=reply))
+            raise EffectFailed(failure) from error
+        self._put_off()
+        cap_s = min(settings.retry_wait_max_s, settings.retry_wait_s * 2.0**attempt)
+        ends = anyio.current_time() + asked_s + await self.services.draw(cap_s)
+        await self._left_alone(lambda: anyio.sleep_until(ends), asked_s)
+
+    async def _left_alone(self, wait: Callable[[], Awaitable[None]], asked_s: float = 0.0) -> None:
+        """Wait for the sink. It may have asked for an hour, or be gone: that is not the time of the handler."""
+        executor, backoff_until = self.services.executor, self.services.world.now() + max(asked_s, self._line.backoff_s)
+        with self.patience.waiting():
+            with anyio.move_on_after(self.slot_kept_s):
+                return await wait()
+            self.slot_kept_s = 0.0
+            self.services.tell(lambda: executor.line_up(self.run))
+            self.run.backoff_until = backoff_until
+            try:
+                await wait()
+            finally:
+                self.run.backoff_until = -math.inf
+                self.services.tell(lambda: executor.go_on(self.run))
+
+    def _put_off(self) -> None:
+        """We wait for the sink, and nothing is under way: whoever has the task next, if we end, is to know that."""
+        if not self.in_doubt:
+            self.services.tell(lambda: self.services.outbox.put_off(self.run, self.key))
+
+    async def _publish(self, body: bytes, settled: str | None, doubt: Settle | None = None) -> Json:
+        """Through the gate and out. `doubt`: what is settled by that."""
+        services, run, key = self.services, self.run, self.key
+        left, effect = False, object()
+
+        def gate() -> None:
+            nonlocal left
+            if doubt is not None and not self.sink.can_lookup and not self._is_refused_again(doubt):
+                raise GateClosed("the sink may have forgotten the key while this waited for it")
+            services.gate.enter(effect, run)
+            if not left:  # a sink may ask more than once
+                left = True
+                services.tell(lambda: services.outbox.leaving(run, key))
+
+        try:
+            receipt = await self._line.publish(unpack_value(body), key, run.fence, gate)
+        except (SinkRefused, GateClosed):
+            if left:
+                services.tell(lambda: services.outbox.refused(run, key))
+            raise
+        finally:
+            services.gate.arrived(effect)
+        return await self._remember(receipt, settled)
+
+    async def _is_settled(self, doubt: Settle) -> bool:
+        """It may have happened. Ask the sink if it can be asked; otherwise follow the rule of the kind.
+
+        False if it is to be sent again. "Absent" counts only once nothing sent before can still arrive, and a key is
+        repeated only then, since many services refuse it only once they have done what came with it first:
+        `publish_timeout_s` after whoever tried before had stopped.
+        """
+        sink, world, rule = self.sink, self.services.world, self.run.spec.on_doubt
+        quiet_at = doubt.quiet_from + sink.publish_timeout_s
+        if sink.can_lookup:
+            asked_at = world.now()
+            receipt = await self._look_up()
+            if receipt is None and asked_at < quiet_at:
+                await self._wait_until(quiet_at)
+                receipt = await self._look_up()
+            if receipt is not None:
+                await self._remember(receipt, "found")
+            return receipt is not None
+        if rule != "skip" and self._is_refused_again(doubt, in_s=max(0.0, quiet_at - world.now())):
+            await self._wait_until(quiet_at)
+            return False
+        if rule == "ask":
+
+            def ask(reply: Callable[[None], None]) -> Callable[[], None]:
+                return self.services.doubts.ask(self.run, self.key, reply)
+
+            with self.patience.waiting():
+                self.run.doing.discard(self.key)  # it is the turn of a person, who may take days
+                await self.services.ask_unless(ask)
+                self.run.doing.add(self.key)
+        else:
+            log.warning("effect %s may be missing, and is not sent again: see `actonce posts`", self.key)
+            await self.services.wait(lambda reply: self.services.outbox.skipped(self.run, self.key, reply))
+        return True
+
+    async def _look_up(self) -> Json | None:
+        """What the sink knows of it, asked once it need not be left alone any more."""
+        await self._left_alone(self._line.rested)
+        return await self._line.lookup(self.key)
+
+    async def _is_answered(self) -> bool:
+        """Whether somebody has answered while it waited for its sink: a person, or a replica that is back."""
+        while True:
+            await self._left_alone(self._line.rested)
+            answered: bool = await self.services.ask(lambda reply: reply(self.services.outbox.is_answered(self.key)))
+            if answered or not self._line.rests:  # else another effect was sent first, to see whether the sink is back
+                return answered
+
+    async def _wait_until(self, time: float) -> None:
+        """On our clock; the time limit of the handler stands still meanwhile."""
+        with self.patience.waiting():
+            await anyio.sleep(max(0.0, time - self.services.world.now()))
+
+    def _is_refused_again(self, doubt: Settle, in_s: float = 0.0) -> bool:
+        """Whether the sink still refuses this key so long from now, if it has it.
+
+        The age comes from two wall clocks: an intent from the future may be of any age.
+        """
+        if self.sink.dedupe_window_s == math.inf:
+            return True
+        age_s = self.services.world.wall() - doubt.intended_s
+        latest_s = age_s + in_s + CLOCK_ERROR_S + self.sink.publish_timeout_s
+        return age_s > -CLOCK_ERROR_S and latest_s < self.sink.dedupe_window_s
+
+    async def _remember(self, receipt: object, settled: str | None) -> Json:
+        """Returns the receipt as a later attempt would get it. The effect is done, also if its sink answers with what
+        cannot be stored, as the `Message` of a chat library: then that is None."""
+        try:
+            packed = pack_payload("the receipt", receipt)
+        except (PayloadInvalid, PayloadTooLarge) as error:
+            advice = f"let sink {self.sink_name} return an id, or plain data"
+            log.warning("effect %s is done, but its receipt is None: %s; %s", self.key, error, advice)
+            packed = pack_payload("the receipt", None)
+        await self.services.wait(lambda reply: self.services.outbox.done(self.run, self.key, packed, settled, reply))
+        kept: Json = unpack_value(packed)
+        return kept

@@ -1,0 +1,1 @@
+"""Agent memory: registers, counters, sets, maps, lists and texts, and merges of conflicts."""

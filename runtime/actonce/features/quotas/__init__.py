@@ -1,0 +1,1 @@
+"""Rate limits and budgets that replicas share as permits."""

@@ -1,0 +1,200 @@
+"""`ctx.quota(...)` from the handler's side: wait for a turn, use it, settle what was really used."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping
+from functools import partial
+from types import TracebackType
+
+import anyio
+
+from actonce.core.errors import ConfigError, GateClosed, QuotaBusy, QuotaTimeout
+from actonce.core.limit_headers import UNBILLED, LimitNotice, read_complaint
+from actonce.core.settings import KEY_BYTES_MAX
+from actonce.core.world import RunAsync
+from actonce.engine.services import HandlerServices
+from actonce.features.quotas.pool import Pool
+from actonce.model.quotas import BURST, REQUESTS
+from actonce.model.run import Run
+from actonce.tasks.deadline import SLOT_KEPT_S, AttemptDeadline
+from actonce_crdt import COUNT_MAX
+
+PRIORITY_MAX = 10
+
+
+class Spend:
+    """Rights that one call uses. Valid inside its `async with`."""
+
+    def __init__(
+        self,
+        pool: Pool,
+        amounts: tuple[int, ...],
+        scope: str,
+        wall: Callable[[], float],
+        tell: Callable[[LimitNotice, str], None],
+    ) -> None:
+        self._pool, self._amounts, self._scope, self._wall, self._tell = pool, amounts, scope, wall, tell
+        self._used = amounts
+        self._sent = True
+        self._refused: bool | None = None
+        """Whether all answers were refusals; None: there was none."""
+
+    def used(self, **units: int) -> None:
+        """What the call really used, where that differs from the estimate. More than the estimate is an overshoot: it
+        is counted, reported, and later calls wait for it.
+
+        Raises:
+            ConfigError: no such unit, or no count.
+        """
+        spec, used = self._pool.spec, list(self._used)
+        for unit, amount in units.items():
+            if unit not in spec.units or type(amount) is not int or not 0 <= amount <= COUNT_MAX:
+                known = ", ".join(sorted(spec.units))
+                raise ConfigError(f"used({unit}={amount!r}): quota {spec.name!r} counts {known}, in whole numbers")
+            for index, one in enumerate(spec.resources):
+                if one.unit.removesuffix(BURST) == unit:
+                    used[index] = amount
+        self._used = tuple(used)
+
+    def unsent(self) -> None:
+        """The call surely never left: give everything back, to be used at once."""
+        self._sent = False
+
+    def cool(self, seconds: float, *, everything: bool = False) -> None:
+        """The provider asked for a pause: all replicas obey it.
+
+        Args:
+            seconds: how long; at most `COOL_S_MAX` are obeyed.
+            everything: also for calls of other scopes.
+        """
+        if not 0 <= seconds < math.inf:
+            raise ConfigError(f"cool({seconds!r}): a number of seconds from 0")
+        self._complain(LimitNotice(float(seconds), refused=False), everything)
+
+    def answered(self, status: int, headers: Mapping[str, str], *, everything: bool = False) -> None:
+        """An HTTP answer: what it says of limits (429, 503, 529, Retry-After, quota headers) is obeyed by all replicas.
+        A call that was refused (`UNBILLED`) spends nothing of a budget but its requests, unless `used` says otherwise.
+        """
+        complaint = read_complaint(status, headers, self._wall())
+        self._refused = status in UNBILLED and self._refused is not False
+        if complaint is not None:
+            self._complain(complaint, everything)
+
+    def _complain(self, complaint: LimitNotice, everything: bool) -> None:
+        self._tell(complaint, "" if everything else self._scope)
+
+    def _spent(self) -> tuple[int, ...]:
+        if not self._refused or self._used is not self._amounts:
+            return self._used
+        rows = zip(self._pool.spec.resources, self._amounts, strict=True)
+        return tuple(0 if one.calendar and one.unit != REQUESTS else count for one, count in rows)
+
+    def _end(self, error: BaseException | None, unsent: tuple[type[BaseException], ...]) -> None:
+        if not self._sent or (error is not None and isinstance(error, unsent)):
+            self._pool.give_back(self._amounts)
+        else:
+            self._pool.finish(self._amounts, self._spent(), answered=error is None)
+
+
+class Spending:
+    """The `async with` of `Context.quota`."""
+
+    def __init__(
+        self,
+        services: HandlerServices,
+        run: Run,
+        patience: AttemptDeadline,
+        pool: Pool,
+        asked: Mapping[str, int],
+        *,
+        timeout_s: float | None,
+        nowait: bool,
+        priority: int,
+        scope: str,
+        unsent: tuple[type[BaseException], ...],
+    ) -> None:
+        if not -PRIORITY_MAX <= priority <= PRIORITY_MAX:
+            raise ConfigError(f"priority={priority}: use -{PRIORITY_MAX} to {PRIORITY_MAX}; more is earlier")
+        if not scope.isprintable() or len(scope.encode()) > KEY_BYTES_MAX:
+            raise ConfigError(f"scope={scope!r}: use printable text of at most {KEY_BYTES_MAX} bytes")
+        self._services, self._run, self._patience, self._pool = services, run, patience, pool
+        self._timeout_s, self._nowait, self._priority = timeout_s, nowait, priority
+        self._scope, self._unsent = scope, unsent
+        self._amounts = pool.spec.amounts(asked)
+        self._spend: Spend | None = None
+
+    async def __aenter__(self) -> Spend:
+        assert self._spend is None, "a quota is entered once: call ctx.quota again"
+        if not self._pool.take(self._amounts, self._scope):
+            with self._patience.waiting():
+                await self._wait()
+        if self._run.revoked:  # a thread outlives its attempt: whoever has the task now makes this call
+            self._pool.give_back(self._amounts)
+            raise GateClosed(f"task {self._run.task!r} was taken over, or its handler has ended")
+        self._spend = Spend(self._pool, self._amounts, self._scope, self._services.world.wall, self._tell)
+        return self._spend
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        assert self._spend is not None
+        self._spend._end(error, self._unsent)
+
+    async def _wait(self) -> None:
+        pool, name, began = self._pool, self._pool.spec.name, self._services.world.now()
+        why = pool.reason(self._amounts, self._scope)
+        ends = math.inf if self._timeout_s is None else began + self._timeout_s
+        parks = began + SLOT_KEPT_S
+        now_why = partial(pool.reason, self._amounts, self._scope)
+        self._services.tell(lambda: self._services.quotas.began_to_wait(self, self._run.task, name, now_why))
+        waiter = pool.enqueue(self._amounts, self._scope, self._priority)
+        try:
+            if self._nowait:
+                await self._services.wait(self._services.quotas.when_opened)
+                if not waiter.granted:
+                    raise QuotaBusy(f"quota {name!r} has nothing free now: {why}")
+            while not waiter.granted:
+                now = self._services.world.now()
+                if self._run.revoked:
+                    raise GateClosed(f"task {self._run.task!r} was taken over")
+                if now >= ends:
+                    raise QuotaTimeout(f"waited {now - began:.1f} s for quota {name!r}: {why}")
+                if now >= parks:
+                    parks = math.inf
+                    self._services.tell(lambda: self._services.executor.line_up(self._run))
+                until = min(ends, parks, pool.next_change() if pool.heads(waiter) else math.inf)
+                with anyio.move_on_after(max(0.0, until - now)):
+                    await waiter.poke.wait()
+                pool.serve()
+        except BaseException:
+            pool.withdraw(waiter)
+            raise
+        finally:
+            waited_s = self._services.world.now() - began
+            self._services.tell(lambda: self._services.quotas.waited(self, self._run.task, name, waited_s, why))
+            if parks == math.inf:
+                self._services.tell(lambda: self._services.executor.go_on(self._run))
+
+    def _tell(self, complaint: LimitNotice, scope: str) -> None:
+        name = self._pool.spec.name
+        self._services.tell(lambda: self._services.quotas.cooling.complained(name, scope, complaint))
+
+
+class SyncSpending:
+    """The `with` of `SyncContext.quota`: waits, and counts, over at the hands."""
+
+    def __init__(self, spending: Spending, run: RunAsync) -> None:
+        self._spending, self._run = spending, run
+
+    def __enter__(self) -> Spend:
+        spend: Spend = self._run(self._spending.__aenter__)
+        return spend
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        async def leave() -> None:
+            await self._spending.__aexit__(kind, error, trace)
+
+        self._run(leave)

@@ -1,0 +1,1 @@
+"""Sources of tasks: schedules, polls, listeners and followed files."""

@@ -1,0 +1,1 @@
+"""Steps: recorded results that a rerun of a handler reuses."""

@@ -1,1 +1,0 @@
-"""Replicas that only read: which links they have, and how entries reach them."""

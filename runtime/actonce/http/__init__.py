@@ -1,1 +1,0 @@
-"""The replica's port over plain HTTP: tasks, memory, orders, webhooks, metrics."""

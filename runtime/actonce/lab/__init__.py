@@ -1,0 +1,1 @@
+"""Tools that exercise the runtime: simulator, benchmarks and demo."""

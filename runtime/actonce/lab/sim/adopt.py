@@ -1,0 +1,93 @@
+"""The user's own agent in the simulated world: the same handlers, with sinks that record instead of act."""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import Any
+
+from actonce.core.errors import ConfigError
+from actonce.lab.sim.feed import Feed, FeedSink
+from actonce.lab.sim.run import Work
+from actonce.lab.sim.world import EPOCH_S, SimWorld
+from actonce.model.agent import Agent
+from actonce.model.loading import load_agent
+from actonce.model.reclaim import RECLAIM
+from actonce_crdt import Json
+
+importing = ContextVar("actonce_importing", default=False)
+"""Whether the file of an agent runs here. It may do what handlers may not, as asking `git` for its version."""
+
+
+@dataclass(frozen=True, slots=True)
+class Adopted:
+    """Makes the agent of one simulated process out of the user's."""
+
+    agent: Agent
+    target: str = ""
+    """Where it was loaded from. Each process runs a file anew: a lock or a cache at its top belongs to one process."""
+
+    def __call__(self, world: SimWorld, feed: Feed) -> Agent:
+        """The user's tasks; each sink answers look-ups if the user's does, and dedupes as it does. No sources."""
+        own = self._of(world.process.pid)
+        tasks = self.agent.tasks | own.tasks  # further modules run once, and what they declare is in the first only
+        agent = Agent(
+            self.agent.name,
+            {kind: spec for kind, spec in tasks.items() if spec.poll is None},
+            schedules=dict(self.agent.schedules),
+            quotas=dict(self.agent.quotas),
+            merges=dict(self.agent.merges),
+            locks=self.agent.locks,
+        )
+        for name, sink in self.agent.sinks.items():
+            agent.sinks[name] = FeedSink(feed, world, can_lookup=sink.can_lookup, dedupe_window_s=sink.dedupe_window_s)
+        return agent
+
+    def _of(self, process: int) -> Agent:
+        """That of one process; of a file that runs only once, as it adds to an agent of another module, the first."""
+        token = importing.set(True)
+        try:
+            return load_agent(self.target, f"@{process}") if self.target else self.agent
+        except ConfigError:
+            return self.agent
+        finally:
+            importing.reset(token)
+
+
+def work_of(agent: Agent, payloads: dict[str, Json]) -> tuple[Work, ...]:
+    """What to submit: each kind that has an example, or a payload given by hand.
+
+    Raises:
+        ConfigError: an unknown kind.
+    """
+    unknown = sorted(set(payloads) - set(agent.tasks))
+    if unknown:
+        raise ConfigError(f"agent {agent.name!r} has no handler for {unknown[0]!r}; it has: {', '.join(agent.tasks)}")
+    found = {kind: spec.example for kind, spec in agent.tasks.items() if spec.example is not None} | payloads
+    return tuple(Work(kind, _Always(payload)) for kind, payload in sorted(found.items()))
+
+
+def due(agent: Agent, seconds: float) -> set[str]:
+    """Kinds of schedules with a slot in a simulation of so many seconds."""
+    schedules = agent.schedules.values()
+    return {one.kind for one in schedules if next(one.rhythm.slots(int(EPOCH_S))) < EPOCH_S + seconds}
+
+
+def left_out(agent: Agent, payloads: dict[str, Json], seconds: float) -> list[str]:
+    """Kinds of which such a simulation begins no task: they run only if another handler spawns them."""
+    run = {RECLAIM, *payloads, *due(agent, seconds)}
+    return sorted(
+        kind
+        for kind, spec in agent.tasks.items()
+        if spec.example is None and kind not in run and not (spec.poll or spec.merge)
+    )
+
+
+class _Always:
+    """The same payload for every task."""
+
+    def __init__(self, payload: Any) -> None:
+        self._payload = payload
+
+    def __call__(self, number: int) -> Any:
+        return self._payload

@@ -1,0 +1,77 @@
+"""The outside world of a simulation: it never forgets what it was asked to do."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+import anyio
+
+from actonce.lab.sim.provider import Provider
+from actonce.lab.sim.world import SimWorld
+from actonce_crdt import Json
+
+
+@dataclass(frozen=True, slots=True)
+class Posted:
+    """One request that the feed carried out."""
+
+    at: float
+    key: str
+    fence: int
+    replica: str
+    pid: int
+    body: Json
+
+
+@dataclass(slots=True)
+class Feed:
+    """The outside world: carries out every request, unless a sink declares otherwise, and can be asked about a key."""
+
+    rng: random.Random
+    provider: Provider
+    """What handlers call under a quota."""
+    delay_s: tuple[float, float] = (0.001, 0.02)
+    posts: list[Posted] = field(default_factory=list)
+    on_publish: Callable[[SimWorld, str, int, Json], None] = lambda world, key, fence, body: None
+    """Told of each request at the moment it passes the gate."""
+
+    def arrive(self, post: Posted, window_s: float) -> None:
+        """Carry it out, unless the sink still refuses its key."""
+        if not window_s or all(post.at - known.at >= window_s for known in self.posts if known.key == post.key):
+            self.posts.append(post)
+
+    def keys(self) -> list[str]:
+        return [post.key for post in self.posts]
+
+
+class FeedSink:
+    """The feed as one process reaches it. A request that has left is carried out, whatever becomes of its sender."""
+
+    publish_timeout_s = 0.1
+
+    def __init__(self, feed: Feed, world: SimWorld, *, can_lookup: bool = True, dedupe_window_s: float = 0.0) -> None:
+        self._feed, self._world = feed, world
+        self.can_lookup, self.dedupe_window_s = can_lookup, dedupe_window_s
+
+    async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
+        await self._world.alive()
+        gate()
+        self._feed.on_publish(self._world, key, fence, body)
+        travel_s = self._feed.rng.uniform(*self._feed.delay_s)
+        post = Posted(self._world.loop.time() + travel_s, key, fence, self._world.name, self._world.process.pid, body)
+        self._world.loop.call_later(travel_s, self._feed.arrive, post, self.dedupe_window_s)
+        await anyio.sleep(2 * travel_s)
+        await self._world.alive()
+        return {"at": post.at}
+
+    async def lookup(self, key: str) -> Json | None:
+        await self._world.alive()
+        await anyio.sleep(self._feed.rng.uniform(*self._feed.delay_s))
+        await self._world.alive()
+        times: list[Json] = [{"at": post.at} for post in self._feed.posts if post.key == key]
+        return times[0] if times else None
+
+    async def aclose(self) -> None:
+        """Nothing to close."""

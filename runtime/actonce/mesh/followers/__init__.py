@@ -1,0 +1,1 @@
+"""Read-only replicas: their overlay links and how entries reach them."""

@@ -1,0 +1,126 @@
+"""What a replica says of itself when a link comes up."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import astuple, dataclass, replace
+
+import msgpack
+
+from actonce.core.errors import ConfigError, MessageInvalid
+from actonce.core.placement import NO_TRAITS, Traits
+from actonce.core.settings import CONTACT_WINDOW_S_MAX
+from actonce.core.world import ProcessId
+from actonce.mesh.wire.base import ADDRESS_CHARS_MAX
+from actonce_crdt import COUNT_MAX, name_is_valid
+from actonce_transports import ABOUT_BYTES_MAX, Identity, Link
+
+JOURNAL_CHARS_MAX = 64
+PORT_CHARS_MAX = 6
+LATER = "; the later one is incarnation "
+"""Ends the word to two live replicas of one name: that one gives way."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerMetadata:
+    """What a replica says of itself in the handshake; fixed for an incarnation."""
+
+    agent: str
+    journal: str
+    """Id of its journal. Two journals with one name are two replicas by mistake."""
+    incarnation: int
+    client: int
+    """Client id of the document entries that it writes in this incarnation."""
+    kinds: Mapping[str, str]
+    """Kinds of task it has a handler for -> how it places them (see `placement`)."""
+    address: str
+    """Where others can dial it, or "" when it does not say. From a replica that listens on all addresses of its host
+    comes ":PORT": see `of`."""
+    contact_window_s: float
+    process: ProcessId
+    traits: Traits = NO_TRAITS
+    replaces: str = ""
+    """Id of the damaged journal in whose place, under its lock, its journal was made: that one's process ended."""
+    follows_only: bool = False
+    """It holds the document, writes nothing and is no member: see `mesh/followers/dissemination.py`."""
+
+    def follows(self, other: PeerMetadata) -> bool:
+        """Whether this process held the lock of the other's journal after it: then that one has surely ended."""
+        return other.journal in (self.journal, self.replaces)
+
+    def meet(self, name: str, peer: Identity) -> PeerMetadata:
+        """What a peer says of itself to this replica, which is called `name`.
+
+        Raises:
+            MessageInvalid: it is none of ours; why, as a sentence for its user.
+        """
+        about = PeerMetadata.decode(peer.about)
+        if not name_is_valid(peer.name):
+            raise MessageInvalid(f"{peer.name!r} cannot name a replica")
+        if about.agent != self.agent:
+            raise MessageInvalid(f"this is agent {self.agent!r}, not {about.agent!r}")
+        if peer.name == name:
+            later = max(self.incarnation, about.incarnation)
+            raise MessageInvalid(f"name taken: another live replica is called {peer.name!r}{LATER}{later}")
+        return about
+
+    @classmethod
+    def of(cls, link: Link) -> PeerMetadata:
+        """What the peer on a link says of itself, with the host at which we see it where it does not know its own."""
+        about = cls.decode(link.peer.about)
+        if not about.address.startswith(":"):
+            return about
+        host = f"[{link.host}]" if ":" in link.host else link.host
+        return replace(about, address=host and host + about.address[:PORT_CHARS_MAX])
+
+    def encode(self) -> bytes:
+        """For the handshake.
+
+        Raises:
+            ConfigError: its agent has too many kinds of task.
+        """
+        process = [self.process.host, self.process.pid, self.process.started]
+        kinds = [[kind, placed] for kind, placed in sorted(self.kinds.items())]
+        row = [self.agent, self.journal, self.incarnation, self.client, kinds, self.address, self.contact_window_s]
+        packed: bytes = msgpack.packb([*row, process, list(astuple(self.traits)), self.replaces, self.follows_only])
+        if len(packed) > ABOUT_BYTES_MAX:
+            raise ConfigError(
+                f"the names of {len(kinds):,} kinds of task, schedules among them, take {len(packed):,} bytes, of "
+                f"{ABOUT_BYTES_MAX:,} that replicas tell each other: declare fewer, or shorter ones"
+            )
+        return packed
+
+    @classmethod
+    def decode(cls, data: bytes) -> PeerMetadata:
+        """
+        Raises:
+            MessageInvalid: not what `encode` makes.
+        """
+        try:
+            match msgpack.unpackb(data):
+                case [
+                    str(agent),
+                    str(journal),
+                    int(incarnation),
+                    int(client),
+                    list(kinds),
+                    str(address),
+                    float(window),
+                    [str(host), int(pid), int(started)],
+                    [int(weight), int(priority), str(region)],
+                    str(replaces),
+                    bool(only),
+                ] if all(isinstance(text, str) for row in kinds for text in row):
+                    rest = ProcessId(host, pid, started), Traits(weight, priority, region), replaces, only
+                    about = cls(agent, journal, incarnation, client, dict(kinds), address, window, *rest)
+                    if about._is_sound():
+                        return about
+        except (ValueError, TypeError, ConfigError):
+            pass
+        raise MessageInvalid("the peer speaks another protocol, or another version of this one")
+
+    def _is_sound(self) -> bool:
+        """Whether entries can name it, and others can be told of it. Texts that are only compared may say anything."""
+        numbers = 0 <= self.incarnation <= COUNT_MAX and 0 < self.client <= COUNT_MAX
+        texts = 0 < len(self.journal) <= JOURNAL_CHARS_MAX and len(self.address) <= ADDRESS_CHARS_MAX
+        return numbers and texts and 0 < self.contact_window_s <= CONTACT_WINDOW_S_MAX

@@ -1,0 +1,252 @@
+"""What replicas say to each other: messages, each a msgpack array `[tag, ...]`, one to a frame.
+
+A frame comes from someone who knows the agent's secret, which is not to say from a correct replica: `decode` checks
+every type and size and raises `MessageInvalid`. Document bytes inside `Push` are checked by `actonce_crdt`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Annotated, Any, Final, TypeAlias
+
+from msgspec import Meta, MsgspecError
+from msgspec.msgpack import Decoder, Encoder
+
+from actonce.core.errors import ConfigError, MessageInvalid
+from actonce.core.ownership import Member, View
+from actonce.core.placement import Traits
+from actonce.mesh.wire.anti_entropy_messages import CompareMessage
+from actonce.mesh.wire.base import Address, Count, Digest, MessageBase, Name
+from actonce.mesh.wire.overlay_messages import OverlayMessage
+from actonce.mesh.wire.transfer_messages import TransferMessage
+from actonce_crdt import COUNT_MAX, name_is_valid
+
+MEMBERS_MAX = 1024
+"""Members in one view."""
+
+VIEW_NUMBER_MAX = 2**50
+"""No mesh gets there by changing views; epochs, which follow the numbers, stay within what entries can hold."""
+
+CHUNKS_MAX = 4096
+"""Parts of one message."""
+
+WALL_S_MAX = 2.0**40
+"""Some 35,000 years."""
+RESOURCES_MAX = 1024
+"""Limited resources of one agent."""
+
+CLIENTS_MAX = 65_536
+"""Client ids in one heartbeat's changes of a state vector."""
+
+BEAT_DIGEST_BYTES = 8
+"""Of the document's digest, in a heartbeat: enough to see by accident that two differ, ten times a second."""
+
+BeatDigest: TypeAlias = Annotated[bytes, Meta(min_length=BEAT_DIGEST_BYTES, max_length=BEAT_DIGEST_BYTES)]
+Row: TypeAlias = tuple[Name, Count, int, int, str]
+"""A member: name, incarnation, traits."""
+Rows: TypeAlias = Annotated[tuple[Row, ...], Meta(max_length=MEMBERS_MAX)]
+
+
+class Heartbeat(MessageBase, frozen=True, tag=1):
+    """Sent every `heartbeat_s`, at once when something changed, and at once in answer to a first one.
+
+    `sent` is the sender's clock; `echo` is the newest `sent` it has read from the receiver. A round trip is thereby
+    dated from its *sending*: after a pause, old heartbeats in the socket date nothing but the past.
+    `read` holds what the sender has integrated, as changes of its state vector since its last heartbeat on this link.
+    """
+
+    sent: float
+    echo: float
+    view: Count
+    digest: BeatDigest
+    read: Annotated[Mapping[Count, Count], Meta(max_length=CLIENTS_MAX)]
+    heard: Count = 0
+    """Number of the newest view of the receiver that the sender has read; 0 if it needs no promise of the receiver."""
+    free: Count = 0
+    """Tasks that the sender could start at once."""
+    refused: Annotated[tuple[str, ...], Meta(max_length=MEMBERS_MAX)] = ()
+    """Names of replicas whose link was read to its end and whose address refuses: rule "certain death"."""
+    wall_s: Annotated[float, Meta(ge=0, le=WALL_S_MAX)] = 0.0
+    """What the sender's wall clock says, in unix seconds; 0 for nothing. For schedules only."""
+    basis: Count = 0
+    """The statement on this link that `read` adds to (see `mesh/anti_entropy.py`); 0: the heartbeats say it all."""
+    first: bool = False
+    """Without a statement: `read` is all that the sender has read. The others on this link add to it."""
+    crowded: tuple[str, ...] = ()
+    """Kinds of task of which the sender begins no more for now, however many others it could start."""
+
+
+@dataclass(frozen=True, slots=True)
+class Announce:
+    """The sender's view. First on every link, then at each change, before the heartbeats that refer to it."""
+
+    view: View
+    settled: bool
+    leaving: bool
+    vouches: bool = True
+    """Others may settle on the sender's word: it has read all of everybody who may have acted."""
+    accused: frozenset[Member] = frozenset()
+    """Lingering members that were removed because they are too slow: they have to give up what they do."""
+    addresses: tuple[str, ...] = ()
+    """Where replicas that the sender is linked to can be dialed."""
+
+
+class Push(MessageBase, frozen=True, tag=3):
+    """A document update: of one transaction (eager push) or a difference (answer to `Ask`)."""
+
+    update: bytes
+
+
+class Append(MessageBase, frozen=True, tag=9):
+    """As `Push`, of entries that the sender just appended to its own chain: see `actonce_crdt.appends`."""
+
+    append: bytes
+
+
+class Ack(MessageBase, frozen=True, tag=4):
+    """The sender has integrated the receiver's own entries below this clock of its present client id."""
+
+    clock: Count
+
+
+class Ask(MessageBase, frozen=True, tag=5):
+    """Anti-entropy: send me what this state vector lacks. Of a replica with few chains: see `mesh/anti_entropy.py`."""
+
+    state_vector: bytes
+
+
+class Chunk(MessageBase, frozen=True, tag=6):
+    """Part `index` of `count` of a message too large for one frame. Parts of one message come in order."""
+
+    index: Count
+    count: Annotated[int, Meta(ge=1, le=CHUNKS_MAX)]
+    part: Annotated[bytes, Meta(min_length=1)]
+
+    def is_sound(self) -> bool:
+        return self.index < self.count
+
+
+class Bye(MessageBase, frozen=True, tag=7):
+    """The sender has stopped acting and will not act again in this incarnation: its death is certain."""
+
+
+class Kept(MessageBase, frozen=True, tag=8):
+    """The receiver's own entries below this clock of its present client id are on the sender's disk."""
+
+    clock: Count
+
+
+class Want(MessageBase, frozen=True, tag=16):
+    """What the sender needs of limited resources: resource -> (rights in use or soon needed, how many of them are
+    waited for in vain, how many the first call in line asks for, since when it waits, in unix milliseconds, how many
+    are spent). It lists every resource that it has a use for."""
+
+    needs: Annotated[Mapping[str, tuple[Count, Count, Count, Count, Count]], Meta(max_length=RESOURCES_MAX)]
+
+
+class Edit(MessageBase, frozen=True, tag=32):
+    """As `Push`, with what changed in the texts in the same turn; with an empty `update`, the answer to a `TextAsk`."""
+
+    update: bytes
+    text: bytes
+
+
+class TextAsk(MessageBase, frozen=True, tag=33):
+    """Anti-entropy of the texts: send me what this encoded state vector lacks."""
+
+    state_vector: bytes
+
+
+class TextDigest(MessageBase, frozen=True, tag=34):
+    """Fingerprint of the sender's texts, when it is another than the one that it told before on this link."""
+
+    digest: Digest
+
+
+_Plain: TypeAlias = (
+    Heartbeat | Push | Append | Ack | Ask | Chunk | Bye | Kept | Want | Edit | TextAsk | TextDigest
+)  # fmt: skip
+Message: TypeAlias = Announce | _Plain | CompareMessage | OverlayMessage | TransferMessage
+
+
+class _Announced(MessageBase, frozen=True, tag=2):
+    """`Announce` on the wire."""
+
+    number: Annotated[int, Meta(ge=0, le=VIEW_NUMBER_MAX)]
+    members: Rows
+    lingering: Rows
+    accused: Rows
+    settled: bool
+    leaving: bool
+    vouches: bool
+    addresses: Annotated[tuple[Address, ...], Meta(max_length=MEMBERS_MAX)]
+
+
+_write: Final[Callable[[object], bytes]] = Encoder().encode
+_read: Final[Callable[[bytes], Any]] = Decoder(
+    _Announced | _Plain | CompareMessage | OverlayMessage | TransferMessage
+).decode
+
+
+def encode(message: Message) -> bytes:
+    """One frame. The caller splits it when it exceeds the transport's frame limit."""
+    return _write(_announced(message) if isinstance(message, Announce) else message)
+
+
+def decode(frame: bytes) -> Message:
+    """The message in a frame.
+
+    Raises:
+        MessageInvalid: not a message of this protocol. Nothing else is ever raised, whatever the bytes.
+    """
+    try:
+        found = _read(frame)
+        if isinstance(found, _Announced):
+            return _announcement(found)
+        if found.is_sound():
+            message: Message = found
+            return message
+    except (MsgspecError, ValueError, RecursionError, ConfigError) as error:  # of texts without UTF-8; of traits
+        raise MessageInvalid(f"a frame of {len(frame)} bytes is not a message: {error}") from None
+    raise MessageInvalid(f"a frame of {len(frame)} bytes holds a message whose fields do not fit together")
+
+
+def pack_view(view: View, addresses: Iterable[str]) -> bytes:
+    """A view as it stands in the journal, and where others can be dialed."""
+    return encode(Announce(view, settled=True, leaving=False, addresses=tuple(sorted(addresses))))
+
+
+def unpack_view(data: bytes | None) -> tuple[View | None, tuple[str, ...]]:
+    """
+    Raises:
+        MessageInvalid: not what `pack_view` makes.
+    """
+    if data is None:
+        return None, ()
+    word = decode(data)
+    assert isinstance(word, Announce)
+    return word.view, word.addresses
+
+
+def _announced(word: Announce) -> _Announced:
+    view, accused = word.view, _rows(word.accused)
+    rows = _rows(view.members), _rows(view.lingering), accused
+    return _Announced(view.number, *rows, word.settled, word.leaving, word.vouches, word.addresses)
+
+
+def _announcement(word: _Announced) -> Announce:
+    view = View(word.number, _members(word.members), _members(word.lingering))
+    return Announce(view, word.settled, word.leaving, word.vouches, _members(word.accused), word.addresses)
+
+
+def _rows(members: frozenset[Member]) -> tuple[Row, ...]:
+    found = ((one, one.traits) for one in sorted(members))
+    return tuple((one.name, one.incarnation, its.weight, its.priority, its.region) for one, its in found)
+
+
+def _members(rows: tuple[Row, ...]) -> frozenset[Member]:
+    for name, incarnation, *_ in rows:
+        if not name_is_valid(name) or incarnation > COUNT_MAX:
+            raise ValueError(f"no entry could name {name!r}, incarnation {incarnation}")
+    return frozenset(Member(row[0], row[1], Traits(row[2], row[3], row[4])) for row in rows)

@@ -1,0 +1,119 @@
+"""What is said on links of the overlay, beside `Push` and `Ask`. Tags from 48 on."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Literal, TypeAlias
+
+from msgspec import Meta, Struct
+
+from actonce.mesh.wire.base import Address, Count, Digest, MessageBase, Name
+
+CONTACTS_MAX = 64
+"""Contacts in one message."""
+
+HOPS_MAX = 64
+"""Of a walk, and of the way to a member."""
+
+LINKS_MAX = 1024
+"""Links that a replica may say it has."""
+
+CLAIMS_MAX = 4_096
+"""Client ids in one `Have`; the digests show what was left out."""
+
+AGE_S_MAX = 2.0**40
+
+Hops: TypeAlias = Annotated[int, Meta(ge=0, le=HOPS_MAX)]
+
+
+class Contact(Struct, frozen=True, order=True, array_like=True, forbid_unknown_fields=True):
+    """A replica that somebody may dial."""
+
+    name: Name
+    """"" where only the address is known."""
+    address: Address
+    """"" for one that cannot be dialed."""
+    member: bool = False
+    """Whether it acts; followers do not."""
+
+    def is_printable(self) -> bool:
+        """People read names and addresses in `status`."""
+        return (self.name + self.address).isprintable()
+
+
+Contacts: TypeAlias = Annotated[tuple[Contact, ...], Meta(max_length=CONTACTS_MAX)]
+
+
+Wish: TypeAlias = Literal["join", "need", "may"]
+
+
+class Hello(MessageBase, frozen=True, tag=48):
+    """First on every link, by the side that dialed: it wants to be a neighbour.
+
+    `wish`: "join", it knows nobody else; "need", it has few links; "may", it has some, and takes a no.
+    """
+
+    wish: Wish
+
+
+class Elsewhere(MessageBase, frozen=True, tag=49):
+    """The sender is about to close this link, on purpose; here are others."""
+
+    contacts: Contacts
+
+    def is_sound(self) -> bool:
+        return all(one.is_printable() for one in self.contacts)
+
+
+class Walk(MessageBase, frozen=True, tag=50):
+    """A replica that joined looks for neighbours: pass it on at random, `hops` times, the last one dials it."""
+
+    contact: Contact
+    hops: Hops
+
+    def is_sound(self) -> bool:
+        return self.contact.is_printable()
+
+
+class Swap(MessageBase, frozen=True, tag=51):
+    """Some contacts that the sender knows; it gets some back, unless this is the answer."""
+
+    contacts: Contacts
+    answer: bool
+
+    def is_sound(self) -> bool:
+        return all(one.is_printable() for one in self.contacts)
+
+
+class Pulse(MessageBase, frozen=True, tag=52):
+    """Sent now and then: the sender lives, and holds a document of this digest."""
+
+    digest: Digest
+    links: Annotated[int, Meta(ge=0, le=LINKS_MAX)]
+    """How many neighbours it has."""
+    age_s: float
+    """How old its newest word of a member is; -1: it never had one. A member's own is 0."""
+    hops: Hops
+    """Links between it and that member."""
+
+    def is_sound(self) -> bool:
+        return self.age_s == -1.0 or 0 <= self.age_s <= AGE_S_MAX
+
+
+class Have(MessageBase, frozen=True, tag=53):
+    """Lazy push (Plumtree's IHAVE): the sender holds entries below these clocks, and has not sent them."""
+
+    clocks: Annotated[Mapping[Count, Count], Meta(max_length=CLAIMS_MAX)]
+
+
+class Graft(MessageBase, frozen=True, tag=54):
+    """Send me what this encoded state vector lacks, and all that is new from now on. Empty: only the latter."""
+
+    state_vector: bytes
+
+
+class Prune(MessageBase, frozen=True, tag=55):
+    """What you sent I had: do not send, only say what you have."""
+
+
+OverlayMessage: TypeAlias = Hello | Elsewhere | Walk | Swap | Pulse | Have | Graft | Prune

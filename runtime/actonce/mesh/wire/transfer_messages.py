@@ -1,0 +1,40 @@
+"""What two replicas say of a message too large to be sent unasked: see `mesh/state_transfer.py`. Tags from 72 on."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypeAlias
+
+from msgspec import Meta
+
+from actonce.mesh.wire.base import Digest, MessageBase
+
+MESSAGE_BYTES_MAX = 256 * 1024 * 1024
+"""The largest message: a difference between two documents."""
+
+Size: TypeAlias = Annotated[int, Meta(ge=0, le=MESSAGE_BYTES_MAX)]
+
+
+class Offer(MessageBase, frozen=True, tag=72):
+    """The sender has an answer of so many bytes, with this BLAKE2b checksum. It keeps it for a while: `Take` it."""
+
+    digest: Digest
+    size: Annotated[int, Meta(ge=1, le=MESSAGE_BYTES_MAX)]
+
+
+class Take(MessageBase, frozen=True, tag=73):
+    """Send so many bytes of what was offered, from this one on. 0: all of it is here, or not wanted any more."""
+
+    digest: Digest
+    offset: Size
+    count: Size
+
+
+class Part(MessageBase, frozen=True, tag=74):
+    """Bytes of what was offered, beginning at `offset`."""
+
+    digest: Digest
+    offset: Size
+    data: Annotated[bytes, Meta(min_length=1)]
+
+
+TransferMessage: TypeAlias = Offer | Take | Part

@@ -1,0 +1,45 @@
+"""The memory writes that a handler collects until its outcome is recorded."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from actonce_crdt import Version
+from actonce_crdt.drafts import Piece
+
+Context = tuple[tuple[str, int], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Put:
+    """Write `value` (packed; empty: take away) to a place, over what was `seen` there. A new item has no `member`."""
+
+    shape: str
+    name: str
+    member: str
+    value: bytes
+    seen: Context = ()
+    expires_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Count:
+    """Add to a counter."""
+
+    name: str
+    plus: int
+    minus: int
+
+
+@dataclass(frozen=True, slots=True)
+class Revision:
+    """Edit a text: keep these parts of the version that was read, and put new text between them."""
+
+    name: str
+    base: Version
+    pieces: tuple[Piece, ...]
+    text: str
+    """What it would be if nobody else edited."""
+
+
+Write = Put | Count | Revision

@@ -1,1 +1,0 @@
-"""What is told of a replica: its state, what a task waits for, what a person has to look into."""

@@ -1,0 +1,1 @@
+"""A real replica: threads, clocks, the process table and the HTTP API."""

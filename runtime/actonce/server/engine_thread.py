@@ -1,0 +1,245 @@
+"""The engine's thread: its loop from the opening of the journal to its closing."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import threading
+import traceback
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from actonce.core.errors import ActonceError, ConfigError, ReplicaFailed
+from actonce.core.naming import check_name
+from actonce.core.placement import NO_TRAITS, Traits
+from actonce.core.settings import Settings
+from actonce.core.world import Cancel
+from actonce.engine.engine import Engine
+from actonce.engine.services import HandlerServices
+from actonce.model.agent import Agent
+from actonce.model.run import Run
+from actonce.server.locks import open_locks
+from actonce.server.real_world import RealWorld
+from actonce.server.thread_runner import ThreadRunner
+from actonce.storage.sqlite.journal import open_journal
+from actonce_transports import HttpGuard, HttpHandler, Timings, TransportError, WebsocketTransport
+from actonce_transports.address import parse_address
+
+log = logging.getLogger("actonce")
+
+
+@dataclass(frozen=True, slots=True)
+class Setup:
+    """What a real replica is started with."""
+
+    agent: Agent
+    name: str
+    data: Path
+    listen: str
+    join: Sequence[str]
+    advertise: str | None
+    """Address that others are told to dial; None: where it listens; "": none."""
+    secret: bytes | None = field(repr=False)  # reports of crashes show what stands in variables
+    new: bool
+    settings: Settings
+    traits: Traits = NO_TRAITS
+    roster: tuple[str, ...] = ()
+    witness: bool = False
+    follow: bool = False
+
+    @property
+    def address(self) -> str:
+        """As `PeerMetadata.address`."""
+        host, _, port = self.listen.rpartition(":")
+        if self.advertise is not None or port == "0":
+            return self.advertise or ""
+        return f":{port}" if host in ("0.0.0.0", "[::]") else self.listen
+
+    @property
+    def timings(self) -> Timings:
+        """Of the transport. Where a connection dies without a word, as when a laptop changes its network, a new one
+        would work at once: it is given up after a few times what a replica is given.
+        """
+        return Timings(keepalive_s=self.settings.suspicion_s + self.settings.grace_s)
+
+    def check(self) -> None:
+        """
+        Raises:
+            ConfigError: an option that makes no sense, or does not go with another.
+        """
+        _check_sort(self.agent, Agent, "the agent: give an actonce.Agent")
+        _check_sort(self.settings, Settings, "the settings: give actonce.LAN, LAPTOP, WAN, or Settings of your own")
+        _check_sort(self.secret or b"", bytes, "the secret: give bytes, as secret.encode()")
+        check_name("a replica", self.name)
+        self.agent.check()
+        for voter in self.roster:
+            check_name("a voter", voter)
+        if self.advertise:
+            try:
+                parse_address(self.advertise)
+            except TransportError as error:  # else nobody could dial us, and nobody would say so
+                raise ConfigError(f"advertise={self.advertise!r}: {error}") from None
+        if self.follow and (self.new or self.witness or self.roster or not self.join):
+            raise ConfigError("a replica that only follows needs join=, and knows no new=, witness= or roster=")
+        if self.witness and self.roster and self.name not in self.roster:
+            raise ConfigError(
+                f"{self.name!r} is a witness, and not in the roster {', '.join(self.roster)}: add it there"
+            )
+
+
+def _check_sort(given: object, sort: type[Any], advice: str) -> None:
+    if not isinstance(given, sort):
+        raise ConfigError(f"{type(given).__name__} cannot be {advice}")
+
+
+def several(option: str, given: Iterable[str]) -> tuple[str, ...]:
+    """
+    Raises:
+        ConfigError: one text, whose characters would be taken for the names.
+    """
+    if isinstance(given, str):
+        raise ConfigError(f"{option}={given!r}: give a list, as [{given!r}]")
+    return tuple(given)
+
+
+class EngineThread:
+    """One replica's engine in a thread of its own."""
+
+    def __init__(
+        self,
+        setup: Setup,
+        runner: ThreadRunner,
+        *,
+        perform: Callable[[HandlerServices, Run], Cancel],
+        http: Callable[[Engine], HttpHandler],
+        guard: HttpGuard,
+        on_failed: Callable[[ActonceError], None],
+    ) -> None:
+        """
+        Args:
+            http: makes the handler of plain HTTP requests on the replica's port.
+            guard: may refuse one of them before its body is read.
+            on_failed: called on the engine's thread when the replica cannot go on.
+        """
+        self._setup, self._runner, self._perform, self._on_failed = setup, runner, perform, on_failed
+        self._http, self._guard = http, guard
+        self.started: Future[Engine] = Future()
+        self.address = ""
+        self._stopped: Future[None] = Future()
+        self._thread = threading.Thread(name=f"actonce-{setup.name}", target=self._run, daemon=True)
+
+    def start(self) -> None:
+        """Begin. `started` tells the engine, or the error."""
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Say goodbye, flush, close. From any thread; `join` waits for it."""
+        with contextlib.suppress(InvalidStateError):  # it is stopping already
+            self._stopped.set_result(None)
+
+    def join(self) -> None:
+        """Wait for the thread to end. Blocks."""
+        self._thread.join()
+
+    def _run(self) -> None:
+        try:
+            with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:  # the program may prefer another one
+                runner.run(self._main())
+        except Exception as error:
+            if self.started.done():
+                self._on_failed(ReplicaFailed(f"the engine stopped: {type(error).__name__}: {error}"))
+            else:
+                self.started.set_exception(error)
+
+    async def _main(self) -> None:
+        setup, loop = self._setup, asyncio.get_running_loop()
+        self._runner.attach(loop)
+        engines: list[Engine] = []
+        flushed = asyncio.Event()
+
+        def failed(error: ActonceError) -> None:
+            for engine in engines:
+                engine.gate.shut = True  # at once: the user's loop may be blocked for long
+            flushed.set()  # a journal that failed reports nothing durable any more
+            if self.started.done():
+                self._on_failed(error)
+                self.stop()  # the program may go on without us: peers that we still answer would wait for us
+
+        _end_on_errors(loop, failed)
+        journal, recovered = open_journal(
+            setup.data,
+            agent=setup.agent.name,
+            replica=setup.name,
+            post=loop.call_soon_threadsafe,
+            on_error=failed,
+            rejoin=bool(setup.join),
+        )
+        try:
+            http: list[HttpHandler] = []
+            transport = WebsocketTransport(
+                setup.listen, setup.secret, lambda it: http[0](it), guard=self._guard, timings=setup.timings
+            )
+            locks = open_locks(setup.agent)
+            world = RealWorld(journal, transport, self._runner, locks)
+            engine = Engine(
+                world,
+                setup.agent,
+                setup.name,
+                recovered,
+                setup.settings,
+                new=setup.new,
+                traits=setup.traits,
+                address=setup.address,
+                roster=setup.roster,
+                witness=setup.witness,
+                follow=setup.follow,
+                perform=self._perform,
+                on_failed=failed,
+            )
+            engines.append(engine)
+            del recovered  # up to three times the document: the engine lets go of it, too, once it has read it
+            http.append(self._http(engine))
+            await transport.start(engine.routes.me, engine.front)
+            try:
+                self.address = transport.address
+                engine.start()
+                engine.front.join(setup.join)
+                self.started.set_result(engine)
+                await asyncio.wrap_future(self._stopped)
+                engine.stop()
+                journal.append([], flushed.set)
+                with contextlib.suppress(TimeoutError):  # of a slow disk: closing the journal waits for it
+                    await asyncio.wait_for(flushed.wait(), setup.settings.drain_s)
+            finally:
+                if locks is not None:
+                    await locks.aclose()
+                await transport.stop()
+        except TransportError as error:
+            raise ReplicaFailed(str(error)) from error
+        finally:
+            journal.close()
+            loop.set_default_executor(ThreadPoolExecutor())  # the loop would wait for names that are still looked up
+
+
+def _end_on_errors(loop: asyncio.AbstractEventLoop, failed: Callable[[ActonceError], None]) -> None:
+    """A callback that raised leaves the engine in a state that nobody thought of: it must not act on."""
+
+    def broken(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        error = context.get("exception")
+        if isinstance(error, OSError) and _is_from_asyncio(error):
+            log.warning("%s: %s", context["message"], error)  # of a socket whose peer closed it just then
+            return
+        log.error("the engine failed: %s", context["message"], exc_info=error)
+        failed(ReplicaFailed(f"the engine failed: {context['message']}: {error}"))
+
+    loop.set_exception_handler(broken)
+
+
+def _is_from_asyncio(error: BaseException) -> bool:
+    """Whether no line of ours ran."""
+    frames = traceback.walk_tb(error.__traceback__)
+    return all(str(frame.f_globals.get("__name__")).startswith("asyncio.") for frame, _ in frames)

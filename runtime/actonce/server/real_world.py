@@ -1,0 +1,60 @@
+"""The real `World`: this machine's clocks, entropy and process table, an asyncio loop's timers."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import time
+from collections.abc import Callable
+
+from actonce.core.journal import Journal
+from actonce.core.world import Cancel, HandlerRunner, Locks, ProcessId
+from actonce.server import host
+from actonce_transports import Transport
+
+_CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
+
+
+def steady_clock(system: object) -> int:
+    """Of the clocks that `time` has on a system, the one that promises are dated by.
+
+    Linux's monotonic clock stops while a laptop sleeps; a promise that was given before must not look fresh after. That
+    of macOS goes on, but is made of the wall clock, and can step back with it; its raw one goes on, and cannot.
+    """
+    names = ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC_RAW", "CLOCK_MONOTONIC")
+    clock: int = next(getattr(system, name) for name in names if hasattr(system, name))
+    return clock
+
+
+_CLOCK = steady_clock(time)
+
+
+class RealWorld:
+    """Made inside the engine's running loop."""
+
+    def __init__(self, journal: Journal, transport: Transport, runner: HandlerRunner, locks: Locks | None) -> None:
+        self.journal, self.transport, self.runner, self.locks = journal, transport, runner, locks
+        self.rng = random.Random(os.urandom(32))
+        self.process = host.this_process()
+        self._loop = asyncio.get_running_loop()
+
+    def now(self) -> float:
+        return time.clock_gettime(_CLOCK)
+
+    def wall(self) -> float:
+        return time.time()
+
+    def new_id(self) -> str:
+        # A ULID: 48 bits of milliseconds, 80 random bits, in Crockford's base 32.
+        value = int(time.time() * 1000) << 80 | int.from_bytes(os.urandom(10))
+        return "".join(_CROCKFORD[value >> shift & 31] for shift in range(125, -1, -5))
+
+    def call_soon(self, call: Callable[[], None]) -> None:
+        self._loop.call_soon(call)
+
+    def call_later(self, delay_s: float, call: Callable[[], None]) -> Cancel:
+        return self._loop.call_later(delay_s, call)
+
+    def process_gone(self, process: ProcessId) -> bool:
+        return host.is_gone(process, self.process)

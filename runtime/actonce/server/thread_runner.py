@@ -1,0 +1,166 @@
+"""The real hands: handlers run in the user's own event loop, the engine in another thread.
+
+A handler that blocks its loop for a minute thereby stops other handlers, and nothing else: heartbeats, gossip and
+journal go on. (Code that holds the interpreter lock for that long stops everything; nothing in Python can help it.)
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import threading
+from collections import deque
+from collections.abc import Callable, Coroutine
+from contextvars import copy_context
+from typing import Any
+
+import anyio
+import anyio.from_thread
+import anyio.lowlevel
+import anyio.to_thread
+
+from actonce.core.errors import ConfigError, GateClosed, ReplicaFailed
+from actonce.core.world import RunAsync
+
+log = logging.getLogger("actonce")
+
+TURN_MAX = 1_000
+"""Calls that one turn of a loop makes: a program may submit a hundred thousand tasks at once, and heartbeats go on."""
+
+CANCELS_MAX = 3
+CANCEL_S = 5.0
+"""How long a cancelled handler has to clean up, before it is cancelled again."""
+
+
+class Mailbox:
+    """Calls for one loop from other threads, in order; one wake-up for all that gather before it runs."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._context = copy_context()  # else what one handler or request set in its own would reach others
+        self._calls: deque[Callable[[], None]] = deque()
+        self._woken = False
+
+    def put(self, call: Callable[[], None]) -> None:
+        """Run `call` on the loop soon. Any thread. After the loop was closed: nothing."""
+        self._calls.append(call)
+        if not self._woken:
+            self._woken = True  # a race here costs a second wake-up, never a lost one
+            with contextlib.suppress(RuntimeError):
+                self._loop.call_soon_threadsafe(self._run, context=self._context)
+
+    def _run(self) -> None:
+        self._woken = False  # first: what is put from here on asks for another turn
+        for _ in range(min(len(self._calls), TURN_MAX)):
+            self._calls.popleft()()
+        if self._calls and not self._woken:
+            self._woken = True
+            self._loop.call_soon(self._run, context=self._context)
+
+
+class _Job:
+    """A job over at the hands, cancellable from the engine. Its task lives, and is touched, over there only."""
+
+    def __init__(self, runner: ThreadRunner) -> None:
+        self._runner = runner
+        self._task: asyncio.Task[None] | None = None
+        self._began = False
+
+    def begin(self, job: Callable[[], Coroutine[Any, Any, None]]) -> asyncio.Task[None]:
+        """Over there."""
+
+        async def run() -> None:
+            self._began = True
+            await job()
+
+        self._task = asyncio.get_running_loop().create_task(run())
+        return self._task
+
+    def cancel(self) -> None:
+        """From the engine. The task exists by then: `start` was posted before."""
+        self._runner.post(self._cancel)
+
+    def _cancel(self) -> None:
+        if self._task is not None and self._began:
+            self._task.cancel()
+        else:  # a task that is cancelled before its first step never runs at all, not even to report that it ended
+            asyncio.get_running_loop().call_soon(self._cancel)
+
+
+class ThreadRunner:
+    """`HandlerRunner` between two threads. Made in the user's running loop."""
+
+    def __init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
+        self._thread, self._token = threading.get_ident(), anyio.lowlevel.current_token()
+        # Slots bound what runs. A bound on threads besides would be a deadlock: waiting parents would hold them all.
+        self._limiter = anyio.CapacityLimiter(math.inf)
+        self._here = Mailbox(self.loop)
+        self._engine: Mailbox | None = None
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._closed = False
+
+    def attach(self, engine: asyncio.AbstractEventLoop) -> None:
+        """The engine's loop runs now."""
+        self._engine = Mailbox(engine)
+
+    def start(self, job: Callable[[], Coroutine[Any, Any, None]]) -> _Job:
+        """As in `HandlerRunner`."""
+        if self.loop.is_closed():  # else the others would leave us tasks that never run
+            raise ReplicaFailed("the event loop that began the replica was closed, and no handler can run")
+        handle = _Job(self)
+
+        def begin() -> None:
+            self._keep(handle.begin(job))
+
+        self.post(begin)
+        return handle
+
+    async def plain(self, work: Callable[[RunAsync], Any]) -> Any:
+        """As in `HandlerRunner`."""
+        return await anyio.to_thread.run_sync(work, self._run_async, abandon_on_cancel=True, limiter=self._limiter)
+
+    def _run_async(self, function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+        """From the thread of a plain function, which outlives its job, or from one that it started."""
+        if threading.get_ident() == self._thread:
+            raise ConfigError("this ctx blocks, as the event loop must not: an async function needs an async handler")
+
+        async def run() -> Any:
+            if self._closed:
+                raise GateClosed("the replica has ended")
+            task = asyncio.current_task()
+            assert task is not None
+            self._keep(task)
+            return await function()
+
+        return anyio.from_thread.run(run, token=self._token)
+
+    def _keep(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.add(task)  # the loop itself keeps only a weak reference
+        task.add_done_callback(self._tasks.discard)
+
+    def post(self, call: Callable[[], None]) -> None:
+        """As in `HandlerRunner`."""
+        self._here.put(call)
+
+    def engine(self, call: Callable[[], None]) -> None:
+        """As in `HandlerRunner`."""
+        assert self._engine is not None, "the engine has not started"
+        self._engine.put(call)
+
+    async def close(self) -> None:
+        """Cancel what still runs, and wait for it: also what plain functions wait for, which would never come.
+
+        A handler may have last words for the engine, which answers no more, or ignore its end. So it is cancelled
+        again, and in the end left alone.
+        """
+        self._closed = True
+        for _ in range(CANCELS_MAX):
+            for task in self._tasks:
+                task.cancel()
+            if self._tasks:
+                await asyncio.wait(self._tasks, timeout=CANCEL_S)
+        if self._tasks:
+            log.warning("handlers that did not end, though cancelled %d times: %d", CANCELS_MAX, len(self._tasks))

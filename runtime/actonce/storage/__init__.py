@@ -1,0 +1,1 @@
+"""The replicated state of one replica, kept in step with its journal."""

@@ -1,0 +1,124 @@
+"""Reads what can be read of a damaged journal. Works on copies, since SQLite repairs and forgets as it reads."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sqlite3
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from actonce.core.journal import Row, checksum
+from actonce.storage.recovery import Found, Verdict, is_sound, judge
+from actonce.storage.sqlite.high_water_mark import read_mark
+from actonce.storage.sqlite.store import FILE_NAME, log_of
+
+UNREADABLE = (sqlite3.Error, UnicodeError, MemoryError, OverflowError)
+"""What reading a damaged database raises; MemoryError: a damaged length."""
+SECTOR_BYTES = 4096
+"""What a disk gives or refuses as a whole, at most."""
+ROW_BYTES_MIN = 20
+"""A row takes more in the file, with its numbers, its kind and its checksum."""
+
+
+@dataclass(frozen=True, slots=True)
+class Salvage:
+    """What is left of a journal. `identity` is what its first row says, or {}; `journal` its id, or "" if unknown."""
+
+    identity: dict[str, Any]
+    journal: str
+    verdict: Verdict
+
+
+def salvage(folder: Path) -> Salvage:
+    """All rows of the journal in `folder` that are as they were written. The folder is left as it is.
+
+    The caller holds its lock. OSError passes through: a copy of the files has to fit there, or among temporary files.
+    """
+    for left in folder.glob("salvage-*"):  # of a process that was killed here
+        shutil.rmtree(left, ignore_errors=True)
+    try:
+        image, head = _read_copy(folder, folder)
+    except OSError:  # the disk is full, or cannot be written
+        image, head = _read_copy(folder, None)
+    marked = read_mark(folder)
+    verdict = judge(image, max(head, marked.seq if marked is not None else 0))
+    identity = {}
+    if image and image[0].seq == 1 and is_sound(image[0]) and image[0].row.kind == "journal":
+        identity = json.loads(image[0].row.data)
+    return Salvage(identity, identity.get("id", marked.journal if marked is not None else ""), verdict)
+
+
+def _read_copy(folder: Path, room: Path | None) -> tuple[list[Found], int]:
+    """Copy the files to `room`, by default to where temporary files are, and read them there."""
+    with tempfile.TemporaryDirectory(dir=room, prefix="salvage-") as name:
+        copy = Path(name) / FILE_NAME
+        for file in (folder / FILE_NAME, log_of(folder / FILE_NAME)):
+            if file.is_file():
+                copy_readable(file, copy.with_name(file.name))
+        image, head = read_image(copy)
+        if not image and log_of(copy).exists():  # with a log that stops SQLite: what is in the main file
+            log_of(copy).unlink()
+            image, head = read_image(copy)
+    return image, head
+
+
+def copy_readable(source: Path, target: Path) -> None:
+    """Copy a file, with zeros for sectors that cannot be read: they fail every checksum."""
+    with source.open("rb") as file, target.open("wb") as copy:
+        size = os.fstat(file.fileno()).st_size
+        for start in range(0, size, SECTOR_BYTES):
+            try:
+                data = os.pread(file.fileno(), SECTOR_BYTES, start)
+            except OSError:
+                data = bytes(min(SECTOR_BYTES, size - start))
+            copy.write(data)
+
+
+def read_image(path: Path) -> tuple[list[Found], int]:
+    """The rows that SQLite still finds, in order, and the seq in the head, 0 when it is not sound."""
+    if not path.is_file():
+        return [], 0
+    try:
+        with closing(sqlite3.connect(path)) as db:
+            head = _head(db)
+            return list(_rows(db, head)), head
+    except UNREADABLE:
+        return [], 0
+
+
+def _head(db: sqlite3.Connection) -> int:
+    try:
+        seq, state, stated = db.execute("SELECT seq, state, sum FROM head").fetchone()
+        return int(seq) if stated == checksum(seq, state, b"head") else 0
+    except (*UNREADABLE, TypeError, AttributeError):
+        return 0
+
+
+def _rows(db: sqlite3.Connection, head: int) -> Iterator[Found]:
+    """In order as long as that works; beyond a page that cannot be read, one by one. No more of them than the file has
+    room for: where a snapshot took their place, the numbers of years may be missing."""
+    last = 0
+    try:
+        for seq, kind, data, stated in db.execute("SELECT seq, kind, data, sum FROM rows ORDER BY seq"):
+            if isinstance(seq, int) and seq > last and isinstance(kind, str) and isinstance(data, bytes):
+                found = Found(seq, Row(kind, data), stated)
+                if is_sound(found):  # else its number may be the damage
+                    last = seq
+                    yield found
+        return
+    except UNREADABLE:
+        pass
+    (size,) = db.execute("SELECT page_count * page_size FROM pragma_page_count(), pragma_page_size()").fetchone()
+    for seq in range(max(last + 1, head - size // ROW_BYTES_MIN), head + 1):
+        try:
+            row = db.execute("SELECT kind, data, sum FROM rows WHERE seq = ?", (seq,)).fetchone()
+        except UNREADABLE:
+            continue
+        if row is not None and isinstance(row[0], str) and isinstance(row[1], bytes):
+            yield Found(seq, Row(row[0], row[1]), row[2])

@@ -1,0 +1,135 @@
+"""What a sink refused was not done: but that says nothing of what somebody sent since."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from tests.runtime.features.effects.test_api import Room
+from tests.runtime.harness import Lab, run
+
+from actonce.core.errors import GateClosed, SinkRefused
+from actonce.model.agent import Agent
+from actonce_crdt import Json
+
+
+class Slow(Room):
+    """Refuses the first request only when it is asked what became of it, and never answers the second one."""
+
+    can_lookup = True
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.left, self.looked = asyncio.Event(), asyncio.Event()
+
+    async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
+        gate()
+        self.sent.append((key, body, fence))
+        self.left.set()
+        if len(self.sent) > 1:
+            self.known = "posted"
+            await asyncio.Event().wait()
+        await self.looked.wait()
+        raise SinkRefused("busy")
+
+    async def lookup(self, key: str) -> Json | None:
+        self.looked.set()
+        return await super().lookup(key)
+
+
+def test_a_refusal_that_comes_after_its_attempt_says_nothing_of_what_the_next_one_sends() -> None:
+    async def scenario() -> None:
+        room, agent, early = Slow(), Agent("kevin"), list[asyncio.Task[Any]]()
+        agent.sink("room", room)
+
+        @agent.task("post", retries=1)
+        async def post(ctx: Any, payload: Any) -> Any:
+            if ctx.attempt == 1:
+                early.append(asyncio.create_task(ctx.post("room", payload)))  # as a thread does after its time limit
+                await room.left.wait()
+                raise ValueError("not yet")
+            return await ctx.post("room", payload)
+
+        lab = Lab(agent, "ab")
+        await lab.form()
+        lab.put("post", "x")
+        await lab.sure(lambda: len(room.sent) == 2)
+        [runner] = [engine.me.name for engine in lab.live() if engine.executor.running]
+        lab.kill(runner)
+        [other] = lab.live()
+        await lab.sure(lambda: not other.claims.open)
+        assert len(room.sent) == 2
+
+    run(scenario)
+
+
+def test_a_refusal_that_comes_after_the_last_attempt_leaves_nothing_to_ask() -> None:
+    """As to a plain function that had reached its time limit. Nobody sends it any more."""
+
+    async def scenario() -> None:
+        room, agent, late = Slow(), Agent("kevin"), list[asyncio.Task[Any]]()
+        agent.sink("room", room)
+
+        @agent.task("post", retries=0)
+        async def post(ctx: Any, payload: Any) -> Any:
+            late.append(asyncio.create_task(ctx.post("room", payload)))
+            await room.left.wait()
+            raise ValueError("too late")
+
+        lab = Lab(agent)
+        await lab.form()
+        assert not (await lab.outcome("post", "x"))[0]
+        doubts = lab.engine("a").doubts
+        assert [doubt.key for doubt in doubts.open()] == ["post/k/#1"]
+        room.looked.set()
+        await lab.sure(lambda: not list(doubts.open()))
+        with pytest.raises(GateClosed):
+            await late[0]
+
+    run(scenario)
+
+
+class Stuck(Room):
+    """Whoever was refused does not get through to it again under the same lock."""
+
+    can_lookup = True
+    is_stuck = False
+
+    async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
+        if any(before == fence for _, _, before in self.sent):
+            self.is_stuck = True
+            await asyncio.Event().wait()
+        return await super().publish(body, key, fence, gate)
+
+
+def test_what_was_to_be_sent_again_before_the_lock_went_to_the_other_side_of_a_cut_is_a_doubt() -> None:
+    async def scenario() -> None:
+        room, agent = Stuck(SinkRefused("busy")), Agent("kevin", locks="etcd://simulated")
+        agent.sink("room", room)
+
+        @agent.task("post", guard="fenced")
+        async def post(ctx: Any, payload: Any) -> Any:
+            return await ctx.post("room", payload)
+
+        lab = Lab(agent, "ab")
+        await lab.form()
+        lab.put("post", "x")
+        await lab.sure(lambda: room.is_stuck)
+        [first] = [engine.me.name for engine in lab.live() if engine.executor.running]
+        [other] = {"a", "b"} - {first}
+
+        def dies() -> None:
+            room.known = "posted"
+            lab.kill(other)
+
+        room.watch = dies
+        lab.network.cut({first}, {other})
+        lab.locks.unreachable.add(first)
+        await lab.sure(lambda: len(room.sent) == 2)
+        lab.locks.unreachable.clear()
+        await lab.sure(lambda: not lab.engine(first).claims.open)
+        assert len(room.sent) == 2
+
+    run(scenario)
