@@ -66,7 +66,7 @@ class Flock(Cluster):
     def linked(self) -> bool:
         """Every follower had a word of a member."""
         live = [self.engine(name) for name in self.followers if not self.down(name)]
-        return all(engine.spread.in_touch and len(engine.spread.views.active) > 0 for engine in live)
+        return all(engine.dissemination.in_touch and len(engine.dissemination.views.active) > 0 for engine in live)
 
     def down(self, name: str) -> bool:
         world = self.nodes[name].world
@@ -96,11 +96,11 @@ class Flock(Cluster):
             assert not set(engine.ledger.document.logs()) & set(self.followers)
             if engine.follow:
                 assert engine.membership.settled is None
-                assert not engine.gossip.lines
-            assert len(engine.spread.views.active) <= CROWD_MAX + ACTIVE_MAX
+                assert not engine.gossip.sessions
+            assert len(engine.dissemination.views.active) <= CROWD_MAX + ACTIVE_MAX
 
     def states(self) -> list[Any]:
-        return [(e.me.name, e.ledger.document.entry_count, sorted(e.spread.views.active)) for e in self.live()]
+        return [(e.me.name, e.ledger.document.entry_count, sorted(e.dissemination.views.active)) for e in self.live()]
 
 
 def run(scenario: Callable[..., Coroutine[Any, Any, Any]], *args: Any) -> Any:

@@ -113,7 +113,7 @@ class Watched(Run):
             for client, clock in peer.read.items():
                 if clock > sender.ledger.document.clock_of(client):
                     self._violated(f"{me} thinks that {name} has read {clock} of {client}, which it has not")
-        if not peer.behind and not peer.unsaid:
+        if not peer.behind and not peer.summary_pending:
             had = self.sent.get((name, peer.member.incarnation, beat.sent), {})
             if any(mine.get(client, 0) < clock for client, clock in had.items()):
                 self._violated(f"{me} counts on {name}, and has not read what that one had")

@@ -43,7 +43,7 @@ class Office(Team):
             self.submit(names[number % len(names)], kind, {"work_s": work_s}, f"k{number}")
 
     def order(self, name: str, mode: str, target: Target = AGENT) -> None:
-        self.engine(name).control.order(target, mode, "", self.answers.append)
+        self.engine(name).control.issue(target, mode, "", self.answers.append)
 
     async def answered(self, timeout_s: float = 5.0) -> Ordered:
         count = len(self.answers)

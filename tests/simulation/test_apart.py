@@ -96,7 +96,7 @@ def test_one_begins_when_the_one_that_it_waits_for_has_ended() -> None:
         lab, waiting = await taken_over()
         a = lab.engine("a")
         [first] = [task for task in a.executor.running if lab.state(task).deaths]
-        a.orders.cancel(first, lambda how: None)
+        a.commands.cancel(first, lambda how: None)
         began = lab.loop.time()
         await lab.sure(lambda: any(task in a.executor.running for task in waiting))
         assert lab.loop.time() - began < 0.5

@@ -59,7 +59,7 @@ def test_what_was_called_off_meanwhile_does_not_wait() -> None:
         lab, _, due = await killed_with_a_retry_ahead(1, list[float]())
         survivor = lab.live()[0]
         said = list[str]()
-        survivor.orders.cancel("fails/k", said.append)
+        survivor.commands.cancel("fails/k", said.append)
         await lab.sure(lambda: survivor.ledger.state.tasks["fails/k"].done is not None)
         assert lab.loop.time() < due - 0.5
 

@@ -55,7 +55,7 @@ def test_an_order_is_obeyed_within_a_heartbeat() -> None:
         await cluster.form()
         at = cluster.loop.time()
         cluster.order("a", "pause")
-        assert await cluster.until(lambda: all(engine.standing.all_held for engine in cluster.live()), 1.0)
+        assert await cluster.until(lambda: all(engine.controls.all_held for engine in cluster.live()), 1.0)
         assert cluster.loop.time() - at <= cluster.settings.heartbeat_s
 
     run(scenario)
@@ -204,18 +204,18 @@ def test_sources_stand_still_and_go_on_where_they_were(mode: str) -> None:
         feeding = asyncio.ensure_future(cluster.feed_items(12.0))
         await asyncio.sleep(3.0)
         control = cluster.live()[1].control
-        control.order(AGENT, mode, "", lambda ordered: None)
+        control.issue(AGENT, mode, "", lambda ordered: None)
         await asyncio.sleep(0.5)
         calls = len(cluster.calls)
         await asyncio.sleep(4.0)
         assert len(cluster.calls) == calls
         assert control.open_tasks(AGENT) == 0 or mode != "drain", "a source is not what a drain waits for"
-        control.order(AGENT, "run", "", lambda ordered: None)
+        control.issue(AGENT, "run", "", lambda ordered: None)
         await asyncio.sleep(1.0)
         poller = cluster.poller()
-        control.order(Target(replica=poller), mode, "", lambda ordered: None)
+        control.issue(Target(replica=poller), mode, "", lambda ordered: None)
         assert await cluster.until(lambda: cluster.calls[-1].replica != poller, 3.0), "nobody took over"
-        control.order(Target(replica=poller), "run", "", lambda ordered: None)
+        control.issue(Target(replica=poller), "run", "", lambda ordered: None)
         await feeding
         await cluster.rest()
         assert cluster.wrong == []
@@ -240,10 +240,10 @@ def test_slots_that_pass_under_an_order_are_missed_ones(mode: str) -> None:
             cluster.start(name, new=name == "a")
         tasks = cluster.engine("b").ledger.state.tasks
         assert await cluster.until(lambda: len(tasks) == 2, 30.0)
-        cluster.engine("a").control.order(AGENT, mode, "", lambda ordered: None)
+        cluster.engine("a").control.issue(AGENT, mode, "", lambda ordered: None)
         await asyncio.sleep(200.0)
         assert len(tasks) == 2
-        cluster.engine("b").control.order(AGENT, "run", "", lambda ordered: None)
+        cluster.engine("b").control.issue(AGENT, "run", "", lambda ordered: None)
         await asyncio.sleep(20.0)
         assert 4 <= len(tasks) - 2 <= 17, "40 slots passed; those of the last minute are late, the others were missed"
         assert all(state.done is not None for state in tasks.values())
@@ -264,7 +264,7 @@ def test_orders_that_make_no_sense() -> None:
             (AGENT, "pause", "x" * 501, PayloadInvalid, "at most 500 characters"),
         ):
             with pytest.raises(error, match=re.escape(words)):
-                control.order(target, mode, reason, lambda ordered: None)
+                control.issue(target, mode, reason, lambda ordered: None)
         assert not cluster.engine("a").ledger.state.controls
 
     run(scenario)

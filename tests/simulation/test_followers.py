@@ -146,7 +146,7 @@ def test_a_follower_takes_nothing_in_and_says_who_does() -> None:
         replies: list[Any] = []
         for call in (
             lambda: engine.inbox.submit("reply", pack_payload("it", 1), "k", replies.append),
-            lambda: engine.control.order(Target(None, None), "pause", "", replies.append),
+            lambda: engine.control.issue(Target(None, None), "pause", "", replies.append),
         ):
             with pytest.raises(NotAMember, match=r"ask a member: .*(a at a|b at b|c at c)"):
                 call()
@@ -163,12 +163,12 @@ def test_what_followers_cost_a_member_does_not_depend_on_their_number() -> None:
         flock = Flock(5, count, members=("a",))
         await flock.form()
         await asyncio.sleep(5.0)
-        flock.engine("a").spread.counts.clear()
+        flock.engine("a").dissemination.counts.clear()
         for _ in range(5):
             flock.ask()
             await asyncio.sleep(0.5)
-        assert len(flock.engine("a").spread.views.active) <= ACTIVE_MAX
-        return flock.engine("a").spread.counts["frames_sent"]
+        assert len(flock.engine("a").dissemination.views.active) <= ACTIVE_MAX
+        return flock.engine("a").dissemination.counts["frames_sent"]
 
     few, many = run(scenario, 6), run(scenario, 16)
     assert many < 1.5 * few
@@ -203,12 +203,12 @@ def test_a_member_comes_before_a_follower_that_has_its_name() -> None:
         flock.start("a", new=True)
         flock.nodes["b"].follow = True
         flock.start("b")
-        assert await flock.until(lambda: "b" in flock.engine("a").spread.lines, 5.0)
+        assert await flock.until(lambda: "b" in flock.engine("a").dissemination.lines, 5.0)
         imposter, flock.nodes["b"] = flock.nodes["b"], Node("b", Disk(random.Random(1)))
         flock.start("b")  # another process, on another journal
         both = lambda: len(flock.engine("a").membership.view.members) == 2  # noqa: E731
         assert await flock.until(both, 10.0)
-        assert "b" not in flock.engine("a").spread.lines
+        assert "b" not in flock.engine("a").dissemination.lines
         assert imposter.engine is not None
         assert await flock.until(lambda: bool(flock.failures), 10.0)
         assert "another live replica is called 'b'" in flock.failures[0]
@@ -224,7 +224,7 @@ def test_who_joins_at_a_follower_is_told_to_join_a_member() -> None:
         assert await flock.until(flock.linked, 10.0)
         flock.kill("a")
         engine = flock.start("b")
-        engine.front.join(["f000"])
+        engine.link_router.join(["f000"])
         assert await flock.until(lambda: "f000" in engine.views.denials, 5.0)
         assert engine.views.denials["f000"] == "a follower: join a member instead"
 
@@ -289,8 +289,8 @@ def test_what_a_follower_must_not_say_ends_its_link_and_nothing_else(frame: byte
     async def scenario() -> None:
         flock = Flock(7, 1, members=("a",))
         await flock.form()
-        flock.engine("f000").spread.lines["a"].link.send(frame)
-        assert await flock.until(lambda: flock.engine("a").spread.counts["refused"] == 1, 1.0)
+        flock.engine("f000").dissemination.lines["a"].link.send(frame)
+        assert await flock.until(lambda: flock.engine("a").dissemination.counts["refused"] == 1, 1.0)
         assert await flock.until(flock.linked, 20.0)
         flock.ask()
         await flock.check()
@@ -330,7 +330,7 @@ def test_whatever_a_neighbour_says_work_goes_on(words: list[Message], to_member:
         await flock.form()
         source, target = ("f000", "a") if to_member else ("a", "f000")
         for word in words:
-            line = flock.engine(source).spread.lines.get(target)
+            line = flock.engine(source).dissemination.lines.get(target)
             if line is not None:
                 line.link.send(encode(word))
             await asyncio.sleep(0.01)
@@ -345,7 +345,7 @@ def test_what_is_for_followers_is_refused_between_members() -> None:
     async def scenario() -> None:
         flock = Flock(8, 0)
         await flock.form()
-        flock.engine("a").gossip.lines["b"].link.send(encode(Prune()))
+        flock.engine("a").gossip.sessions["b"].link.send(encode(Prune()))
         assert await flock.until(lambda: flock.engine("b").gossip.counts["refused"] == 1, 1.0)
 
     run(scenario)

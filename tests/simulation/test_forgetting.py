@@ -126,7 +126,7 @@ def test_a_late_task_runs_when_a_person_says_so() -> None:
         await long.make()
         engine: Engine = long.mesh.live()[0]
         assert engine.world is not None
-        engine.orders.retry("reply/mine", lambda word: None)
+        engine.commands.retry("reply/mine", lambda word: None)
         assert await long.mesh.until(lambda: long.begun("mine") == 1, 10.0)
         assert await long.mesh.until(lambda: "reply/mine" in long.mesh.history.outcomes, 10.0)
         assert long.begun("both") == 1
@@ -232,7 +232,7 @@ def test_a_parent_that_failed_finds_its_children_done_when_it_is_tried_again() -
         engine = await lab.form()
         assert (await lab.outcome("parent"))[0] is False
         await lab.until(lambda: "child/parent/k>#1" not in engine.ledger.state.tasks, FORGOTTEN_S)
-        engine.orders.retry("parent/k", lambda word: None)
+        engine.commands.retry("parent/k", lambda word: None)
         await lab.sure(lambda: lab.state("parent/k").reopen is not None and not engine.claims.open)
         done = lab.state("parent/k").done
         assert done is not None
@@ -263,7 +263,7 @@ def test_a_task_that_failed_finds_what_it_comes_after_when_it_is_tried_again() -
         assert (await lab.outcome("first"))[0]
         await lab.sure(lambda: lab.state("second/k").done is not None)
         await lab.until(lambda: "first/k" not in engine.ledger.state.tasks, FORGOTTEN_S)
-        engine.orders.retry("second/k", lambda word: None)
+        engine.commands.retry("second/k", lambda word: None)
         await lab.sure(lambda: lab.state("second/k").reopen is not None and not engine.claims.open)
         done = lab.state("second/k").done
         assert done is not None

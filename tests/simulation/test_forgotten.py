@@ -93,7 +93,7 @@ def test_who_was_removed_as_too_slow_gives_it_up_and_goes_on() -> None:
     async def scenario() -> None:
         cluster = await forgotten(None)
         here = next(one for one in cluster.live() if one.executor.running)
-        here.claims.give_up()
+        here.claims.abandon_if_evicted()
         here.membership.version += 1
         here.wake()
         cluster.submit(here.me.name, "slow", None, "s")

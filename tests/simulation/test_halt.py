@@ -53,7 +53,7 @@ def test_who_has_not_confirmed_is_named_and_why() -> None:
         await asyncio.sleep(0.5)
         cluster.pause("c")
         asked: list[Ordered] = []
-        switch = cluster.engine("a").control.order(AGENT, "halt", "", asked.append)
+        switch = cluster.engine("a").control.issue(AGENT, "halt", "", asked.append)
         await asyncio.sleep(0.3)
         progress = cluster.engine("a").control.progress(switch, AGENT)
         assert asked == []
@@ -273,7 +273,7 @@ async def halted_while_a_sink_is_at_work() -> tuple[bool, bool]:
     engine.agent.sinks["room"] = CallableSink(act)
     cluster.talk(1, 0.0)
     assert await cluster.until(lambda: bool(engine.gate._passing), 2.0)
-    switch = engine.control.order(AGENT, "halt", "", lambda ordered: asked.append(cluster.loop.time()))
+    switch = engine.control.issue(AGENT, "halt", "", lambda ordered: asked.append(cluster.loop.time()))
     assert engine.gate.halted
     await asyncio.sleep(0.1)
     named = engine.control.progress(switch, AGENT).missing == (("a", "an effect is still under way: talks/k0"),)
@@ -292,7 +292,7 @@ def test_a_follower_reads_an_emergency_stop_and_confirms_nothing() -> None:
         flock = Flock(4, 2)
         await flock.form()
         replies: list[Ordered] = []
-        flock.engine("a").control.order(Target(None, None), "halt", "", replies.append)
+        flock.engine("a").control.issue(Target(None, None), "halt", "", replies.append)
         assert await flock.until(lambda: bool(replies), 5.0)
         assert replies[0].missing == ()
         assert await flock.until(flock.converged, 5.0)

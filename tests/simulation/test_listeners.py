@@ -250,7 +250,7 @@ async def _refused() -> list[str]:
     cluster.listen = listen
     await cluster.form()
     await asyncio.sleep(0.1)
-    return [*met, *cluster.engine("a").listeners.troubles()]
+    return [*met, *cluster.engine("a").listeners.warnings()]
 
 
 def test_what_cannot_be_submitted_is_told_to_the_listener() -> None:

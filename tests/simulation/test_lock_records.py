@@ -29,7 +29,7 @@ def test_what_failed_can_be_retried_while_the_service_is_told() -> None:
         cluster.submit("a", "tries", "hello", task.partition("/")[2])
         assert await cluster.until(lambda: a.ledger.task(task).done is not None and a.fenced.holds_of[task].busy, 10.0)
         cluster.fails = False
-        a.orders.retry(task, lambda word: None)
+        a.commands.retry(task, lambda word: None)
         assert await cluster.until(lambda: len(cluster.feed.posts) == 1, 20.0)
 
     run(scenario)
@@ -48,7 +48,7 @@ def test_a_retry_that_could_not_begin_on_one_side_of_a_cut_begins_on_the_other()
         cluster.locks.unreachable.add("a")
         await asyncio.sleep(5.0)
         cluster.fails = False
-        a.orders.retry(task, lambda word: None)
+        a.commands.retry(task, lambda word: None)
         await asyncio.sleep(1.0)
         cluster.locks.unreachable.clear()
         cluster.network.heal()

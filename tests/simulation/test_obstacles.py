@@ -113,8 +113,8 @@ def test_an_owner_out_of_contact_says_whose_promise_it_lacks() -> None:
 @pytest.mark.parametrize("kind", ["work", "decide"])
 def test_what_is_held_by_order_waits_for_nothing_else(kind: str) -> None:
     async def do(lab: Lab) -> None:
-        lab.engine("a").control.order(Target(kind=kind), "stop", "", lambda ordered: None)
-        await lab.sure(lambda: all(engine.standing.all for engine in lab.live()))
+        lab.engine("a").control.issue(Target(kind=kind), "stop", "", lambda ordered: None)
+        await lab.sure(lambda: all(engine.controls.all for engine in lab.live()))
         lab.put(kind)
         await pass_s(lab, 1.0)
         for name in "abc":

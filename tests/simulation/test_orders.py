@@ -177,13 +177,13 @@ def test_what_was_set_aside_can_be_tried_again_and_dropped() -> None:
         cluster = await poisoned(2, "abc", 0.1, 0)
         before = len(cluster.suicides)
         answers: list[str] = []
-        cluster.live()[0].orders.retry("kills/k", answers.append)
+        cluster.live()[0].commands.retry("kills/k", answers.append)
         await asyncio.sleep(0.1)
         assert await cluster.done()
         assert answers == ["retried"]
         assert len(cluster.suicides) == before + DEATHS_MAX, "now every death is counted"
         assert cluster.outcome("kills/k")[0] == "aside"
-        cluster.live()[1].orders.drop("kills/k", answers.append)
+        cluster.live()[1].commands.drop("kills/k", answers.append)
         assert await cluster.until(lambda: len(answers) == 2, 5.0)
         assert await cluster.done()
         assert cluster.outcome("kills/k")[0] == "dropped"

@@ -78,7 +78,7 @@ def test_a_handler_that_takes_long_to_end_leaves_no_slot_behind() -> None:
         engine = await lab.form()
         safe = lab.put("parent")
         await lab.sure(lambda: bool(safe) and len(engine.executor._parked) == 1)
-        engine.claims.hand_on("parent/k")
+        engine.claims.hand_over("parent/k")
         await lab.sure(lambda: len(attempts) == 2)
         await turns()
         assert engine.executor.free == LAN.slots - 1  # that of the child
@@ -247,7 +247,7 @@ def test_who_leaves_does_not_wait_for_a_sink_that_asked_for_an_hour(rests: bool)
         lab = make_lab(Room(SinkRefused("429", HOUR_S)), "ab")
         await lab.form()
         for engine in lab.live() if rests else []:
-            breaker = engine.services.lines.to("room", engine.agent.sinks["room"]).endpoints[0].breaker
+            breaker = engine.services.endpoints.to("room", engine.agent.sinks["room"]).endpoints[0].breaker
             for _ in range(FAILURES_MAX):
                 breaker.failed(lab.loop.time(), "429", HOUR_S)
         lab.put("post", ["x"])

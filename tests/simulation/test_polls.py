@@ -143,7 +143,7 @@ async def ordered() -> list[tuple[str, set[str]]]:
     replica, kind, agent = Target(replica=name), Target(kind="poll:feed_of"), Target()
     orders = ((replica, "pause"), (replica, "run"), (kind, "pause"), (kind, "run"))
     for target, mode in (*orders, (agent, "drain"), (agent, "run"), (agent, "halt"), (agent, "run")):
-        cluster.engine("a").control.order(target, mode, "", lambda ordered: None)
+        cluster.engine("a").control.issue(target, mode, "", lambda ordered: None)
         await asyncio.sleep(1.0)
         before = len(cluster.calls)
         cluster.items += 1
@@ -174,7 +174,7 @@ def test_a_source_cannot_be_called_off() -> None:
         await cluster.form()
         assert await cluster.until(lambda: cluster.poller() != "None", 5.0)
         with pytest.raises(WrongState, match="actonce pause --kind poll:feed_of"):
-            cluster.engine("a").orders.cancel("poll:feed_of", lambda word: None)
+            cluster.engine("a").commands.cancel("poll:feed_of", lambda word: None)
 
     run(scenario)
 

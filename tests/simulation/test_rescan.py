@@ -62,7 +62,7 @@ class Audit:
 
     def check(self, claims: Claims) -> None:
         states = claims._ledger.state.tasks
-        stale = set(claims._rescan.stale(claims.open, claims._world.wall() * 1000))
+        stale = set(claims._rescan.dirty(claims.open, claims._world.wall() * 1000))
         skipped = [task for task in claims.open if task not in stale]
         self.counts["looked at"] += len(stale)
         self.counts["skipped"] += len(skipped)
@@ -101,13 +101,13 @@ def blind_to_replicas(patch: pytest.MonkeyPatch) -> None:
 
 def blind_to_time(patch: pytest.MonkeyPatch) -> None:
     """What once had to wait is not looked at before its timer, whatever the clock was set to."""
-    stale = RescanTracker.stale
-    patch.setattr(RescanTracker, "stale", lambda self, tasks, wall_ms: stale(self, tasks, self._last_ms))
+    stale = RescanTracker.dirty
+    patch.setattr(RescanTracker, "dirty", lambda self, tasks, wall_ms: stale(self, tasks, self._last_ms))
 
 
 def blind_to_what_was_taken(patch: pytest.MonkeyPatch) -> None:
     """A ready task that was taken from its place and could not begin is left alone."""
-    patch.setattr(RescanTracker, "loosen", lambda self, task: None)
+    patch.setattr(RescanTracker, "mark_dirty", lambda self, task: None)
 
 
 PLANTED = ((blind_to_replicas, 3), (blind_to_time, 1), (blind_to_what_was_taken, 1))
@@ -126,11 +126,11 @@ def test_what_was_found_while_others_were_there_is_looked_at_again() -> None:
     names = {"a", "b"}
     there = SimpleNamespace(version=1, leaving=False, peers={}, in_play=lambda: frozenset(names))
     looked = RescanTracker(cast(Membership, there))
-    assert looked.stale(["old"], 0) == ["old"]
-    looked.sorted("old", 0)
+    assert looked.dirty(["old"], 0) == ["old"]
+    looked.mark_clean("old", 0)
     names.remove("b")
     there.version = 2
-    looked.sorted("new", 0)
+    looked.mark_clean("new", 0)
     names.add("b")
     there.version = 3
-    assert looked.stale(["old", "new"], 0) == ["new"]
+    assert looked.dirty(["old", "new"], 0) == ["new"]

@@ -339,14 +339,14 @@ def slot_by_own_clock(patch: pytest.MonkeyPatch) -> None:
         return task(self, slot + 7200 * local.zone[0])  # type: ignore[attr-defined]
 
     local.zone = [0]  # type: ignore[attr-defined]
-    look = Scheduler.look
+    look = Scheduler.scan
 
     def looked(self: Scheduler) -> None:
         local.zone[0] = ord(self._membership.me.name) % 3  # type: ignore[attr-defined]
         look(self)
 
     patch.setattr(Schedule, "task", local)
-    patch.setattr(Scheduler, "look", looked)
+    patch.setattr(Scheduler, "scan", looked)
 
 
 def own_clock_only(patch: pytest.MonkeyPatch) -> None:

@@ -37,7 +37,7 @@ def test_a_slot_that_was_called_off_is_over_though_the_other_side_of_a_cut_skipp
         engine = cluster.engine("a")
         assert await cluster.until(lambda: bool(engine.executor.running), 10.0)
         [task] = engine.executor.running
-        engine.orders.cancel(task, lambda word: None)
+        engine.commands.cancel(task, lambda word: None)
         engine.ledger.write(Done(task, engine.ledger.stamp(), "b", 0, True, b"\xc0", "skipped"))
         assert task in engine.executor.running
         await cluster.rest()

@@ -105,7 +105,7 @@ async def tried_again_by_another(guard: GuardName, timeout_s: float) -> bool:
     cluster.start("d")
     assert await cluster.whole(4)
     await asyncio.sleep(1.0)  # by now the lock service has been told as well
-    cluster.engine("b").orders.retry(task, lambda word: None)
+    cluster.engine("b").commands.retry(task, lambda word: None)
     if not await cluster.until(lambda: len(cluster.feed.posts) == 1, timeout_s):
         return False
     assert await cluster.over(task)
@@ -144,7 +144,7 @@ def test_what_was_done_after_a_retry_stays_done_at_the_service() -> None:
         patch()
         await asyncio.sleep(1.0)
         read = cluster.engine("a").ledger.state.tasks
-        cluster.engine("b").orders.retry(task, lambda word: None)
+        cluster.engine("b").commands.retry(task, lambda word: None)
         assert await cluster.until(lambda: read[task].reopen is not None, 1.0)
         cluster.cut("a", "b")  # what a does now, b is not to hear of
         cluster.cut("b", "a")

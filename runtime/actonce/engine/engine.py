@@ -98,7 +98,7 @@ class Engine:
         self.me = Member(name, recovered.incarnation, traits)
         self.notes: deque[tuple[float, str]] = deque(maxlen=NOTES_MAX)
         self.gate = Gate(world.now)
-        self.standing = ActiveControls(name, frozenset(poll.task for poll in agent.polls.values()))
+        self.controls = ActiveControls(name, frozenset(poll.task for poll in agent.polls.values()))
         self._guarded = any(self._needs_grants(kind) for kind in agent.tasks)
         self._on_failed = on_failed
         self._awake = False
@@ -112,11 +112,11 @@ class Engine:
             on_integrated=self._integrated,
             on_durable=self._durable,
         )
-        self.about = self._introduce(recovered, address, witness)
+        self.metadata = self._introduce(recovered, address, witness)
         self.membership = Membership(
             self.me,
             settings,
-            self.about.kinds,
+            self.metadata.kinds,
             last=unpack_view(recovered.view)[0],
             new=new and recovered.new and not follow,
             now=world.now(),
@@ -137,32 +137,32 @@ class Engine:
 
     def _make_hands(self, perform: Callable[[HandlerServices, Run], Cancel]) -> None:
         world, agent, settings = self.world, self.agent, self.settings
-        self.memory = Memory(self.ledger, self.me.name, self.about.journal, world.wall)
+        self.memory = Memory(self.ledger, self.me.name, self.metadata.journal, world.wall)
         self.executor = Executor(
-            *(world, settings, agent, self.me, self.ledger, self.guards, self.poison, self.standing),
+            *(world, settings, agent, self.me, self.ledger, self.guards, self.poison, self.controls),
             perform=lambda run: perform(self.services, run),
             when_safe=lambda run, reply: self.outbox.when_safe(run, reply),
             remember=lambda run: self.memory.write(run.writes, run.task),
             on_free=self.wake,
         )
-        parts = (world, self.ledger, self.membership, self.executor, self.guards, self.poison, self.standing)
+        parts = (world, self.ledger, self.membership, self.executor, self.guards, self.poison, self.controls)
         self.claims = Claims(*parts, agent.tasks, on_takeover=self._takeover)
         self.outbox = Outbox(world.now, self.ledger, self.membership, self.gate, self.guards)
-        self.inbox = Inbox(world, agent, self.ledger, self.membership, self.standing)
-        self.orders = TaskCommands(self.ledger, self.membership, self.inbox)
+        self.inbox = Inbox(world, agent, self.ledger, self.membership, self.controls)
+        self.commands = TaskCommands(self.ledger, self.membership, self.inbox)
         self.doubts = Doubts(self.me.name, self.ledger, self.inbox, self.outbox, self.executor)
         self.compactor = Compactor(
-            *(world, settings, agent, self.ledger, self.membership, f"{self.me.name}/{self.about.journal}"),
+            *(world, settings, agent, self.ledger, self.membership, f"{self.me.name}/{self.metadata.journal}"),
             wall=lambda: mesh_wall(world, self.membership),
             unfinished=lambda: self.claims.open,
         )
-        asking = (self.membership, self.inbox, self.standing)
+        asking = (self.membership, self.inbox, self.controls)
         self.scheduler = Scheduler(world, agent, self.ledger, *asking, self.note)
         self.merges = Merges(world, agent, self.ledger, *asking)
-        acting = (self.gate, self.executor, self.claims, self.inbox, self.standing)
+        acting = (self.gate, self.executor, self.claims, self.inbox, self.controls)
         self.control = Control(world, settings, agent, self.ledger, self.membership, *acting, self.note)
         self.services = self._make_services()
-        self.listeners = Listeners(self.services, self.me.name, agent.sources if self.about.kinds else {}, self.note)
+        self.listeners = Listeners(self.services, self.me.name, agent.sources if self.metadata.kinds else {}, self.note)
 
     def _introduce(self, recovered: Recovered, address: str, witness: bool) -> PeerMetadata:
         kinds = {kind: str(one.placement) for kind, one in self.agent.tasks.items() if not (witness or self.follow)}
@@ -188,7 +188,7 @@ class Engine:
         steps, children = Steps(self.ledger, self.membership, self.outbox), Children(self.inbox, self.executor)
         acting = (self.outbox, self.executor, steps, self.inbox, children, self.quotas, self.memory, self.doubts)
         parts = (self.world, self.agent, self.ledger, self.membership)
-        polls = Polls(*parts, self.inbox, self.outbox, self.executor, self.standing)
+        polls = Polls(*parts, self.inbox, self.outbox, self.executor, self.controls)
         return HandlerServices(self.world, self.settings, self.agent, self.gate, *acting, polls)
 
     def _make_quotas(self, journal: str, witness: bool) -> Quotas:
@@ -201,19 +201,21 @@ class Engine:
         return Quotas(*parts, witness=witness, submit=submit, say=lambda word: self.gossip.tell(word), note=self.note)
 
     def _make_links(self, recovered: Recovered) -> None:
-        world, settings, me = self.world, self.settings, Identity(self.me.name, self.about.encode())
+        world, settings, me = self.world, self.settings, Identity(self.me.name, self.metadata.encode())
         self.gossip = self._make_gossip()
         self.routes = Routes(world, settings, me, self.gossip, self.note)
-        peers = (settings, self.about, self.ledger, self.membership, self.gossip)
-        self.spread = Dissemination(world, *peers, lambda *denial: self.views.denied(*denial), self.fail, self.note)
-        self.front = LinkRouter(world, self.routes, self.spread, self.gossip.discovered, recovered)
+        peers = (settings, self.metadata, self.ledger, self.membership, self.gossip)
+        self.dissemination = Dissemination(
+            world, *peers, lambda *denial: self.views.denied(*denial), self.fail, self.note
+        )
+        self.link_router = LinkRouter(world, self.routes, self.dissemination, self.gossip.discovery, recovered)
 
     def _make_gossip(self) -> Gossip:
         gossip = Gossip(
-            *(self.world, self.settings, self.about, self.ledger, self.membership, self.memory.texts),
+            *(self.world, self.settings, self.metadata, self.ledger, self.membership, self.memory.texts),
             seek=lambda name: self.routes.seek(name),
             free=lambda: self.claims.free,
-            crowded=lambda: self.executor.crowded,
+            crowded=lambda: self.executor.throttled,
             on_word=self._stand_down,
             on_contact=self._heard,
             on_ended=lambda about, name: self.views.ended(about, name),
@@ -301,7 +303,7 @@ class Engine:
         if self.gate.shut:
             return
         now = self.world.now()
-        self.spread.tick()
+        self.dissemination.tick()
         self.membership.tick(now)
         self.electorate.tick()
         self.voting.tick()
@@ -339,9 +341,9 @@ class Engine:
             if not self.membership.vouches:
                 self.membership.vouches = True
                 self.gossip.announce()
-            self.scheduler.look()
-            self.services.polls.look()
-            self.merges.look()
+            self.scheduler.scan()
+            self.services.polls.scan()
+            self.merges.scan()
             self.claims.pump()
         if self.membership.settled_durably:
             self.listeners.begin()
@@ -375,7 +377,7 @@ class Engine:
 
     def _durable(self, update: bytes) -> None:
         self.gossip.push(update)
-        self.spread.push(update, (self.ledger.client_id,))
+        self.dissemination.push(update, (self.ledger.client_id,))
         self.wake()
 
     def _view_changed(self, view: View) -> None:
@@ -386,7 +388,7 @@ class Engine:
 
     def _stand_down(self) -> None:
         self.views.close_gate()
-        if self.claims.give_up():
+        if self.claims.abandon_if_evicted():
             self.note("was removed from a view as too slow: gives up what it was doing")
 
     def _needs_grants(self, kind: str) -> bool:

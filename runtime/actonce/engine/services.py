@@ -48,7 +48,7 @@ class HandlerServices:
     memory: Memory
     doubts: Doubts
     polls: Polls
-    lines: EndpointPools = field(default_factory=EndpointPools)
+    endpoints: EndpointPools = field(default_factory=EndpointPools)
     """The ways to the sinks. Over there only."""
     watch: Callable[[str, Run, str], None] = unwatched
     """Told over at the hands what becomes of a step: "step begun", "step ran", "step finished", with its label."""

@@ -88,7 +88,7 @@ class Electorate:
     def peer(self, voter: Voter) -> Peer | None:
         """The replica of this name, if it has this journal."""
         peer = self._membership.peers.get(voter[0])
-        return peer if peer is not None and peer.about is not None and peer.about.journal == voter[1] else None
+        return peer if peer is not None and peer.metadata is not None and peer.metadata.journal == voter[1] else None
 
     def in_reach(self) -> list[Voter]:
         """Voters in fresh contact, ourselves included."""
@@ -214,7 +214,9 @@ class Electorate:
         """
         version = self._changeable()
         peer = self._membership.peers.get(name)
-        journal = self.me[1] if name == self.me[0] else peer.about.journal if peer is not None and peer.about else ""
+        journal = (
+            self.me[1] if name == self.me[0] else peer.metadata.journal if peer is not None and peer.metadata else ""
+        )
         if dict(version.voters).get(name) == journal and journal:
             raise RosterRefused(f"{name} votes already")
         if name in version.names:
@@ -315,8 +317,8 @@ class Electorate:
         voted = roster.ever(self._ledger.state.rosters)
         for name in missing:
             peer = self._membership.peers.get(name)
-            if peer is not None and peer.linked and peer.settled and peer.about is not None:
-                voter = (name, peer.about.journal)
+            if peer is not None and peer.linked and peer.settled and peer.metadata is not None:
+                voter = (name, peer.metadata.journal)
                 if voter not in voted:
                     self._want(version, (*version.voters, voter), nothing)
                     return

@@ -154,10 +154,10 @@ class Fenced:
         if state is None or state.task is None or state.done is not None or state.task.kind not in self._retention_s:
             return ""
         if self.session is not None and self.session.trouble and not self.session.live:
-            return self.trouble()
+            return self.warning()
         return f"waits for its lock: {hold.why}" if hold is not None and hold.why and self._is_wanted(hold) else ""
 
-    def trouble(self) -> str:
+    def warning(self) -> str:
         """What is wrong with the lock service, or ""."""
         session = self.session
         if session is None or not session.trouble or self._world.locks is None:
@@ -175,7 +175,7 @@ class Fenced:
             "lease_s": round(until - self._world.now(), 3) if self.session.live else None,
             "held": sum(hold.ours for hold in self.holds_of.values()),
             "waiting": sum(not hold.ours for hold in self.holds_of.values()),
-            "trouble": self.trouble() or None,
+            "trouble": self.warning() or None,
         }
 
     # Progress
@@ -325,4 +325,4 @@ class Fenced:
         trouble = bool(self.session.trouble)
         if trouble != self._was_trouble:
             self._was_trouble = trouble
-            self._note(self.trouble() if trouble else "the lock service answers again")
+            self._note(self.warning() if trouble else "the lock service answers again")

@@ -153,7 +153,7 @@ class Voting:
         window = 0.0
         if peer is not None and peer.member == other:
             since = max(since, peer.beat_at)
-            window = peer.about.contact_window_s if peer.about is not None else 0.0
+            window = peer.metadata.contact_window_s if peer.metadata is not None else 0.0
         settings = self._membership.settings
         announced_s = window * (1 + settings.clock_rate_error_max) + settings.tick_s
         return since + max(self._electorate.lease_s, announced_s)

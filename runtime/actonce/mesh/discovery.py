@@ -63,4 +63,6 @@ class Discovery:
         """Of replicas that are there, or may be, as far as we know."""
         in_play = self._membership.in_play()
         peers = self._membership.peers.values()
-        return {peer.about.address for peer in peers if peer.about and (peer.linked or peer.member in in_play)} - {""}
+        return {
+            peer.metadata.address for peer in peers if peer.metadata and (peer.linked or peer.member in in_play)
+        } - {""}

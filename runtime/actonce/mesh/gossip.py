@@ -91,11 +91,11 @@ class Gossip:
         """Heartbeats for which there was no link to a replica in play."""
         self._on_contact, self._on_ended, self._on_denied = on_contact, on_ended, on_denied
         self._on_failed, self._on_want, self._note = on_failed, on_want, note
-        self.lines: dict[str, PeerSession] = {}
+        self.sessions: dict[str, PeerSession] = {}
         self.counts: Counter[str] = Counter()
         """Traffic since the start: frames and bytes sent, updates refused, gaps, asks, overflows."""
         self._acks: dict[str, None] = {}
-        self.discovered = Discovery(world, membership, about.address)
+        self.discovery = Discovery(world, membership, about.address)
         self._kept: dict[int, int] = {}
         self.transfer = StateTransfer(
             *(world, settings, ledger), send=self._send, refuse=self._refuse, arrived=self._arrived, note=note
@@ -116,29 +116,31 @@ class Gossip:
         known, view = self._membership.peers.get(peer.name), self._membership.view
         if known is None:
             return None
-        return known.bars(about, live=peer.name in self.lines or known.member in view.members | view.lingering)
+        return known.refusal_reason(
+            about, live=peer.name in self.sessions or known.member in view.members | view.lingering
+        )
 
     def link_up(self, link: Link) -> None:
         """A new link, perhaps in place of an old one: say who we hold to be live, and ask for all that we lack."""
         line = PeerSession(self._world, link, PeerMetadata.of(link), self.counts, self._is_live)
         known = self._membership.peers.get(link.peer.name)
-        if known is not None and known.member.incarnation > line.about.incarnation:
+        if known is not None and known.member.incarnation > line.metadata.incarnation:
             link.close()  # it was on its way when its process ended; the next one is here already
             return
-        self._membership.look(self._world.now())
-        before = known.about if known is not None else None
-        self._membership.met(link.peer.name, line.about)
+        self._membership.observe_clock(self._world.now())
+        before = known.metadata if known is not None else None
+        self._membership.met(link.peer.name, line.metadata)
         if before is not None:
-            self.discovered.moved(before.address, line.about.address)
-        self.discovered.named([line.about.address])
-        self.lines[link.peer.name] = line
+            self.discovery.moved(before.address, line.metadata.address)
+        self.discovery.named([line.metadata.address])
+        self.sessions[link.peer.name] = line
         self._announce(line, self._world.now())
         self._send_heartbeat(line)
         self.ask(link.peer.name)
         self.text_sync.link_up(line)
 
     def _is_live(self, line: PeerSession) -> bool:
-        return self.lines.get(line.name) is line
+        return self.sessions.get(line.name) is line
 
     def _send(self, line: PeerSession, message: Message) -> bool:
         return self._is_live(line) and line.send(message)
@@ -146,10 +148,10 @@ class Gossip:
     def link_down(self, link: Link, end: End) -> None:
         """A link ended. Only reading it to its end says anything about the peer's life."""
         name = link.peer.name
-        line = self.lines.get(name)
+        line = self.sessions.get(name)
         if line is None or line.link is not link:
             return
-        del self.lines[name]
+        del self.sessions[name]
         self.anti_entropy.link_down(line)
         self.text_sync.link_down(line)
         self._membership.lost(name, ended=end is End.EOF)
@@ -162,16 +164,16 @@ class Gossip:
         if reach is Reach.DENIED:
             self._on_denied(address, reason)
         elif reach is Reach.REFUSED:
-            for line in self.lines.values():
-                if line.link.host and line.about.address == address:  # one by a relay may be over by now
+            for line in self.sessions.values():
+                if line.link.host and line.metadata.address == address:  # one by a relay may be over by now
                     self._membership.peers[line.name].hidden = True
 
     def frame(self, link: Link, data: bytes) -> None:
         """One message of a peer."""
-        line = self.lines.get(link.peer.name)
+        line = self.sessions.get(link.peer.name)
         if line is None or line.link is not link:
             return
-        self._membership.look(self._world.now())
+        self._membership.observe_clock(self._world.now())
         try:
             message = line.receive(data)
         except MessageInvalid as error:
@@ -188,8 +190,8 @@ class Gossip:
             case Heartbeat():
                 peer = membership.hear(name)
                 first, answered = peer.their_sent == -math.inf, peer.echoed
-                peer.unsaid = self.anti_entropy.heard(line, message.basis, message.first)
-                if peer.unsaid and not message.basis and not line.missed:
+                peer.summary_pending = self.anti_entropy.heard(line, message.basis, message.first)
+                if peer.summary_pending and not message.basis and not line.missed:
                     line.missed, line.asked_at = True, -math.inf  # at once: nobody may act meanwhile
                     self.ask(name)
                 membership.heartbeat(name, message, self._ledger.reach, now)
@@ -201,7 +203,7 @@ class Gossip:
             case Announce():
                 membership.announce(name, message)
                 self._on_word()  # before we answer: whoever removed us acts on that answer
-                self.discovered.named(message.addresses)
+                self.discovery.named(message.addresses)
                 self._send_heartbeat(line)
                 self._on_contact()
             case Push(update):
@@ -257,12 +259,12 @@ class Gossip:
     def push(self, update: bytes) -> None:
         """Send an update, which is on disk, to every linked peer. A peer with a full queue will ask for it."""
         parts = frames(brief(self.text_sync.texts.message(update), self._about.client))
-        for line in self.lines.values():
+        for line in self.sessions.values():
             line.send_frames(parts)
 
     def ask(self, name: str) -> None:
         """Ask a peer for all that we lack, unless we just did."""
-        line, now = self.lines[name], self._world.now()
+        line, now = self.sessions[name], self._world.now()
         if now - line.asked_at >= self._settings.ask_again_s and not self.transfer.busy:
             line.asked_at = now
             self.counts["asks"] += 1
@@ -270,13 +272,13 @@ class Gossip:
 
     def _arrived(self, line: PeerSession, message: Message) -> None:
         self._take(line.name, line, message)
-        for other in list(self.lines.values()):
+        for other in list(self.sessions.values()):
             other.asked_at = -math.inf  # what was written meanwhile
             self.ask(other.name)
 
     def _stated(self, line: PeerSession, equal: dict[int, int], rest: Mapping[int, int]) -> None:
         peer = self._membership.hear(line.name)
-        peer.unsaid = self.anti_entropy.owes(line)
+        peer.summary_pending = self.anti_entropy.owes(line)
         peer.stated(equal, rest, self._ledger.reach, self._world.now())
         self._has_read(peer)
 
@@ -306,14 +308,14 @@ class Gossip:
     def _send_acks(self) -> None:
         acks, self._acks = self._acks, {}
         for name in acks:
-            if (line := self.lines.get(name)) is not None:
-                line.send(Ack(self._ledger.document.clock_of(line.about.client)))
+            if (line := self.sessions.get(name)) is not None:
+                line.send(Ack(self._ledger.document.clock_of(line.metadata.client)))
 
     def tell_kept(self, vector: Mapping[int, int]) -> None:
         """These clocks are on our disk, too: every replica is told of its own, once on each link."""
         self._kept.update(vector)
-        for line in list(self.lines.values()):
-            if (clock := self._kept.get(line.about.client, 0)) > line.kept and line.send(Kept(clock)):
+        for line in list(self.sessions.values()):
+            if (clock := self._kept.get(line.metadata.client, 0)) > line.kept and line.send(Kept(clock)):
                 line.kept = clock
 
     # Heartbeats and views
@@ -322,7 +324,7 @@ class Gossip:
         """A heartbeat to every linked peer, and a look at who lags."""
         self._look_for_ways()
         self.tell_kept({})
-        for name, line in list(self.lines.items()):
+        for name, line in list(self.sessions.items()):
             line.unanswered += 1
             peer, now = self._membership.peers[name], self._world.now()
             missed = peer.has_heard < self._membership.announced.number
@@ -337,7 +339,7 @@ class Gossip:
     def _look_for_ways(self) -> None:
         """Counted in our own heartbeats, not in time: one that we did not send for being stopped was not answered."""
         for member in sorted(self._membership.in_play() - {self._membership.me}):
-            line = self.lines.get(member.name)
+            line = self.sessions.get(member.name)
             self._silent[member.name] = 0 if line is not None else self._silent[member.name] + 1
             missed = line.unanswered if line is not None else self._silent[member.name]
             if missed * self._settings.heartbeat_s >= self._settings.contact_window_s / 2:
@@ -352,7 +354,7 @@ class Gossip:
 
     def announce(self) -> None:
         """Our view changed (and is on disk): tell everybody, with a heartbeat that makes it count."""
-        for line in list(self.lines.values()):
+        for line in list(self.sessions.values()):
             self._announce(line, self._world.now())
             self._send_heartbeat(line)
 
@@ -362,11 +364,11 @@ class Gossip:
 
     def tell(self, word: Bye | Want) -> None:
         """Every linked peer."""
-        for line in list(self.lines.values()):
+        for line in list(self.sessions.values()):
             line.send(word)
 
     def _announcement(self, to: PeerSession) -> Announce:
-        addresses = tuple(sorted({line.about.address for line in self.lines.values() if line is not to} - {""}))
+        addresses = tuple(sorted({line.metadata.address for line in self.sessions.values() if line is not to} - {""}))
         membership = self._membership
         settled, accused = membership.settled_durably, membership.accused
         return Announce(

@@ -86,10 +86,10 @@ class Membership:
         peer = self.peers.get(name)
         if peer is None or peer.member != member:
             if peer is not None:
-                same = peer.about is not None and about.follows(peer.about)
+                same = peer.metadata is not None and about.follows(peer.metadata)
                 self.died(peer.member, "it was restarted", proved=same)
             peer = self.peers[name] = Peer(member, about).after(peer)
-        peer.about = about
+        peer.metadata = about
         self._dead -= {member} - self.proved  # what had refused our connections stands between us
         self._reconsider()
         peer.linked, peer.ended, peer.hidden, peer.refuses = True, False, peer.hidden or peer.refuses, False
@@ -168,7 +168,7 @@ class Membership:
 
     # Time
 
-    def look(self, now: float) -> None:
+    def observe_clock(self, now: float) -> None:
         """Look at the clock; before anything else, whenever something comes in or a tick is due.
 
         Silence, and how long we have waited to settle, are counted in our own active time: a look that comes late (we
@@ -209,7 +209,7 @@ class Membership:
 
     def tick(self, now: float) -> None:
         """Suspect, give up, settle, admit."""
-        self.look(now)
+        self.observe_clock(now)
         if self.settled:
             self._give_up(now)
         self._progress(now)
@@ -393,8 +393,8 @@ class Membership:
             if member == self.me:
                 return kind in self.kinds and not self.leaving
             peer = self.peers.get(member.name)
-            if peer is None or peer.member != member or peer.about is None:
+            if peer is None or peer.member != member or peer.metadata is None:
                 return True  # of an earlier process of the name nothing follows: it may have left, this one came
-            return kind in peer.about.kinds and not peer.leaving
+            return kind in peer.metadata.kinds and not peer.leaving
 
         return is_able

@@ -26,13 +26,13 @@ class Peer:
     """Mutable record of one incarnation of one other replica. All times are seconds on our own clock."""
 
     member: Member
-    about: PeerMetadata | None = None
+    metadata: PeerMetadata | None = None
     """None while it is known only from somebody's view."""
     earlier: tuple[Member, ...] = ()
     """The latest of its name that we met before it, with the same journal."""
     linked: bool = False
     heard: float = 0.0
-    """Our *active* time (see `Membership.look`) at its last frame, or when we first heard of it."""
+    """Our *active* time (see `Membership.observe_clock`) at its last frame, or when we first heard of it."""
     adopted: float = -math.inf
     """Our active time when it came into our first view after settling: its silence counts from there."""
 
@@ -47,7 +47,7 @@ class Peer:
 
     free: int = 0
     """Tasks that it could start at once, less those that we have delegated to it since it said so."""
-    crowded: frozenset[str] = frozenset()
+    throttled: frozenset[str] = frozenset()
     """But for tasks of these kinds."""
     has_heard: int = 0
     """Number of the newest view of ours that it read. It says so while we are a member of its view: else it needs no
@@ -80,7 +80,7 @@ class Peer:
     behind: set[int] = field(default_factory=set)
     """Client ids of which it has read more than we have."""
     behind_since: float = math.inf
-    unsaid: bool = False
+    summary_pending: bool = False
     """It owes us a statement of what it has read on this link (see `comparing`): we may be behind, and not know it."""
     digest: bytes = b""
     kept: int = 0
@@ -117,7 +117,7 @@ class Peer:
         """Take a heartbeat; `mine` is our own state vector."""
         self.their_sent = max(self.their_sent, beat.sent)
         self.beat_at = now
-        self.refused, self.crowded = frozenset(beat.refused), frozenset(beat.crowded)
+        self.refused, self.throttled = frozenset(beat.refused), frozenset(beat.throttled)
         self.has_heard, self.free = max(self.has_heard, beat.heard), beat.free
         self.wall_s, self.wall_at = beat.wall_s, now
         if self.echoed < beat.echo <= now:
@@ -160,7 +160,7 @@ class Peer:
             self._flush(now)
 
     def _flush(self, now: float) -> None:
-        if self.behind or self.unsaid:
+        if self.behind or self.summary_pending:
             self.behind_since = min(self.behind_since, now)
         else:
             self.behind_since = math.inf
@@ -173,15 +173,15 @@ class Peer:
         self.their_sent = -math.inf
         self.confirmed = self.contact  # what was not flushed yet never will be: from here on we forget what we lack
         self.behind.clear()
-        self.behind_since, self.unsaid = math.inf, False
+        self.behind_since, self.summary_pending = math.inf, False
 
-    def bars(self, about: PeerMetadata, *, live: bool) -> str | None:
+    def refusal_reason(self, about: PeerMetadata, *, live: bool) -> str | None:
         """Why another process may not link under its name, as a sentence for whoever started that one.
 
         Args:
             live: it is linked, or counts as a member.
         """
-        name, known = self.member.name, self.about
+        name, known = self.member.name, self.metadata
         if known is not None and live and not about.follows(known):
             return f"name taken: a replica called {name!r} with another journal is live, or was a moment ago"
         twin = known is not None and about.client != known.client  # with a copy of its journal
@@ -193,7 +193,11 @@ class Peer:
         """We met `other` of its name before it. An undamaged journal remembers what that one had on disk."""
         if other is not None:
             self.gone_at = other.gone_at
-            if self.about is not None and other.about is not None and self.about.journal == other.about.journal:
+            if (
+                self.metadata is not None
+                and other.metadata is not None
+                and self.metadata.journal == other.metadata.journal
+            ):
                 self.earlier = (*other.earlier, other.member)[-EARLIER_MAX:]
         return self
 

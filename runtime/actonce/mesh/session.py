@@ -39,7 +39,7 @@ class PeerSession:
 
     world: World
     link: Link
-    about: PeerMetadata
+    metadata: PeerMetadata
     counts: Counter[str]
     """Of all lines together: frames and bytes sent, overflows."""
     is_live: Callable[[PeerSession], bool]
@@ -118,7 +118,7 @@ class PeerSession:
 
     def _full(self, message: Append) -> Push:
         try:
-            return Push(lengthen(message.append, self.about.client))
+            return Push(lengthen(message.append, self.metadata.client))
         except UpdateInvalid as error:
             raise MessageInvalid(str(error)) from None
 

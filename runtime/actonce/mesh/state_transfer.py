@@ -135,7 +135,7 @@ class StateTransfer:
         """Whether the answer to an earlier question is on its way still, or is offered once more."""
         if line.backlog:
             return True
-        kept = self._kept.get((line.about.client, kind))
+        kept = self._kept.get((line.metadata.client, kind))
         if kept is None or not kept.taken:
             return False  # it had another offer: what it lacks now is less
         kept.until = self._world.now() + KEEP_S
@@ -145,7 +145,7 @@ class StateTransfer:
     def give(self, line: PeerSession, message: Push | Edit) -> None:
         """Answer: at once, or with an offer. An earlier one stands, unless much less is missing by now: on a slow link
         the next question is here before the word that the first answer is taken."""
-        size, key = sum(map(len, _bytes_of(message))), (line.about.client, type(message))
+        size, key = sum(map(len, _bytes_of(message))), (line.metadata.client, type(message))
         if size < OFFER_BYTES_MIN:
             self.send(line, message)
             return
@@ -171,7 +171,7 @@ class StateTransfer:
 
     def _send_parts(self, line: PeerSession, wanted: Take) -> None:
         for key, kept in list(self._kept.items()):
-            if key[0] != line.about.client or kept.digest != wanted.digest:
+            if key[0] != line.metadata.client or kept.digest != wanted.digest:
                 continue
             if not wanted.count:
                 del self._kept[key]

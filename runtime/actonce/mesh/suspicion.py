@@ -44,7 +44,7 @@ def silence_s(peer: Peer | None, member: Member, active: float) -> float:
 
 def suspicion_s(settings: Settings, me: Member, peer: Peer | None, member: Member) -> float:
     """Stretched where the member announced a longer contact window than ours: silence must outlast it."""
-    window = peer.about.contact_window_s if peer is not None and peer.about is not None else 0.0
+    window = peer.metadata.contact_window_s if peer is not None and peer.metadata is not None else 0.0
     outlast = window * (1 + settings.clock_rate_error_max) + settings.tick_s - settings.grace_s
     # Who never held us to be live has promised nothing: it may act without us while we count its silence.
     stranger = peer is None or peer.member != member or not peer.promises(me)
@@ -57,7 +57,7 @@ def may_be_replaced(settings: Settings, peers: Mapping[str, Peer], slept_s: floa
     Those with our settings wait for our suspicion at least. Others are there while a mesh changes its preset, one
     replica after the other: they wait for the contact window that we announced, and that may be shorter.
     """
-    windows = {peer.about.contact_window_s for peer in peers.values() if peer.about is not None}
+    windows = {peer.metadata.contact_window_s for peer in peers.values() if peer.metadata is not None}
     same = windows <= {settings.contact_window_s}
     soonest_s = settings.suspicion_s if same else min(settings.suspicion_s, settings.contact_window_s)
     return slept_s >= 3 * settings.heartbeat_s and apart_s >= soonest_s

@@ -30,7 +30,7 @@ class Texts:
         """Of this turn: not on the way to the disk yet."""
         self._going: dict[bytes, bytes] = {}
         """Update of the ledger -> what changed in the texts with it, on the way to the disk."""
-        ledger.beside, ledger.whole = self._beside, self._whole
+        ledger.extra_rows, ledger.snapshot_rows = self._beside, self._whole
 
     def read(self, name: str) -> Version:
         """A text as it is now."""

@@ -64,7 +64,7 @@ class Views:
 
     def _store(self, view: View) -> None:
         if view is self._membership.view:
-            places = self._gossip.discovered  # who was alone looks for all that it knew: they may not know it
+            places = self._gossip.discovery  # who was alone looks for all that it knew: they may not know it
             row = Row("view", pack_view(view, places.in_use() or places.known))
             self._world.journal.append([row], lambda: self._durable(view))
 
@@ -82,12 +82,12 @@ class Views:
         return peer is None or peer.member != member or peer.linked
 
     def _proved(self, member: Member, why: str) -> None:
-        self._membership.look(self._world.now())
+        self._membership.observe_clock(self._world.now())
         self._membership.died(member, why)
         self._wake()
 
     def _refused(self, name: str) -> None:
-        self._membership.look(self._world.now())
+        self._membership.observe_clock(self._world.now())
         self._membership.refused(name)
         self._gossip.beat()  # others may be waiting for our confirmation
         self._wake()

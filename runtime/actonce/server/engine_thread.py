@@ -203,11 +203,11 @@ class EngineThread:
             engines.append(engine)
             del recovered  # up to three times the document: the engine lets go of it, too, once it has read it
             http.append(self._http(engine))
-            await transport.start(engine.routes.me, engine.front)
+            await transport.start(engine.routes.me, engine.link_router)
             try:
                 self.address = transport.address
                 engine.start()
-                engine.front.join(setup.join)
+                engine.link_router.join(setup.join)
                 self.started.set_result(engine)
                 await asyncio.wrap_future(self._stopped)
                 engine.stop()

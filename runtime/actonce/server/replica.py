@@ -283,7 +283,7 @@ class Replica:
         target, given = Target(kind, replica), list[Switch]()
 
         def order(reply: Callable[[Ordered], None]) -> None:
-            given.append(self._engine.control.order(target, mode, reason, reply))
+            given.append(self._engine.control.issue(target, mode, reason, reply))
 
         try:
             ordered = await self._ask(order, limit_s)

@@ -88,9 +88,9 @@ class Ledger:
         self._batch: list[bytes] = []
         self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
         self.client_id = client_id
-        self.beside: Callable[[bytes], list[Row]] = lambda update: []
+        self.extra_rows: Callable[[bytes], list[Row]] = lambda update: []
         """Rows that go to the disk together with an update of ours: with it, or not at all."""
-        self.whole: Callable[[], list[Row]] = list
+        self.snapshot_rows: Callable[[], list[Row]] = list
         """Rows that take the place of all that ever went to the disk beside updates."""
 
     # Own entries
@@ -170,7 +170,7 @@ class Ledger:
         clock = self.next_clock
         self.journal_bytes += len(change.update)
         self.written_bytes += len(change.update)
-        rows = [Row("update", change.update), *self.beside(change.update)]
+        rows = [Row("update", change.update), *self.extra_rows(change.update)]
         self.journal_bytes += sum(len(row.data) for row in rows[1:])
         self._world.journal.append(rows, lambda: self._durable(clock, change.update))
 
@@ -201,7 +201,7 @@ class Ledger:
     def snapshot(self) -> None:
         """Let the whole document take the place of all updates in the journal, unless no start could read it back."""
         self._flush()
-        whole, beside = self.document.diff({}), self.whole()
+        whole, beside = self.document.diff({}), self.snapshot_rows()
         self.journal_bytes, self.snapshot_bytes = 0, len(whole) + sum(len(row.data) for row in beside)
         if len(whole) <= self.document.limits.update_bytes_max:
             self._world.journal.snapshot(whole, nothing, beside)

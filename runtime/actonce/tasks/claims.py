@@ -160,14 +160,14 @@ class Claims:
         if asked is None or asked.after or state.cancel is not None or (spec is not None and spec.guard != "available"):
             self._rescan.mark_dirty(task)
         elif waits:
-            self._rescan.waits(task, asked.not_before_ms)
+            self._rescan.mark_waiting(task, asked.not_before_ms)
         else:
-            self._rescan.sorted(task, asked.not_before_ms)
+            self._rescan.mark_clean(task, asked.not_before_ms)
 
     @property
     def free(self) -> int:
         """How many more tasks could start now."""
-        if not self.enabled or self._standing.stands_by or self._standing.all_held:
+        if not self.enabled or self._standing.on_standby or self._standing.all_held:
             return 0
         return max(0, self._executor.free - len(self._ready) - len(self._delegated))
 
@@ -189,35 +189,35 @@ class Claims:
         me = self._membership.me
         placements, able = self._contenders.of(kind)
         if kind in self._kinds and self._kinds[kind].guard != "available":
-            able = [member for member in able if not self._standing.is_out(member.name)]
+            able = [member for member in able if not self._standing.is_on_standby(member.name)]
         return me in able and all(is_first(me, task, able, placement) for placement in placements)
 
-    def reordered(self) -> None:
+    def controls_changed(self) -> None:
         """Orders have changed: look at everything anew, and begin again what may go on."""
         self._seen_version = -1
-        self._rescan.all_stale(self.open)
+        self._rescan.mark_all_dirty(self.open)
 
-    def hand_on(self, task: str) -> None:
+    def hand_over(self, task: str) -> None:
         """By order: what runs here, or waits here for another attempt, is for others to do."""
         self._executor.revoke(task)
         self._given_up[task] = None
         self.changed([task])
 
     def _stand_by(self) -> None:
-        for run in self._executor.put_off():
-            self.hand_on(run.task)
+        for run in self._executor.revoke_deferred():
+            self.hand_over(run.task)
         for task in list(self._granted):
             epoch, _ = self._granted.pop(task)
             self._guards.of(self._kind(task)).ended(task, epoch)
-            self.hand_on(task)
+            self.hand_over(task)
 
     def _may_take(self, kind: str) -> bool:
         return self._guards.of(kind).may_ask() and not self._is_held(kind)
 
     def _is_held(self, kind: str) -> bool:
-        return self._standing.held(kind) or (kind in self._executor.crowded and not self._standing.stands_by)
+        return self._standing.held(kind) or (kind in self._executor.throttled and not self._standing.on_standby)
 
-    def give_up(self) -> bool:
+    def abandon_if_evicted(self) -> bool:
         """If others are about to take over what runs here, as we are too slow: stop it. Whether there was anything."""
         if not is_out(self._membership.me, self._membership.required(), self._membership.peers):
             return False
@@ -233,28 +233,28 @@ class Claims:
     @property
     def waits(self) -> bool:
         """A view has changed, or a task has no room yet: another replica may have some."""
-        tasks = self._ready or self._delegated or self._granted or self._apart or self._barred or self._rescan.left
+        tasks = self._ready or self._delegated or self._granted or self._apart or self._barred or self._rescan.remaining
         return self._seen_version != self._membership.version or bool(tasks)
 
     def pump(self) -> None:
         """Claim what is ours, as far as slots go. The caller has checked that we may act at this moment."""
         if self._seen_version != self._membership.version:
             self._seen_version = self._membership.version
-            self._poison.look(self._membership.in_play(), self.open)
+            self._poison.scan(self._membership.in_play(), self.open)
             self._executor.serve_due()
-            self._rescan.left = self._rescan.stale(self.open, self._world.wall() * 1000)
-        self.changed(self._rescan.some())
-        if self._rescan.left:
+            self._rescan.remaining = self._rescan.dirty(self.open, self._world.wall() * 1000)
+        self.changed(self._rescan.next_batch())
+        if self._rescan.remaining:
             return  # what was ours may be somebody else's by now
         if ended := [task for task in self._still_here if not self._executor.has(task)]:
             for task in ended:
                 del self._still_here[task]
             self.changed(ended)
-        self._delegated |= dict.fromkeys(self._executor.let_go(), 0.0)
+        self._delegated |= dict.fromkeys(self._executor.release_deferred(), 0.0)
         self._take_delegated()
         if not self.enabled:
             return
-        if self._standing.stands_by:
+        if self._standing.on_standby:
             self._stand_by()
         apart, self._apart = self._apart, {}
         due = self._apart_is_due(apart)
@@ -274,9 +274,9 @@ class Claims:
         themselves: when entries about one of them come, it is looked at anyway."""
         before, self._apart_from = self._apart_from, None
         if apart:
-            room = not self._standing.stands_by and self._executor.free - self._guards.asking() > 0
+            room = not self._standing.on_standby and self._executor.free - self._guards.asking() > 0
             members, deaths = self._membership.version, len(self._membership.proved)
-            self._apart_from = (self._executor.company(), room, members, deaths)
+            self._apart_from = (self._executor.running_suspects(), room, members, deaths)
         return self._apart_from is None or before != self._apart_from
 
     def _take_ready(self) -> None:
@@ -289,7 +289,7 @@ class Claims:
             task = place[2]
             self._rescan.mark_dirty(task)
             kind, state = self._kind(task), self._ledger.state.tasks[task]
-            out = self._standing.stands_by
+            out = self._standing.on_standby
             if self._is_held(kind) and state.cancel is None:  # one that was called off only gets its outcome
                 self._barred.setdefault(kind, {})[task] = None
             elif not out and self._executor.has_room(kind, self._guards.asking()):

@@ -18,8 +18,8 @@ def declared(membership: Membership, kind: str) -> list[str]:
     found = {membership.kinds[kind]} if kind in membership.kinds else set()
     for member in membership.in_play() - {membership.me}:
         peer = membership.peers.get(member.name)
-        if peer is not None and peer.member == member and peer.about is not None and kind in peer.about.kinds:
-            found.add(peer.about.kinds[kind])
+        if peer is not None and peer.member == member and peer.metadata is not None and kind in peer.metadata.kinds:
+            found.add(peer.metadata.kinds[kind])
     return sorted(found)
 
 

@@ -90,7 +90,7 @@ class Control:
 
     # Giving orders
 
-    def order(self, target: Target, mode: str, reason: object, reply: Reply) -> Switch:
+    def issue(self, target: Target, mode: str, reason: object, reply: Reply) -> Switch:
         """Order it. `reply` comes when the order is on disk here and read by one live peer, where there is one; of a
         `halt`, when everybody whom it concerns and who is in play has confirmed. That may be never: `progress` tells.
 
@@ -129,7 +129,7 @@ class Control:
         if target.kind is not None and target.key not in self._ledger.state.controls:
             kinds = set(self._agent.tasks)
             for peer in self._membership.peers.values():
-                kinds |= set(peer.about.kinds) if peer.about is not None else set()
+                kinds |= set(peer.metadata.kinds) if peer.metadata is not None else set()
             if target.kind not in kinds:
                 there = ", ".join(sorted(kinds)) or "none"
                 raise NoSuchTarget(f"no replica has a handler for {target.kind!r}; there are: {there}")
@@ -223,7 +223,7 @@ class Control:
                 self._note(describe(switch))
             if not self.standing.all:
                 self._note("no order is in force any more")
-            self._claims.reordered()
+            self._claims.controls_changed()
         self.pump()
 
     @property
@@ -245,10 +245,10 @@ class Control:
         for run in list(self._executor.running.values()):
             if run.revoked:
                 continue
-            at_once = run.spec.kind in self.standing.sources and not self.standing.begins(run.spec.kind)
-            over = [one for one in self.standing.over(run.spec.kind) if at_once or self._is_cut(one, now)]
+            at_once = run.spec.kind in self.standing.sources and not self.standing.may_start(run.spec.kind)
+            over = [one for one in self.standing.for_kind(run.spec.kind) if at_once or self._is_cut(one, now)]
             if any(one.key == mine for one in over):
-                self._claims.hand_on(run.task)
+                self._claims.hand_over(run.task)
             elif over:
                 self._executor.interrupt(run)
 

@@ -91,7 +91,7 @@ class ActiveControls:
         """Every order in force, also those that do not concern this replica."""
         return [switch for switches in self._orders.values() for switch in switches]
 
-    def over(self, kind: str) -> Iterable[Switch]:
+    def for_kind(self, kind: str) -> Iterable[Switch]:
         """The orders that concern tasks of this kind on this replica."""
         for key in (AGENT, kind_target(kind), replica_target(self._me)):
             yield from self._orders.get(key, ())
@@ -113,30 +113,30 @@ class ActiveControls:
         """Whether a task of this kind may have to wait, on whichever replica it is."""
         return self.held(kind) or any(key.startswith(replica_target("")) for key in self._orders)
 
-    def is_out(self, replica: str) -> bool:
+    def is_on_standby(self, replica: str) -> bool:
         """This replica may begin nothing, whoever may."""
         return replica_target(replica) in self._orders
 
     @property
-    def stands_by(self) -> bool:
+    def on_standby(self) -> bool:
         """We may begin nothing, whoever may: what is ours, others do."""
-        return self.is_out(self._me)
+        return self.is_on_standby(self._me)
 
-    def begins(self, kind: str) -> bool:
+    def may_start(self, kind: str) -> bool:
         """Whether a task of this kind, or another attempt of it, may begin on this replica."""
-        return not self._orders or not (self.stands_by or self.held(kind))
+        return not self._orders or not (self.on_standby or self.held(kind))
 
-    def takes_in(self, kind: str) -> bool:
+    def accepts(self, kind: str) -> bool:
         """Whether new tasks of this kind are accepted."""
         return not (self._has(AGENT, ("drain",)) or self._has(kind_target(kind), ("drain",)))
 
-    def cut_by(self, kind: str, wall_s: float, drain_s: float) -> bool:
+    def cancelled_by(self, kind: str, wall_s: float, drain_s: float) -> bool:
         """Whether what ran of this kind, on whichever replica, has been cancelled by this time, unless it cannot be."""
         shared = [*self._orders.get(AGENT, ()), *self._orders.get(kind_target(kind), ())]
         stopped = any(one.mode == "stop" and stamp_wall_s(one.stamp) + drain_s < wall_s for one in shared)
         return stopped or any(one.mode == "halt" for one in shared)
 
-    def why(self, kind: str, replica: str) -> str | None:
+    def hold_reason(self, kind: str, replica: str) -> str | None:
         """Why a task of this kind does not begin on that replica; None when it may, by what was ordered."""
         shared = [*self._orders.get(AGENT, ()), *self._orders.get(kind_target(kind), ())]
         found = [switch for switch in shared if switch.mode in BEGINS_NOT]

@@ -39,13 +39,13 @@ def _free(membership: Membership) -> list[Peer]:
 def is_any_able(membership: Membership, kinds: Iterable[str]) -> bool:
     """Whether anybody could start a task of one of these kinds at once."""
     free = _free(membership)
-    return any(membership.able(kind)(peer.member) and kind not in peer.crowded for peer in free for kind in kinds)
+    return any(membership.able(kind)(peer.member) and kind not in peer.throttled for peer in free for kind in kinds)
 
 
 def pick(membership: Membership, kind: str) -> Member | None:
     """Who could start a task of this kind at once; the one with most room. It is counted as used."""
     able = membership.able(kind)
-    fit = [peer for peer in _free(membership) if able(peer.member) and kind not in peer.crowded]
+    fit = [peer for peer in _free(membership) if able(peer.member) and kind not in peer.throttled]
     if not fit:
         return None
     best = max(fit, key=lambda peer: peer.free)

@@ -81,7 +81,7 @@ class Executor:
         one that is over takes a slot again, or what the others wait for might never get one."""
         self._line: dict[Run, int] = {}
         """Runs that have waited long for a quota or a sink, and with how many calls: they hold no slot either."""
-        self.crowded: set[str] = set()
+        self.throttled: set[str] = set()
         """Kinds of which so many are in that line that no more of them begin here: they would only wait, too."""
         self._unparking: list[tuple[Run, Callable[[], None]]] = []
         self.leaving = False
@@ -103,7 +103,7 @@ class Executor:
 
     def may_begin(self, kind: str) -> bool:
         """Whether a task of this kind that is ours, or another attempt of it, may begin here now."""
-        return self.has_room(kind) and kind not in self.crowded and self._standing.begins(kind)
+        return self.has_room(kind) and kind not in self.throttled and self._standing.may_start(kind)
 
     @property
     def idle(self) -> bool:
@@ -133,7 +133,7 @@ class Executor:
         before = self.running.get(task)
         if before is not None:  # it was taken from us, has not ended, and is not heard of any more
             self._parked.pop(before, None)
-            self.go_on(before, ended=True)
+            self.end_long_wait(before, ended=True)
         self.running[task] = run
         if spec.kind == RECLAIM:
             self._parked[run] = 1
@@ -167,7 +167,7 @@ class Executor:
         mine = self._poison.deaths(state)
         return mine > 0 and any(must_be_apart(mine, deaths, age_s) for deaths, age_s in self._deadly())
 
-    def company(self) -> frozenset[tuple[int, bool]]:
+    def running_suspects(self) -> frozenset[tuple[int, bool]]:
         """All that `must_wait` looks at among the tasks that run here: as long as it stays the same, so does the answer
         for a task of which nothing new is known."""
         return frozenset((deaths, age_s < APART_S) for deaths, age_s in self._deadly())
@@ -210,7 +210,7 @@ class Executor:
                 self._parked[run] = waits - 1
             reply()
 
-    def line_up(self, run: Run) -> None:
+    def begin_long_wait(self, run: Run) -> None:
         """Its handler has waited for a quota or a sink for a while: meanwhile others may have its slot."""
         if self.running.get(run.task) is run:
             self._line[run] = self._line.get(run, 0) + 1
@@ -222,7 +222,7 @@ class Executor:
         if run in self._line and not run.revoked:
             self._poison.waiting(run.task)
 
-    def go_on(self, run: Run, *, ended: bool = False) -> None:
+    def end_long_wait(self, run: Run, *, ended: bool = False) -> None:
         """One of its calls waits no longer; nor for a slot, or the rights that it got would wait with it."""
         waits = self._line.pop(run, 0)
         if waits > 1 and not ended:
@@ -235,9 +235,9 @@ class Executor:
         some may begin, all that are ready are looked at."""
         count, slots = sum(run.spec.kind == kind for run in self._line), self._settings.slots
         if count >= slots:
-            self.crowded.add(kind)
+            self.throttled.add(kind)
         elif 2 * count <= slots:
-            self.crowded.discard(kind)
+            self.throttled.discard(kind)
 
     def finished(self, run: Run, how: Finished) -> None:
         """An attempt ended. What a superseded run has to say is not written: another replica has the task."""
@@ -245,7 +245,7 @@ class Executor:
             return
         del self.running[run.task]
         self._parked.pop(run, None)
-        self.go_on(run, ended=True)  # a thread that outlives its attempt may still wait
+        self.end_long_wait(run, ended=True)  # a thread that outlives its attempt may still wait
         superseded, run.revoked = run.revoked, True  # a thread that outlived its attempt must not post any more
         if not superseded:
             if how.again:
@@ -284,7 +284,7 @@ class Executor:
         if run.job is not None:
             run.job.cancel()
 
-    def put_off(self) -> list[Run]:
+    def revoke_deferred(self) -> list[Run]:
         """What waits here for another attempt, and what never ends; it does so no longer."""
         endless = [run for run in self.running.values() if run.spec.poll is not None and not run.revoked]
         runs = [*(run for run, _ in self._retries.values()), *self._due.values(), *endless]
@@ -339,10 +339,10 @@ class Executor:
     def leave(self) -> None:
         """No further attempts here: whoever takes the tasks over will make them."""
         self.leaving, self._waits_until = True, self._world.now() + WAITS_S
-        self._left.update({run.task: run for run in self.put_off()})
+        self._left.update({run.task: run for run in self.revoke_deferred()})
         self._on_free()
 
-    def let_go(self) -> list[str]:
+    def release_deferred(self) -> list[str]:
         """As we leave: what is due, and nobody may begin while our claim of it stands. Each task is named once."""
         if self.leaving:
             self._end_waits()

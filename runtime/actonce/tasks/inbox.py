@@ -105,7 +105,7 @@ class Inbox:
             # Perhaps from a peer, and on its way to our disk: wait for all that is queued there.
             known = Submitted(task, new=False)
             self._world.journal.append([], lambda: self.when_kept(self._ledger.next_clock, lambda: reply(known)))
-        elif not self._standing.takes_in(kind):
+        elif not self._standing.accepts(kind):
             raise Draining(f"{kind} takes no new tasks: somebody ordered to drain; submit it after `actonce resume`")
         else:
             clock = self.add(task, kind, payload, terms or Terms())

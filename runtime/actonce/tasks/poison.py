@@ -70,7 +70,7 @@ class Poison:
         self._left: set[Member] = set()
         self._suspects: set[str] = set()
 
-    def look(self, members: frozenset[Member], tasks: Iterable[str]) -> None:
+    def scan(self, members: frozenset[Member], tasks: Iterable[str]) -> None:
         """These members are in play, these tasks open. Called at least whenever the former change."""
         peers = self._membership.peers.values()
         self._left |= {peer.member for peer in peers if peer.leaving}

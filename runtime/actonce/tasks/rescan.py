@@ -35,16 +35,16 @@ class RescanTracker:
         self._replicas: object = None
         self._version = -1
         """Of the membership, when the replicas were last compared."""
-        self.left: list[str] = []
+        self.remaining: list[str] = []
         """Those that are still to be looked at."""
 
-    def waits(self, task: str, until_ms: int) -> None:
+    def mark_waiting(self, task: str, until_ms: int) -> None:
         """A look at this task found that it may not begin before that time, and has a timer for it."""
         self.drop(task)
         self._waiting[task] = until_ms
         self._first_ms = min(self._first_ms, until_ms)
 
-    def sorted(self, task: str, since_ms: int) -> None:
+    def mark_clean(self, task: str, since_ms: int) -> None:
         """A look at this task found that it may begin, since that time; if it is ours, it is among the ready ones."""
         self.drop(task)
         if self._version == self._membership.version:
@@ -62,12 +62,12 @@ class RescanTracker:
         self._loose.pop(task, None)
         self._waiting.pop(task, None)
 
-    def some(self) -> list[str]:
+    def next_batch(self) -> list[str]:
         """Those to be looked at in this turn."""
-        some, self.left = self.left[:LOOK_MAX], self.left[LOOK_MAX:]
+        some, self.remaining = self.remaining[:LOOK_MAX], self.remaining[LOOK_MAX:]
         return some
 
-    def stale(self, tasks: Collection[str], wall_ms: float) -> list[str]:
+    def dirty(self, tasks: Collection[str], wall_ms: float) -> list[str]:
         """Those of these open tasks that have to be looked at. Takes work proportional to them, but for when the
         replicas are others, or the time of some task has come: then to all."""
         replicas, self._version = self._who(), self._membership.version
@@ -81,7 +81,7 @@ class RescanTracker:
             self._first_ms = min(self._waiting.values(), default=math.inf)
         return list(self._loose)
 
-    def all_stale(self, tasks: Collection[str]) -> None:
+    def mark_all_dirty(self, tasks: Collection[str]) -> None:
         """Look at all of these anew."""
         self._waiting.clear()
         self._loose = dict.fromkeys(tasks)
@@ -91,7 +91,7 @@ class RescanTracker:
         membership = self._membership
         in_play = membership.in_play()
         known = [
-            (peer.member, peer.leaving, peer.about.kinds if peer.about is not None else None)
+            (peer.member, peer.leaving, peer.metadata.kinds if peer.metadata is not None else None)
             for peer in membership.peers.values()
             if peer.member in in_play
         ]

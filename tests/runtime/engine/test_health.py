@@ -163,8 +163,8 @@ def test_a_kind_that_replicas_place_differently() -> None:
     async def scenario() -> None:
         lab = await formed("ab")
         peer = lab.engine("a").membership.peers["b"]
-        assert peer.about is not None
-        peer.about = replace(peer.about, kinds={"noop": "primary"})
+        assert peer.metadata is not None
+        peer.metadata = replace(peer.metadata, kinds={"noop": "primary"})
         [fact] = troubles(lab.engine("a"))
         assert fact.startswith("replicas place 'noop' as primary and spread: only tasks with one owner by both run")
 
@@ -176,8 +176,8 @@ def test_a_placement_that_only_a_later_version_knows_stops_nobody() -> None:
         lab = await formed("ab")
         engine = lab.engine("a")
         peer = engine.membership.peers["b"]
-        assert peer.about is not None
-        peer.about = replace(peer.about, kinds={"noop": "by moon"})
+        assert peer.metadata is not None
+        peer.metadata = replace(peer.metadata, kinds={"noop": "by moon"})
         engine.membership.version += 1
         for key in "123456":
             lab.put("noop", key=key)
@@ -212,7 +212,7 @@ def test_a_source_that_was_renamed_is_no_trouble_and_nothing_to_be_done() -> Non
         assert not list(troubles(engine))
         assert engine.control.open_tasks(Target()) == 0
         said: list[str] = []
-        engine.orders.cancel("poll:old", said.append)
+        engine.commands.cancel("poll:old", said.append)
         await lab.sure(lambda: said == ["cancelled"])
 
     run(scenario)

@@ -54,7 +54,7 @@ def test_open_tasks_are_looked_at_some_at_a_time_when_a_replica_is_gone(monkeypa
     async def scenario() -> None:
         lab = Lab(make_agent(), "ab")
         engine = await lab.form()
-        engine.control.order(Target(kind="echo"), "pause", "", lambda ordered: None)
+        engine.control.issue(Target(kind="echo"), "pause", "", lambda ordered: None)
         for number in range(20):
             lab.put("echo", key=f"k{number}")
         await lab.sure(lab.converged)
@@ -64,7 +64,7 @@ def test_open_tasks_are_looked_at_some_at_a_time_when_a_replica_is_gone(monkeypa
         lab.kill("b")
         await lab.sure(lambda: len(engine.membership.view.members) == 1 and len(set(looks)) == 20)
         assert max(turns) == 6
-        engine.control.order(Target(kind="echo"), "run", "", lambda ordered: None)
+        engine.control.issue(Target(kind="echo"), "run", "", lambda ordered: None)
         await lab.sure(lambda: not engine.claims.open)
 
     run(scenario)

@@ -204,7 +204,7 @@ def test_a_backlog_under_an_order_costs_no_ranking_of_each_task(monkeypatch: pyt
     async def scenario() -> None:
         lab, _ = await lab_of("a")
         engine = lab.engine("a")
-        engine.control.order(Target(kind="post"), "pause", "", lambda ordered: None)
+        engine.control.issue(Target(kind="post"), "pause", "", lambda ordered: None)
         for number in range(5):
             lab.put("post", key=f"k{number}")
         lab.put("waits")

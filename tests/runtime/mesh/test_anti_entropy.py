@@ -37,7 +37,7 @@ async def lab_of(names: str) -> Lab:
 def knows(engine: Engine, name: str) -> bool:
     """Whether it knows all that the peer has read, and counts on it."""
     peer = engine.membership.peers[name]
-    return not peer.unsaid and not peer.behind and engine.membership.act_until() > engine.world.now()
+    return not peer.summary_pending and not peer.behind and engine.membership.act_until() > engine.world.now()
 
 
 @pytest.mark.parametrize(
@@ -58,14 +58,14 @@ def test_what_no_correct_replica_says_costs_the_link_and_nothing_else(
     async def scenario() -> None:
         lab = await lab_of("ab")
         a, b = lab.engine("a"), lab.engine("b")
-        line = a.gossip.lines["b"]
+        line = a.gossip.sessions["b"]
         line.asked_at = 0.0
         a.gossip.ask("b")
         sent = a.gossip.anti_entropy._side(line).sent[-1]
-        b.gossip.lines["a"].link.send(encode(make(sent)))
+        b.gossip.sessions["a"].link.send(encode(make(sent)))
         await lab.sure(lambda: a.gossip.counts["refused"] == 1)
         assert any("refused a message of b" in text for _, text in a.notes)
-        await lab.sure(lambda: "b" in a.gossip.lines and "a" in b.gossip.lines)
+        await lab.sure(lambda: "b" in a.gossip.sessions and "a" in b.gossip.sessions)
         assert await lab.outcome("echo", 1) == (True, 1)
         await lab.sure(lambda: lab.converged() and knows(a, "b") and knows(b, "a"))
 
@@ -77,7 +77,7 @@ def test_an_answer_to_no_question_is_nothing(few: None) -> None:
         lab = await lab_of("ab")
         a, b = lab.engine("a"), lab.engine("b")
         await lab.outcome("echo", 1)
-        b.gossip.lines["a"].link.send(encode(Rows(77, 5, encode_rows(8, range(8), {9: (5, 0)}), True)))
+        b.gossip.sessions["a"].link.send(encode(Rows(77, 5, encode_rows(8, range(8), {9: (5, 0)}), True)))
         await lab.until(lambda: False, 0.5)
         assert 9 not in a.membership.peers["b"].read
         assert a.gossip.counts["refused"] == 0
@@ -93,7 +93,7 @@ def test_an_answer_from_before_this_link_was_used_again_is_nothing(few: None) ->
     async def scenario() -> None:
         lab = await lab_of("ab")
         a = lab.engine("a")
-        link, written = a.gossip.lines["b"].link, a.ledger.durable_clock
+        link, written = a.gossip.sessions["b"].link, a.ledger.durable_clock
         lab.network.cut({"a"}, {"b"})
         lab.put("echo", 1)
         await lab.sure(lambda: a.ledger.durable_clock == a.ledger.next_clock > written)
@@ -154,10 +154,10 @@ def test_nobody_counts_on_a_heartbeat_that_adds_to_what_is_unsaid(few: None) -> 
     async def scenario() -> None:
         lab = await lab_of("ab")
         a, b = lab.engine("a"), lab.engine("b")
-        side = b.gossip.anti_entropy._side(b.gossip.lines["a"])
+        side = b.gossip.anti_entropy._side(b.gossip.sessions["a"])
         side.basis = side.said + 1
         b.gossip.beat()
-        await lab.sure(lambda: a.membership.peers["b"].unsaid)
+        await lab.sure(lambda: a.membership.peers["b"].summary_pending)
         contact = a.membership.peers["b"].contact
         await lab.until(lambda: False, 0.15)
         assert a.membership.peers["b"].contact == contact
@@ -175,8 +175,8 @@ def test_nobody_counts_on_a_heartbeat_from_before_this_link_was_used_again() -> 
         lab = await lab_of("ab")
         a, b = lab.engine("a"), lab.engine("b")
         await lab.outcome("echo", 1)
-        link = a.gossip.lines["b"].link
-        a.gossip.lines["b"].asked_at = math.inf  # it does not get what it lacks
+        link = a.gossip.sessions["b"].link
+        a.gossip.sessions["b"].asked_at = math.inf  # it does not get what it lacks
         b.ledger.document._apply((Delta(9, "z", 0, 3, 0, 3, ()),))
         await lab.sure(lambda: a.membership.peers["b"].behind == {9})
         a.membership.lost("b", ended=False)
@@ -185,7 +185,7 @@ def test_nobody_counts_on_a_heartbeat_from_before_this_link_was_used_again() -> 
 
         def inspect(process: Process, frame: bytes) -> None:
             if process.name == "a" and isinstance(decode(frame), Sums):
-                asked.append(a.membership.peers["b"].unsaid)
+                asked.append(a.membership.peers["b"].summary_pending)
 
         lab.network.inspect = inspect
         b.gossip.beat()
@@ -221,8 +221,8 @@ def test_who_learns_of_much_at_once_states_anew(monkeypatch: pytest.MonkeyPatch)
         assert longest <= NEWS_MAX
         before = lab.engine("a").gossip.counts["bytes_sent"] + lab.engine("b").gossip.counts["bytes_sent"]
         lab.network.drop("a", "b")
-        await lab.sure(lambda: "b" not in lab.engine("a").gossip.lines)
-        await lab.sure(lambda: "b" in lab.engine("a").gossip.lines and knows(lab.engine("a"), "b"))
+        await lab.sure(lambda: "b" not in lab.engine("a").gossip.sessions)
+        await lab.sure(lambda: "b" in lab.engine("a").gossip.sessions and knows(lab.engine("a"), "b"))
         after = lab.engine("a").gossip.counts["bytes_sent"] + lab.engine("b").gossip.counts["bytes_sent"]
         assert after - before < 8_000, "a state vector alone would be 10,000 bytes"
 
@@ -239,9 +239,9 @@ def test_followers_compare_as_well(few: None) -> None:
         lab.start("b")
         await lab.sure(lab.converged)
         b = lab.engine("b")
-        assert b.spread.counts["sent Sums"] > 0
-        assert b.spread.counts["sent Ask"] == 0
-        assert b.spread.counts["refused"] == lab.engine("a").spread.counts["refused"] == 0
+        assert b.dissemination.counts["sent Sums"] > 0
+        assert b.dissemination.counts["sent Ask"] == 0
+        assert b.dissemination.counts["refused"] == lab.engine("a").dissemination.counts["refused"] == 0
 
     run(scenario)
 
@@ -262,7 +262,7 @@ def test_few_clients_are_named_one_by_one_as_ever() -> None:
 def test_rows_of_very_many_chains_come_in_chunks() -> None:
     async def scenario() -> None:
         lab = await lab_of("ab")
-        a, line = lab.engine("a"), lab.engine("b").gossip.lines["a"]
+        a, line = lab.engine("a"), lab.engine("b").gossip.sessions["a"]
         taken: list[Message] = []
         a.gossip.anti_entropy.take = lambda line, message: taken.append(message)  # type: ignore[method-assign]
         said = Rows(1, 1, bytes(CHUNK_BYTES * 2), False)

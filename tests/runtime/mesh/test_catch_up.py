@@ -86,7 +86,7 @@ def test_who_has_no_view_speaks_for_an_earlier_process_with_its_journal_only() -
     before = Peer(Member("b", 1), about("j1"))
     for journal, found in (("j1", Settled.REUNION), ("j2", None)):
         now = peer("b", view())
-        now.member, now.about = Member("b", 2), about(journal)
+        now.member, now.metadata = Member("b", 2), about(journal)
         now.after(before)
         assert now.never_settled
         assert settle(view("a", "b"), now) is found

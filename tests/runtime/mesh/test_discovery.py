@@ -25,7 +25,7 @@ async def test_a_connection_that_fell_silent_is_made_anew(tmp_path: Path) -> Non
     quick = dataclasses.replace(SOON, contact_window_s=0.4, suspicion_s=0.3, grace_s=0.2)
 
     def silence(engine: Engine) -> Link:
-        (line,) = engine.gossip.lines.values()
+        (line,) = engine.gossip.sessions.values()
         assert isinstance(line.link, Connection)
         assert line.link.socket._transport is not None
         line.link.socket._transport.pause_reading()
@@ -38,7 +38,7 @@ async def test_a_connection_that_fell_silent_is_made_anew(tmp_path: Path) -> Non
         await sees(first, lambda engine: len(engine.membership.view.members) == 2)
         silent = [await each.inspect(silence) for each in (first, second)]
         for each in (first, second):
-            await sees(each, lambda engine: any(line.link not in silent for line in engine.gossip.lines.values()))
+            await sees(each, lambda engine: any(line.link not in silent for line in engine.gossip.sessions.values()))
 
 
 async def test_who_listens_on_all_addresses_is_found_by_those_who_joined_another(tmp_path: Path) -> None:
@@ -78,7 +78,7 @@ async def test_an_address_that_never_answered_proves_no_death(tmp_path: Path) ->
     nowhere = f"127.0.0.1:{free_port(random.Random(str(tmp_path)))}"
 
     def reset(engine: Engine) -> Link:
-        link = engine.gossip.lines["b"].link
+        link = engine.gossip.sessions["b"].link
         assert isinstance(link, Connection)
         assert link.socket._transport is not None
         link.socket._transport.abort()
@@ -91,6 +91,6 @@ async def test_an_address_that_never_answered_proves_no_death(tmp_path: Path) ->
         await sees(first, lambda engine: len(engine.membership.view.members) == 2)
         await sees(first, lambda engine: engine.membership.peers["b"].hidden)
         before = await first.inspect(reset)
-        await sees(first, lambda engine: any(line.link is not before for line in engine.gossip.lines.values()))
+        await sees(first, lambda engine: any(line.link is not before for line in engine.gossip.sessions.values()))
         notes = await first.inspect(lambda engine: [text for _, text in engine.notes])
         assert not [text for text in notes if "is gone" in text]

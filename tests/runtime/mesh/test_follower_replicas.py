@@ -119,14 +119,14 @@ async def test_a_neighbour_that_names_what_cannot_be_dialed_harms_nobody(tmp_pat
         replica(tmp_path, "f", follow=True, join=[member.address]) as follower,
     ):
         with anyio.fail_after(WAIT_S):
-            while not await member.inspect(lambda engine: list(engine.spread.views.active)):
+            while not await member.inspect(lambda engine: list(engine.dissemination.views.active)):
                 pass
         nowhere = tuple(Contact(f"x{n}", text, False) for n, text in enumerate(("nonsense", "192.0.2.1:1", "h:99999")))
-        await member.inspect(lambda engine: engine.spread._send("f", Swap(nowhere, True)))
+        await member.inspect(lambda engine: engine.dissemination._send("f", Swap(nowhere, True)))
         with anyio.fail_after(WAIT_S):
-            while await follower.inspect(lambda engine: len(engine.spread.views.known.passive)) < len(nowhere):
+            while await follower.inspect(lambda engine: len(engine.dissemination.views.known.passive)) < len(nowhere):
                 pass
-            while await follower.inspect(lambda engine: len(engine.spread.views.known.passive)) > 0:
+            while await follower.inspect(lambda engine: len(engine.dissemination.views.known.passive)) > 0:
                 pass
         assert await follower.inspect(lambda engine: dict(engine.views.denials)) == {}
         handle = await member.submit("reply", "still here", key="m1")
@@ -165,7 +165,7 @@ async def test_a_follower_with_another_secret_says_so(tmp_path: Path) -> None:
                 pass
         denials = await follower.inspect(lambda engine: dict(engine.views.denials))
         assert "secret" in denials[member.address]
-        assert await follower.inspect(lambda engine: not engine.spread.in_touch)
+        assert await follower.inspect(lambda engine: not engine.dissemination.in_touch)
 
 
 async def test_a_mesh_beyond_its_sensible_size_says_so(tmp_path: Path) -> None:

@@ -73,10 +73,10 @@ def test_what_a_lost_push_carried_is_asked_for() -> None:
     async def scenario() -> None:
         lab = await lab_of("ab")
         a, b = lab.engine("a"), lab.engine("b")
-        line = a.gossip.lines.pop("b")  # one push finds no link
+        line = a.gossip.sessions.pop("b")  # one push finds no link
         lab.put("echo", 1)
         await lab.sure(lambda: a.ledger.durable_clock == a.ledger.next_clock > 0)
-        a.gossip.lines["b"] = line
+        a.gossip.sessions["b"] = line
         lab.put("echo", 2, key="k2")
         await lab.sure(lab.converged)
         assert b.gossip.counts["gaps"] + b.gossip.counts["asks"] >= 2
@@ -111,10 +111,10 @@ def test_bytes_that_no_correct_replica_sends_cost_the_link_and_nothing_else(fram
     async def scenario() -> None:
         lab = await lab_of("ab")
         a, b = lab.engine("a"), lab.engine("b")
-        b.gossip.lines["a"].link.send(frame)
+        b.gossip.sessions["a"].link.send(frame)
         await lab.sure(lambda: a.gossip.counts["refused"] == 1)
         assert any("refused a message of b" in text for _, text in a.notes)
-        await lab.sure(lambda: "b" in a.gossip.lines and "a" in b.gossip.lines)
+        await lab.sure(lambda: "b" in a.gossip.sessions and "a" in b.gossip.sessions)
         assert await lab.outcome("echo", 1) == (True, 1)
         await lab.sure(lab.converged)
 
@@ -150,9 +150,9 @@ def test_an_envelope_that_no_correct_replica_sends_costs_the_link(envelope: Enve
     async def scenario() -> None:
         lab = await lab_of("ab")
         a, b = lab.engine("a"), lab.engine("b")
-        b.gossip.lines["a"].link.send(seal(envelope))
+        b.gossip.sessions["a"].link.send(seal(envelope))
         await lab.sure(lambda: any("refused an envelope of b" in text for _, text in a.notes))
-        await lab.sure(lambda: "b" in a.gossip.lines)
+        await lab.sure(lambda: "b" in a.gossip.sessions)
 
     run(scenario)
 
@@ -163,7 +163,7 @@ def test_the_rest_of_a_message_whose_start_was_lost_is_dropped() -> None:
         b = lab.engine("b")
         whole = encode(Push(b"\x00\x00"))
         for index, count, part in [(1, 2, b"lost"), (0, 3, b"x"), (2, 3, b"y"), (0, 2, whole[:2]), (1, 2, whole[2:])]:
-            b.gossip.lines["a"].link.send(encode(Chunk(index, count, part)))
+            b.gossip.sessions["a"].link.send(encode(Chunk(index, count, part)))
         assert await lab.outcome("echo", 1) == (True, 1)
         assert lab.engine("a").gossip.counts["refused"] == 0
 
@@ -177,7 +177,7 @@ def test_one_frame_holds_one_chunk() -> None:
 def test_strangers_and_doubles_are_refused_with_a_reason() -> None:
     async def scenario() -> None:
         lab = await lab_of("ab")
-        gossip, about = lab.engine("a").gossip, lab.engine("b").about
+        gossip, about = lab.engine("a").gossip, lab.engine("b").metadata
         other = Lab(make_agent("ada"), "b")
         stranger = other.start("b", new=True)
 
@@ -187,9 +187,9 @@ def test_strangers_and_doubles_are_refused_with_a_reason() -> None:
         assert accept("b", about.encode()) is None, "the same process may link again"
         assert accept("x", b"nonsense") == "the peer speaks another protocol, or another version of this one"
         assert accept("a\x1b[2J", about.encode()) == r"'a\x1b[2J' cannot name a replica"
-        assert accept("b", stranger.about.encode()) == "this is agent 'kevin', not 'ada'"
+        assert accept("b", stranger.metadata.encode()) == "this is agent 'kevin', not 'ada'"
         assert str(accept("a", about.encode())).startswith("name taken: another live replica is called 'a'")
-        double = lab.engine("a").about
+        double = lab.engine("a").metadata
         assert str(accept("b", double.encode())).startswith("name taken: a replica called 'b' with")
         for copy in (replace(about, client=about.client + 1), replace(about, incarnation=about.incarnation - 1)):
             assert str(accept("b", copy.encode())).startswith("name taken: 'b' was started elsewhere since")
@@ -229,7 +229,7 @@ def test_of_two_live_replicas_with_one_name_the_later_one_stops() -> None:
         lab = await lab_of("a")
         a = lab.engine("a")
         for other, stops in ((a.me.incarnation + 1, False), (a.me.incarnation - 1, True)):
-            double = Identity("a", replace(a.about, journal="other", incarnation=other).encode())
+            double = Identity("a", replace(a.metadata, journal="other", incarnation=other).encode())
             a.gossip.dial_failed("x", _denied(), str(a.gossip.accept(double, True)))
             assert bool(lab.failures) == stops
 
@@ -276,7 +276,7 @@ def test_a_denial_is_noted_once() -> None:
 def test_addresses_that_others_know_are_dialed_and_the_newest_ones_count() -> None:
     async def scenario() -> None:
         lab = await lab_of("ab")
-        discovered, transport = lab.engine("a").gossip.discovered, lab.world().transport
+        discovered, transport = lab.engine("a").gossip.discovery, lab.world().transport
         discovered.named(["b"])  # linked, so it keeps its place
         discovered.named(f"h{index}" for index in range(2 * PEERS_MAX))
         assert len(discovered.known) == PEERS_MAX
@@ -294,8 +294,8 @@ def test_a_replica_that_comes_back_elsewhere_is_not_looked_for_where_it_was() ->
     async def scenario() -> None:
         lab = await lab_of("ab")
         a = lab.engine("a")
-        discovered, transport = a.gossip.discovered, lab.world().transport
-        here, times = a.gossip.lines["b"].about, 3 * PEERS_MAX
+        discovered, transport = a.gossip.discovery, lab.world().transport
+        here, times = a.gossip.sessions["b"].metadata, 3 * PEERS_MAX
         for number in range(1, times):
             address = f"10.0.{number // 256}.{number % 256}:1"
             there = replace(here, address=address, incarnation=here.incarnation + number)
@@ -379,11 +379,11 @@ def test_a_link_that_comes_up_while_we_notice_that_we_slept(monkeypatch: pytest.
     async def scenario() -> None:
         lab = await lab_of("ab")
         a, b = lab.engine("a"), lab.engine("b")
-        link = a.gossip.lines["b"].link
+        link = a.gossip.sessions["b"].link
         a.gossip.link_down(link, End.LOST)
         del a.membership.peers["b"]
         a.membership.view = View(a.membership.view.number, frozenset({a.me}))
-        monkeypatch.setattr(a.membership, "look", lambda now: a.gossip.announce())
+        monkeypatch.setattr(a.membership, "observe_clock", lambda now: a.gossip.announce())
         a.gossip.link_up(link)
         assert a.membership.peers["b"].member == b.me
 

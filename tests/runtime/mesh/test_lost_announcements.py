@@ -12,7 +12,7 @@ def test_a_word_that_found_a_full_queue_is_said_again_before_any_heartbeat() -> 
         lab = Lab(Agent("kevin"), "ab")
         await lab.form()
         a, known = lab.engine("a"), lab.engine("b").membership.peers["a"]
-        link, beats, full = a.gossip.lines["b"].link, list[float](), True
+        link, beats, full = a.gossip.sessions["b"].link, list[float](), True
         send = link.send
 
         def send_if_small(frame: bytes) -> bool:

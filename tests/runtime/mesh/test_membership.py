@@ -229,7 +229,7 @@ def test_a_late_tick_is_our_own_sleep_and_nobodys_silence() -> None:
 def test_who_slept_for_a_contact_window_settles_anew() -> None:
     replica = mesh(B)
     replica.now += LAN.contact_window_s + 3 * LAN.tick_s
-    replica.it.look(replica.now)
+    replica.it.observe_clock(replica.now)
     assert replica.unsettled == 1
     assert replica.it.settled is None
     assert not replica.acts()
@@ -367,7 +367,7 @@ def test_who_slept_while_it_was_cut_off_alone_settles_anew() -> None:
     assert replica.it.view.members == {A}
     assert replica.acts()
     replica.now += 5.0
-    replica.it.look(replica.now)
+    replica.it.observe_clock(replica.now)
     assert replica.unsettled == 1
     assert not replica.acts()
 

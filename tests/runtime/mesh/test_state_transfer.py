@@ -240,7 +240,7 @@ def test_what_another_peer_had_given_is_not_fetched_again() -> None:
         lab = Lab(make_agent(), "abc")
         await lab.form()
         a, said = lab.engine("a"), list[tuple[str, Message]]()
-        transfer, (b, c) = a.gossip.transfer, (a.gossip.lines[name] for name in "bc")
+        transfer, (b, c) = a.gossip.transfer, (a.gossip.sessions[name] for name in "bc")
         transfer.send = lambda line, message: not said.append((line.name, message))  # type: ignore[func-returns-value]
         old, data = bytes(DIGEST_BYTES), encode(Push(EMPTY_UPDATE))
         transfer.take(b, Offer(old, 2**28))
@@ -294,7 +294,7 @@ def test_bytes_that_are_not_what_was_offered_cost_the_link_and_nothing_else(says
         lab = Lab(make_agent(), "ab")
         await lab.form()
         for message in messages:
-            lab.engine("b").gossip.lines["a"].link.send(encode(message))
+            lab.engine("b").gossip.sessions["a"].link.send(encode(message))
         await lab.sure(lambda: lab.engine("a").gossip.counts["refused"] == 1)
         assert any(says in text for _, text in lab.engine("a").notes)
         assert await lab.outcome("echo", 1) == (True, 1)
@@ -318,7 +318,7 @@ def test_offers_beyond_every_bound_are_no_messages(body: list[Any]) -> None:
     async def scenario() -> None:
         lab = Lab(make_agent(), "ab")
         await lab.form()
-        lab.engine("b").gossip.lines["a"].link.send(msgpack.packb(body))
+        lab.engine("b").gossip.sessions["a"].link.send(msgpack.packb(body))
         await lab.sure(lambda: lab.engine("a").gossip.counts["refused"] == 1)
         assert lab.engine("a").gossip.transfer._coming == {}
 
@@ -330,7 +330,7 @@ def test_words_about_what_nobody_offered_mean_nothing(message: Message) -> None:
     async def scenario() -> None:
         lab = Lab(make_agent(), "ab")
         await lab.form()
-        lab.engine("b").gossip.lines["a"].link.send(encode(message))
+        lab.engine("b").gossip.sessions["a"].link.send(encode(message))
         assert await lab.outcome("echo", 1) == (True, 1)
         assert lab.engine("a").gossip.counts["refused"] == 0
         assert lab.engine("a").gossip.transfer._coming == {}
@@ -345,7 +345,7 @@ def test_an_offer_does_not_make_room_ahead() -> None:
         lab = Lab(make_agent(), "ab")
         await lab.form()
         a = lab.engine("a")
-        line: PeerSession = a.gossip.lines["b"]
+        line: PeerSession = a.gossip.sessions["b"]
         a.gossip.transfer.take(line, Offer(bytes(DIGEST_BYTES), 2**28))
         (one,) = a.gossip.transfer._coming.values()
         assert len(one.data) == 0
@@ -364,7 +364,7 @@ def test_a_peer_that_offers_and_hardly_sends_keeps_nobody_from_asking_others(dri
     async def scenario() -> None:
         lab = Lab(make_agent(), "abc")
         await lab.form()
-        a, b = lab.engine("a"), lab.engine("b").gossip.lines["a"].link
+        a, b = lab.engine("a"), lab.engine("b").gossip.sessions["a"].link
         b.send(encode(Offer(bytes(DIGEST_BYTES), 2**28)))
         busy = Counter[bool]()
         for number in range(200):

@@ -278,7 +278,7 @@ def test_with_a_secret_only_who_knows_it_may_ask() -> None:
 def test_what_is_amiss_is_told_only_to_who_may_ask() -> None:
     async def scenario() -> None:
         api = await api_of(secret=SECRET)
-        api.lab.engine("a").control.order(Target(), "pause", "private", lambda ordered: None)
+        api.lab.engine("a").control.issue(Target(), "pause", "private", lambda ordered: None)
         assert await api.ask("GET", "/readyz", loopback=False) == (200, {"ready": True})
         right = {"authorization": f"Bearer {http_token(SECRET)}"}
         _, answer = await api.ask("GET", "/readyz", headers=right, loopback=False)

@@ -162,8 +162,8 @@ async def test_a_wrong_secret_is_noted_and_joins_nothing(tmp_path: Path) -> None
         why = "; ".join((await second.status())["degraded"])
         assert "refuses us: " in why
         assert "--new" not in why  # which would make a mesh of its own
-        assert await second.inspect(lambda engine: not engine.gossip.lines)
-        assert await first.inspect(lambda engine: not engine.gossip.lines)
+        assert await second.inspect(lambda engine: not engine.gossip.sessions)
+        assert await first.inspect(lambda engine: not engine.gossip.sessions)
 
 
 async def test_a_name_that_is_taken(tmp_path: Path) -> None:
@@ -236,7 +236,7 @@ async def test_what_the_journal_held_is_let_go_once_it_is_read(tmp_path: Path) -
         await (await first.submit("reply", "hi")).result(WAIT_S)
     async with replica(Work(), tmp_path) as again:
         await again.settled()
-        journal = await again.inspect(lambda engine: engine.about.journal)
+        journal = await again.inspect(lambda engine: engine.metadata.journal)
         found = [one for one in gc.get_objects() if type(one) is Recovered and one.journal_id == journal]
         assert not any(one.updates for one in found)
 

@@ -154,7 +154,7 @@ def started_as_empty(patch: pytest.MonkeyPatch) -> None:
             if file.is_file() and file.name != "lock":
                 file.unlink()
 
-    patch.setattr(quarantine, "set_aside", remove)
+    patch.setattr(quarantine, "quarantine", remove)
 
 
 def journal_id_kept(patch: pytest.MonkeyPatch) -> None:

@@ -168,7 +168,7 @@ def test_a_journal_brings_everything_back() -> None:
 def test_a_snapshot_is_as_large_as_all_that_it_writes() -> None:
     """The next one is due when twice as much has come: it costs the same again, texts included."""
     made = Made()
-    made.it.whole = lambda: [Row("text", bytes(5000))]
+    made.it.snapshot_rows = lambda: [Row("text", bytes(5000))]
     made.it.snapshot()
     assert made.it.snapshot_bytes == sum(len(row.data) for row in made.bench.rows) > 5000
 

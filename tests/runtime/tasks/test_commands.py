@@ -166,21 +166,21 @@ def test_a_failed_task_is_tried_again_with_all_its_attempts() -> None:
         lab = Lab(flaky.agent, "ab")
         engine = await lab.form()
         assert await lab.outcome("flaky") == (False, "ValueError: not yet")
-        engine.orders.retry("flaky/k", answers.append)
+        engine.commands.retry("flaky/k", answers.append)
         await lab.sure(lambda: len(flaky.attempts) == 4 and not engine.claims.open)
         assert flaky.attempts == [1, 2, 3, 4]
         flaky.fails = False
-        engine.orders.retry("flaky/k", answers.append)
+        engine.commands.retry("flaky/k", answers.append)
         await lab.sure(lambda: len(flaky.attempts) == 5 and not engine.claims.open)
         done = lab.state("flaky/k").done
         assert done is not None
         assert (done.ok, unpack_value(done.result)) == (True, "now")
         assert answers == ["retried", "retried"]
         with pytest.raises(WrongState, match="is done: this is for what failed"):
-            engine.orders.retry("flaky/k", answers.append)
+            engine.commands.retry("flaky/k", answers.append)
         with pytest.raises(WrongState):
-            engine.orders.drop("flaky/k", answers.append)
-        engine.orders.cancel("flaky/k", answers.append)
+            engine.commands.drop("flaky/k", answers.append)
+        engine.commands.cancel("flaky/k", answers.append)
         assert answers[2:] == ["done"]
 
     run(scenario)
@@ -189,7 +189,7 @@ def test_a_failed_task_is_tried_again_with_all_its_attempts() -> None:
 def test_orders_for_what_is_not_known() -> None:
     async def scenario() -> None:
         lab = Lab(Flaky().agent)
-        orders = (await lab.form()).orders
+        orders = (await lab.form()).commands
         for order in (orders.cancel, orders.retry, orders.drop):
             with pytest.raises(NoSuchTask, match="no task 'flaky/none' is known here"):
                 order("flaky/none", print)
@@ -202,10 +202,10 @@ def test_a_cancelled_task_that_waits_for_a_time_ends_at_once() -> None:
         lab, answers = Lab(Flaky().agent), list[str]()
         engine = await lab.form()
         engine.inbox.submit("slow", b"\xc0", "k", lambda submitted: None, Terms(not_before_ms=2**50))
-        engine.orders.cancel("slow/k", answers.append)
+        engine.commands.cancel("slow/k", answers.append)
         await lab.sure(lambda: not engine.claims.open)
         assert lab.loop.time() < 1.0
-        engine.orders.retry("slow/k", answers.append)
+        engine.commands.retry("slow/k", answers.append)
         await lab.sure(lambda: "slow/k" in engine.claims.open)
 
     run(scenario)
@@ -216,7 +216,7 @@ def test_a_task_that_no_replica_has_a_handler_for_is_cancelled_too() -> None:
         lab, answers = Lab(Flaky().agent), list[str]()
         engine = await lab.form()
         engine.ledger.write(Task("old/k", engine.ledger.stamp(), "a", "old", b"\xc0"))
-        engine.orders.cancel("old/k", answers.append)
+        engine.commands.cancel("old/k", answers.append)
         await lab.sure(lambda: answers == ["cancelled"])
         done = lab.state("old/k").done
         assert done is not None
@@ -236,7 +236,7 @@ def test_who_cancels_what_is_over_hears_what_became_of_it(ok: bool, how: str, wo
         stamp = engine.ledger.stamp()
         engine.ledger.write(Task("flaky/k", stamp, "a", "flaky", b"\xc0"))
         engine.ledger.write(Done("flaky/k", stamp, "a", 1, ok, b"\xc0", how))
-        engine.orders.cancel("flaky/k", answers.append)
+        engine.commands.cancel("flaky/k", answers.append)
         assert answers == [word]
 
     run(scenario)
@@ -292,7 +292,7 @@ def test_a_source_that_was_called_off_while_nobody_declared_it_goes_on_when_it_i
         lab = Lab(agent)
         engine, said = await lab.form(), list[str]()
         engine.ledger.write(Task("poll:news", engine.ledger.stamp(), "a", "poll:news", pack_value(None)))
-        engine.orders.cancel("poll:news", said.append)
+        engine.commands.cancel("poll:news", said.append)
         await lab.sure(lambda: said == ["cancelled"])
 
         @agent.poll("1s", kind="entry")

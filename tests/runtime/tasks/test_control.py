@@ -43,8 +43,8 @@ def test_what_an_order_forbids(key: str, mode: str, begins: bool, takes_in: bool
     standing = ActiveControls("a")
     assert standing.refresh({key: ControlState((switch(key, mode),))})
     assert not standing.refresh({key: ControlState((switch(key, mode),))})
-    assert (standing.begins("reply"), standing.takes_in("reply"), standing.stands_by) == (begins, takes_in, out)
-    why = standing.why("reply", "a")
+    assert (standing.may_start("reply"), standing.accepts("reply"), standing.on_standby) == (begins, takes_in, out)
+    why = standing.hold_reason("reply", "a")
     assert (why is None) == begins
     assert why is None or why.startswith(name_of(key))
 
@@ -53,9 +53,9 @@ def test_orders_add_up_also_those_of_two_sides() -> None:
     standing = ActiveControls("a")
     both = ControlState((switch("agent", "drain", "a"), switch("agent", "pause", "b")))
     standing.refresh({"agent": both, "kind:reply": ControlState((switch("kind:reply", "stop"),))})
-    assert (standing.begins("other"), standing.takes_in("other")) == (False, False)
+    assert (standing.may_start("other"), standing.accepts("other")) == (False, False)
     standing.refresh({"kind:reply": ControlState((switch("kind:reply", "stop"),))})
-    assert (standing.begins("other"), standing.begins("reply")) == (True, False)
+    assert (standing.may_start("other"), standing.may_start("reply")) == (True, False)
 
 
 def test_order_explain_resume_over_http() -> None:
@@ -93,14 +93,14 @@ def test_an_order_for_a_kind_that_is_not_there_any_more_can_be_ended() -> None:
     async def scenario() -> None:
         lab = Lab(make_agent())
         control = (await lab.form()).control
-        control.order(Target(kind="reply"), "pause", "wrong prompt", lambda ordered: None)
+        control.issue(Target(kind="reply"), "pause", "wrong prompt", lambda ordered: None)
         await lab.lapse(0.1)
         lab.kill("a")
         lab._make_agent = lambda world, feed: Agent("kevin")
         lab.start("a")
-        standing = lab.engine("a").standing
+        standing = lab.engine("a").controls
         assert [switch.key for switch in standing.all] == ["kind:reply"]
-        lab.engine("a").control.order(Target(kind="reply"), "run", "", lambda ordered: None)
+        lab.engine("a").control.issue(Target(kind="reply"), "run", "", lambda ordered: None)
         assert not standing.all
 
     run(scenario)
@@ -111,9 +111,9 @@ def test_an_order_for_a_replica_that_nobody_knows_any_more_can_be_ended() -> Non
         lab = Lab(make_agent())
         engine = await lab.form()
         engine.ledger.write(Switch("replica:gone", engine.ledger.stamp(), "a", 1, "pause", (), ""))
-        assert [switch.key for switch in engine.standing.all] == ["replica:gone"]
-        engine.control.order(Target(replica="gone"), "run", "", lambda ordered: None)
-        assert not engine.standing.all
+        assert [switch.key for switch in engine.controls.all] == ["replica:gone"]
+        engine.control.issue(Target(replica="gone"), "run", "", lambda ordered: None)
+        assert not engine.controls.all
 
     run(scenario)
 
@@ -123,7 +123,7 @@ def test_a_resume_shows_what_its_replica_had_not_read_yet_and_so_did_not_end() -
         lab = Lab(make_agent(), "ab")
         await lab.form()
         lab.kill("a")
-        lab.engine("b").control.order(Target(), "halt", "", lambda ordered: None)
+        lab.engine("b").control.issue(Target(), "halt", "", lambda ordered: None)
         await lab.lapse(0.1)
         lab.start("a")
         status, answer = await Api(lab).ask("POST", "/control", {"mode": "run"}, headers=JSON)
@@ -178,7 +178,7 @@ def test_a_pause_that_does_not_become_safe_speaks_of_no_gate() -> None:
 
 
 def asked(lab: Lab) -> tuple[Switch, Target]:
-    return lab.engine("a").standing.all[0], Target()
+    return lab.engine("a").controls.all[0], Target()
 
 
 @pytest.mark.parametrize(

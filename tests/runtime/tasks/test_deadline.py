@@ -69,7 +69,7 @@ def test_the_time_limit_stands_still_until_a_sink_can_be_asked_about_a_doubt() -
         lab = await taken_over(room, "x", receipt=False)
         engine = lab.engine("a")
         engine.agent.tasks["post"] = replace(engine.agent.tasks["post"], timeout_s=LIMIT_S)
-        breaker = engine.services.lines.to("room", room).endpoints[0].breaker
+        breaker = engine.services.endpoints.to("room", room).endpoints[0].breaker
         for _ in range(FAILURES_MAX):
             breaker.failed(lab.loop.time(), "away", 4 * LIMIT_S)
         lab.put("post", ["x"])

@@ -17,7 +17,7 @@ CONFIRM_S_MAX = 60.0
 
 def orders(engine: Engine) -> list[dict[str, Any]]:
     """All orders in force, as this replica has read them."""
-    return [_facts(engine, switch) for switch in engine.standing.all]
+    return [_facts(engine, switch) for switch in engine.controls.all]
 
 
 def _facts(engine: Engine, switch: Switch) -> dict[str, Any]:
@@ -38,7 +38,7 @@ def _facts(engine: Engine, switch: Switch) -> dict[str, Any]:
 def degraded(engine: Engine) -> list[str]:
     """Every order in force, as a sentence; of an emergency stop, who has not confirmed it."""
     found = []
-    for switch in engine.standing.all:
+    for switch in engine.controls.all:
         progress = engine.control.progress(switch, target_of(switch.key))
         missing = "; ".join(f"{name} {why}" for name, why in progress.missing)
         found.append(describe(switch) + (f", not confirmed: {missing}" if missing else ""))
@@ -49,7 +49,7 @@ def held(engine: Engine, state: TaskState, owner: str | None) -> str | None:
     """Why an open task does not begin, if that was ordered."""
     if state.task is None or state.done is not None:
         return None
-    why = engine.standing.why(state.task.kind, owner or engine.me.name)
+    why = engine.controls.hold_reason(state.task.kind, owner or engine.me.name)
     return f"does not begin: {why}" if why else None
 
 
@@ -57,7 +57,7 @@ def answer(engine: Engine, ordered: Ordered) -> dict[str, Any]:
     """What became of an order."""
     target = target_of(ordered.switch.key)
     ends = ordered.switch.mode == "run"  # only what its replica had read: what it had not, stands
-    standing = [switch for switch in engine.standing.all if ends or switch.key != target.key]
+    standing = [switch for switch in engine.controls.all if ends or switch.key != target.key]
     return {
         "target": target.key,
         "mode": ordered.switch.mode,

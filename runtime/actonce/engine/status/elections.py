@@ -52,7 +52,7 @@ def degraded(engine: Engine) -> list[str]:
     facts += superfluous(engine, version) if guarded else []
     for name, journal in version.voters:
         peer = engine.membership.peers.get(name)
-        lost = peer is not None and peer.linked and peer.about is not None and peer.about.journal != journal
+        lost = peer is not None and peer.linked and peer.metadata is not None and peer.metadata.journal != journal
         if lost or (name == engine.me.name and journal != electorate.me[1]):
             cure = f"`actonce roster remove {name}`"
             if name not in electorate.declared:

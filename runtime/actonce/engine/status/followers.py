@@ -27,9 +27,9 @@ def degraded(engine: Engine) -> list[str]:
 
 
 def _out_of_touch(engine: Engine) -> list[str]:
-    if engine.spread.in_touch:
+    if engine.dissemination.in_touch:
         return []
-    age_s = engine.spread.views.age_s(engine.world.now())
+    age_s = engine.dissemination.views.age_s(engine.world.now())
     if age_s == float("inf"):
         return ["has not heard of any member yet: what it shows is what its journal holds"]
     return [f"has not heard of any member for {age_s:.0f} s: what it shows may be older than that"]
@@ -53,7 +53,7 @@ def waits(state: TaskState) -> str | None:
 
 def facts(engine: Engine) -> Facts:
     """The links with a follower on at least one side. Ages in seconds."""
-    views, now = engine.spread.views, engine.world.now()
+    views, now = engine.dissemination.views, engine.world.now()
     age_s = views.age_s(now)
     return {
         "follows": engine.follow,
@@ -61,20 +61,20 @@ def facts(engine: Engine) -> Facts:
         "known": len(views.known.passive),
         "hops": views.hops(now) if engine.follow else None,
         "word_age_s": round(age_s, 3) if engine.follow and age_s != float("inf") else None,
-        "eager": sorted(engine.spread.tree.eager),
-        "traffic": dict(sorted(engine.spread.counts.items())),
+        "eager": sorted(engine.dissemination.tree.eager),
+        "traffic": dict(sorted(engine.dissemination.counts.items())),
     }
 
 
 def neighbours(engine: Engine) -> list[Facts]:
     """As replicas of `reporting.status`."""
     rows: list[Facts] = []
-    for name, neighbour in sorted(engine.spread.views.active.items()):
-        line = engine.spread.lines.get(name)
+    for name, neighbour in sorted(engine.dissemination.views.active.items()):
+        line = engine.dissemination.lines.get(name)
         rows.append(
             {
                 "name": name,
-                "incarnation": line.about.incarnation if line is not None else 0,
+                "incarnation": line.metadata.incarnation if line is not None else 0,
                 "state": "member" if neighbour.contact.member else "follower",
                 "linked": line is not None,
                 "contact_age_s": round(engine.world.now() - neighbour.heard, 3),

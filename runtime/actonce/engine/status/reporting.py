@@ -67,8 +67,8 @@ def degraded(engine: Engine) -> list[str]:
         last = sorted(m.name for m in membership.view.members | membership.view.lingering if m.name != engine.me.name)
         whom = f"its last view: {', '.join(last)}" if last else "any settled replica"
         refused = refusals(engine)
-        unanswered = engine.front.unanswered()
-        found = bool(refused) or 0 < len(engine.front.joins) == len(unanswered)
+        unanswered = engine.link_router.unanswered()
+        found = bool(refused) or 0 < len(engine.link_router.joins) == len(unanswered)
         first = "" if last or found else f"; {followers.begin(engine)}"
         facts += [f"not settled: does not act until it has synced with {whom}{first}", *refused, *unanswered]
     elif membership.settled.name == "ALONE" and not any(p.view and engine.me in p.view.members for p in peers.values()):
@@ -87,7 +87,7 @@ def degraded(engine: Engine) -> list[str]:
     facts += elections.degraded(engine)
     if membership.leaving:
         facts.append("leaving: takes no new work")
-    if trouble := engine.fenced.trouble():
+    if trouble := engine.fenced.warning():
         facts.append(trouble)
     return [*facts, *control.degraded(engine), *quota_report.warnings(engine), *troubles(engine)]
 
@@ -163,7 +163,7 @@ def _peer_facts(engine: Engine, peer: Peer) -> Facts:
         "linked": peer.linked,
         "contact_age_s": round(age, 3) if age < 1e9 else None,
         "view": view_facts(peer.view) if peer.view else None,
-        "address": peer.about.address if peer.about else "",
+        "address": peer.metadata.address if peer.metadata else "",
     }
 
 
@@ -183,7 +183,7 @@ def task_state(engine: Engine, task: str, state: TaskState) -> str:
     claim = state.standing
     here = engine.follow or engine.claims.holders(state) & engine.membership.in_play()  # who follows cannot tell
     if claim is None or not here:
-        ordered = state.task is not None and engine.standing.held(state.task.kind)  # a short way: there may be many
+        ordered = state.task is not None and engine.controls.held(state.task.kind)  # a short way: there may be many
         return "held" if ordered or _held(engine, state) is not None else "open"
     if _ordered(engine, state) is not None:
         return "held"
@@ -324,14 +324,14 @@ def _held(engine: Engine, state: TaskState) -> str | None:
 
 def _ordered(engine: Engine, state: TaskState) -> str | None:
     """Why an open task does not go on by order, as far as this replica can tell."""
-    if state.task is None or not engine.standing.concerns(state.task.kind):
+    if state.task is None or not engine.controls.concerns(state.task.kind):
         return None
     task, kind, members = state.task.key, state.task.kind, engine.membership.in_play()
     holders = engine.claims.holders(state) & members
     if task in engine.executor.running:
         return None
     if holders and engine.me not in holders:
-        cut = engine.standing.cut_by(kind, engine.world.wall(), engine.settings.drain_s)
+        cut = engine.controls.cancelled_by(kind, engine.world.wall(), engine.settings.drain_s)
         return control.held(engine, state, min(holders).name) if cut else None
     placement = engine.agent.tasks[kind].placement if kind in engine.agent.tasks else SPREAD
     first = engine.me if holders else owner(task, members, engine.membership.able(kind), placement)

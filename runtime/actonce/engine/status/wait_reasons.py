@@ -44,7 +44,7 @@ def waits(engine: Engine, task: str, state: TaskState, owner: Member | None) -> 
         return f"we own it and may not act: {'; '.join(missing)}"
     if engine.me not in holders and (why := _put_off(engine, state)):
         return why
-    if state.task.kind in engine.executor.crowded:
+    if state.task.kind in engine.executor.throttled:
         return "other tasks of its kind wait for a quota here, or for a sink: it begins when half of them have gone on"
     if not engine.executor.free:
         return f"all {engine.settings.slots} slots are taken here, and nobody else has a free one"

@@ -73,9 +73,9 @@ class Effect:
                         return None if receipt is None else unpack_value(receipt)
                     case Publish(body, settled):
                         self.in_doubt = settled is not None
-                        if self._line.rests:
+                        if self._line.is_backing_off:
                             self._put_off()
-                            await self._left_alone(self._line.rested)
+                            await self._left_alone(self._line.wait_for_backoff)
                             continue
                         return await self._publish(body, settled)
                     case Settle():
@@ -95,7 +95,7 @@ class Effect:
 
     @property
     def _line(self) -> EndpointPool:
-        return self.services.lines.to(self.sink_name, self.sink)
+        return self.services.endpoints.to(self.sink_name, self.sink)
 
     def _prepare(self, reply: Callable[[Plan], None]) -> None:
         self.services.outbox.prepare(self.run, self.key, self.sink_name, self.body, reply)
@@ -127,18 +127,18 @@ class Effect:
             with anyio.move_on_after(self.slot_kept_s):
                 return await wait()
             self.slot_kept_s = 0.0
-            self.services.tell(lambda: executor.line_up(self.run))
+            self.services.tell(lambda: executor.begin_long_wait(self.run))
             self.run.backoff_until = backoff_until
             try:
                 await wait()
             finally:
                 self.run.backoff_until = -math.inf
-                self.services.tell(lambda: executor.go_on(self.run))
+                self.services.tell(lambda: executor.end_long_wait(self.run))
 
     def _put_off(self) -> None:
         """We wait for the sink, and nothing is under way: whoever has the task next, if we end, is to know that."""
         if not self.in_doubt:
-            self.services.tell(lambda: self.services.outbox.put_off(self.run, self.key))
+            self.services.tell(lambda: self.services.outbox.deferred(self.run, self.key))
 
     async def _publish(self, body: bytes, settled: str | None, doubt: Settle | None = None) -> Json:
         """Through the gate and out. `doubt`: what is settled by that."""
@@ -201,15 +201,17 @@ class Effect:
 
     async def _look_up(self) -> Json | None:
         """What the sink knows of it, asked once it need not be left alone any more."""
-        await self._left_alone(self._line.rested)
+        await self._left_alone(self._line.wait_for_backoff)
         return await self._line.lookup(self.key)
 
     async def _is_answered(self) -> bool:
         """Whether somebody has answered while it waited for its sink: a person, or a replica that is back."""
         while True:
-            await self._left_alone(self._line.rested)
+            await self._left_alone(self._line.wait_for_backoff)
             answered: bool = await self.services.ask(lambda reply: reply(self.services.outbox.is_answered(self.key)))
-            if answered or not self._line.rests:  # else another effect was sent first, to see whether the sink is back
+            if (
+                answered or not self._line.is_backing_off
+            ):  # else another effect was sent first, to see whether the sink is back
                 return answered
 
     async def _wait_until(self, time: float) -> None:

@@ -134,7 +134,7 @@ class EndpointPool:
         return free
 
     @property
-    def rests(self) -> bool:
+    def is_backing_off(self) -> bool:
         """Whether a publish would have to wait."""
         return all(_wait_s(endpoint) > 0.0 for endpoint in self.endpoints)
 
@@ -143,7 +143,7 @@ class EndpointPool:
         """How long nothing is tried, at least; below 0 where something may be."""
         return min(endpoint.breaker.backoff_until for endpoint in self.endpoints) - anyio.current_time()
 
-    async def rested(self) -> None:
+    async def wait_for_backoff(self) -> None:
         """Wait as long as it rests."""
         await self._free(self.endpoints)
 
@@ -204,7 +204,7 @@ class EndpointPools:
             self._lines[name] = endpoint_pool(sink)
         return self._lines[name]
 
-    def resting(self) -> list[str]:
+    def backing_off(self) -> list[str]:
         """For people: which endpoints are left alone, and why. From any thread."""
         return [
             f"sink {name} ({endpoint.label}) is left alone after {endpoint.breaker.failures} failures in a row: "

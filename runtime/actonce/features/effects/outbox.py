@@ -245,7 +245,7 @@ class Outbox:
         self._doubt(run, key, "skipped")
         self._ledger.when_durable(reply)
 
-    def put_off(self, run: Run, key: str) -> None:
+    def deferred(self, run: Run, key: str) -> None:
         """It waits for its sink, perhaps for longer than we are there. If it surely was not done so far, say so."""
         if self._is_latest(run) and self._tried[key, run.epoch] <= 0:
             self._doubt(run, key, "refused")

@@ -143,7 +143,7 @@ class Merges:
             if not self._open[place]:
                 del self._open[place]
 
-    def look(self) -> None:
+    def scan(self) -> None:
         """Begin the merges that are ours to begin. The caller has checked that we may act at this moment."""
         now, state = self._world.now(), self._ledger.state
         if not self._agent.merges or now < self._look_at:
@@ -168,7 +168,7 @@ class Merges:
         able = self._membership.able(merge.kind)
         if owner(task, self._membership.in_play(), able) != self._membership.me:
             return False  # if its owner dies, it may be ours
-        if not self._standing.takes_in(merge.kind):
+        if not self._standing.accepts(merge.kind):
             return False
         self._inbox.add(task, merge.kind, dispute.pack(), Terms())
         return True

@@ -162,7 +162,7 @@ class Spending:
                     raise QuotaTimeout(f"waited {now - began:.1f} s for quota {name!r}: {why}")
                 if now >= parks:
                     parks = math.inf
-                    self._services.tell(lambda: self._services.executor.line_up(self._run))
+                    self._services.tell(lambda: self._services.executor.begin_long_wait(self._run))
                 until = min(ends, parks, pool.next_change() if pool.heads(waiter) else math.inf)
                 with anyio.move_on_after(max(0.0, until - now)):
                     await waiter.poke.wait()
@@ -174,7 +174,7 @@ class Spending:
             waited_s = self._services.world.now() - began
             self._services.tell(lambda: self._services.quotas.waited(self, self._run.task, name, waited_s, why))
             if parks == math.inf:
-                self._services.tell(lambda: self._services.executor.go_on(self._run))
+                self._services.tell(lambda: self._services.executor.end_long_wait(self._run))
 
     def _tell(self, complaint: LimitNotice, scope: str) -> None:
         name = self._pool.spec.name

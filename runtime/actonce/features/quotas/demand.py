@@ -69,8 +69,8 @@ class Demand:
         """Holder -> name, of everybody who could use a right right now, us included."""
         members, found = self._membership.view.members, {self._holder: self._membership.me.name}
         for name, peer in sorted(self._membership.peers.items()):
-            if peer.linked and not peer.leaving and peer.about is not None and peer.member in members:
-                found[f"{name}/{peer.about.journal}"] = name
+            if peer.linked and not peer.leaving and peer.metadata is not None and peer.member in members:
+                found[f"{name}/{peer.metadata.journal}"] = name
         return found
 
     def users(self, key: str) -> dict[str, str]:

@@ -120,9 +120,9 @@ class Account:
             self._write_share()
         self.taken_known = self.state().taken(self.holder)
         self.cold_until = self.again_at(now)
-        self.look(now)
+        self.scan(now)
 
-    def look(self, now: float) -> bool:
+    def scan(self, now: float) -> bool:
         """Something came for this resource: rights that are still in use elsewhere are noted. Whether rights came."""
         late = self.state().late(self.holder)
         if late > self.late_known:

@@ -153,8 +153,8 @@ class Leases:
         if not self._quotas:
             return
         for name, peer in sorted(self._membership.peers.items()):
-            if peer.about is not None:
-                holder = f"{name}/{peer.about.journal}"
+            if peer.metadata is not None:
+                holder = f"{name}/{peer.metadata.journal}"
                 self._heard[holder] = max(peer.beat_at, self._heard.get(holder, -math.inf))
         if self._electorate.votes and self._electorate.has_majority:
             for quota, spec in self._quotas.items():

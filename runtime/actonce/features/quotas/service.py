@@ -215,7 +215,7 @@ class Quotas:
         """Entries of these keys came."""
         for key in keys if self.pools else ():
             if key in self.slots:
-                came = self.slots[key].account.look(self._world.now())
+                came = self.slots[key].account.scan(self._world.now())
                 self._forfeit(self.slots[key])
                 if came and not self.left:
                     self._reserve(self.slots[key])

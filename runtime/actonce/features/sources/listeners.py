@@ -125,7 +125,7 @@ class Listeners:
                 listener.handle.cancel()
                 listener.handle = None
 
-    def troubles(self) -> Iterator[str]:
+    def warnings(self) -> Iterator[str]:
         """Those that failed and are not well yet, each as a sentence."""
         now = self._services.world.now()
         for one in self._listeners:

@@ -84,7 +84,7 @@ class Polls:
         """Name of this replica."""
         return self._membership.me.name
 
-    def look(self) -> None:
+    def scan(self) -> None:
         """Begin what nobody has begun yet, or may go on. The caller has checked that we may act at this moment."""
         if not self._agent.polls:
             return
@@ -123,8 +123,8 @@ class Polls:
 
     def _rests(self, poll: Poll) -> bool:
         """By order: what is drained takes in nothing new, and a call is to begin as any task is."""
-        taken = self._standing.takes_in(poll.task) and self._standing.takes_in(poll.kind)
-        return not taken or not self._standing.begins(poll.task)
+        taken = self._standing.accepts(poll.task) and self._standing.accepts(poll.kind)
+        return not taken or not self._standing.may_start(poll.task)
 
     def take(self, run: Run, poll: Poll, batch: Batch, reply: Callable[[bool], None]) -> None:
         """Take the items in, then move the cursor; reply whether it moved."""
@@ -157,7 +157,7 @@ class Polls:
         self._errors[poll.name] = error
         return pause_s(self._failures[poll.name], self._world.rng.random(), max(AGAIN_S_MAX, poll.period_s))
 
-    def troubles(self) -> Iterator[str]:
+    def warnings(self) -> Iterator[str]:
         """Sources whose last call failed on this replica, each as a sentence."""
         for name, times in sorted(self._failures.items()):
             if self._executor.has(self._agent.polls[name].task):

@@ -81,13 +81,13 @@ class Scheduler:
             for _, schedule in sorted(agent.schedules.items())
         ]
 
-    def look(self) -> None:
+    def scan(self) -> None:
         """Begin what is due. The caller has checked that we may act at this moment."""
         if self._all:
             wall = mesh_wall(self._world, self._membership)
             for progress in self._all:
                 kind = progress.schedule.kind
-                if self._standing.takes_in(kind) and not self._standing.held(kind):  # else its slots are missed
+                if self._standing.accepts(kind) and not self._standing.held(kind):  # else its slots are missed
                     self._look(progress, wall)
 
     def _look(self, progress: _Progress, wall: float) -> None:

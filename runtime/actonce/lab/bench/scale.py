@@ -129,8 +129,10 @@ class _Scene:
         formed = list(self.submitted)[FORMING:]
         late = [at - self.submitted[task] for (_, task), at in self.arrived.items() if task in formed]
         waits = sorted(at - self.submitted[task] for (_, task), at in self.arrived.items())
-        views = [self.cluster.engine(name).spread.views for name in self.followers]
-        hops = [engine.spread.views.hops(engine.world.now()) or 0 for engine in map(cluster.engine, self.followers)]
+        views = [self.cluster.engine(name).dissemination.views for name in self.followers]
+        hops = [
+            engine.dissemination.views.hops(engine.world.now()) or 0 for engine in map(cluster.engine, self.followers)
+        ]
         pushes = busy["sent Push"] + self._sent(self.members)["sent Push"]
         neighbours = sum(len(view.active) for view in views) / count
         heal_s = await self._crash()
@@ -206,14 +208,14 @@ class _Scene:
 
     def _reset(self) -> None:
         for name in (*self.members, *self.followers):
-            self.cluster.engine(name).spread.counts.clear()
+            self.cluster.engine(name).dissemination.counts.clear()
 
     def _sent(self, names: Sequence[str]) -> Counter[str]:
-        return sum((self.cluster.engine(name).spread.counts for name in names), Counter[str]())
+        return sum((self.cluster.engine(name).dissemination.counts for name in names), Counter[str]())
 
 
 def _is_in(engine: Engine, neighbours: int) -> bool:
-    return engine.spread.in_touch and len(engine.spread.views.active) >= min(neighbours, 2)
+    return engine.dissemination.in_touch and len(engine.dissemination.views.active) >= min(neighbours, 2)
 
 
 def _make_agent(world: SimWorld, feed: Feed) -> Agent:

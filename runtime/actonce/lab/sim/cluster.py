@@ -152,10 +152,10 @@ class Cluster:
             lossy, journal = self.damaged.pop(name)
             replaced = node.disk.journal != journal and bool(engine.damage)
             watching.damage(self.history, self.failures, name, lossy=lossy, replaced=replaced)
-        world.transport.begin(engine.routes.me, engine.front)
+        world.transport.begin(engine.routes.me, engine.link_router)
         world.guard(engine.start)
         self.failures += watching.rights_forgotten(before, engine)
-        engine.front.join(node.join or [other for other in sorted(self.nodes) if not self.nodes[other].follow])
+        engine.link_router.join(node.join or [other for other in sorted(self.nodes) if not self.nodes[other].follow])
         return engine
 
     def wipe(self, name: str) -> None:
@@ -310,7 +310,7 @@ class Cluster:
         node = self.nodes[name]
         if node.world is None or node.engine is None or task not in node.engine.ledger.state.tasks:
             return
-        orders = node.engine.orders
+        orders = node.engine.commands
 
         def answered(word: str) -> None:
             self.history.sometimes[word] += 1

@@ -25,13 +25,13 @@ def give(cluster: Cluster, name: str, mode: str, key: str = "agent") -> None:
 
     def acknowledged(ordered: Ordered) -> None:
         cluster.history.sometimes[f"{mode} acknowledged"] += 1
-        in_force = ordered.switch in engine.standing.all
+        in_force = ordered.switch in engine.controls.all
         if mode == "halt" and in_force:
             cluster.history.add("halt acknowledged", world.process.pid, name, key, ordered.switch.number)
 
     def ask() -> None:
         with suppress(NotSettled, WrongState):  # it is new here; an emergency stop stands
-            engine.control.order(target_of(key), mode, "", acknowledged)
+            engine.control.issue(target_of(key), mode, "", acknowledged)
             cluster.history.add("ordered", world.process.pid, name, key, mode)
 
     world.guard(ask)
@@ -41,7 +41,7 @@ async def resume_all(cluster: Cluster) -> None:
     """Undo every order, again and again, until no replica knows of any: a resume undoes only what its author knew."""
     while True:
         await asyncio.sleep(RESUME_EVERY_S)
-        known = {(engine.me.name, switch.key) for engine in cluster.live() for switch in engine.standing.all}
+        known = {(engine.me.name, switch.key) for engine in cluster.live() for switch in engine.controls.all}
         for name, key in sorted(known):
             give(cluster, name, "run", key)
 

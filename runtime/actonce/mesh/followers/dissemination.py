@@ -96,7 +96,7 @@ class Dissemination:
         except MessageInvalid as error:
             return str(error)
         line = self.lines.get(peer.name)
-        if peer.name in self._gossip.lines or (line is not None and not about.follows(line.about)):
+        if peer.name in self._gossip.sessions or (line is not None and not about.follows(line.metadata)):
             return f"name taken: another live replica is called {peer.name!r}"
         if self.follow and not about.follows_only and not dialed:
             return "a follower: join a member instead"
@@ -135,7 +135,7 @@ class Dissemination:
         line = self.lines.get(name)
         if line is None or line.link is not link:
             return
-        self._membership.look(now)
+        self._membership.observe_clock(now)
         try:
             message = line.receive(data)
         except MessageInvalid as error:
@@ -241,8 +241,10 @@ class Dissemination:
 
     def _beat(self, now: float) -> None:
         if self.views.me.member:
-            lines = self._gossip.lines.values()
-            self.views.known.mesh(Contact(line.name, line.about.address, True) for line in lines if line.about.address)
+            lines = self._gossip.sessions.values()
+            self.views.known.mesh(
+                Contact(line.name, line.metadata.address, True) for line in lines if line.metadata.address
+            )
         self._do(self.views.beat(now))
         for name in list(self.views.active):
             self._send(name, self._pulse())

@@ -73,7 +73,7 @@ class Heartbeat(MessageBase, frozen=True, tag=1):
     """The statement on this link that `read` adds to (see `mesh/anti_entropy.py`); 0: the heartbeats say it all."""
     first: bool = False
     """Without a statement: `read` is all that the sender has read. The others on this link add to it."""
-    crowded: tuple[str, ...] = ()
+    throttled: tuple[str, ...] = ()
     """Kinds of task of which the sender begins no more for now, however many others it could start."""
 
 

@@ -118,7 +118,7 @@ class HttpApi:
             return refusal
         if request.method == "POST":
             if self._engine.follow:
-                return _error(409, str(self._engine.spread.refusal()))
+                return _error(409, str(self._engine.dissemination.refusal()))
             json_sent = request.headers.get("content-type", "").startswith("application/json")
             if not json_sent and not request.path.startswith(HOOK):  # webhooks have a check of their own
                 return _error(415, "send Content-Type: application/json")  # which keeps browsers out
@@ -187,7 +187,7 @@ class HttpApi:
     def _ready(self, request: HttpRequest) -> HttpResponse:
         engine = self._engine
         acts = not engine.gate.shut and engine.world.now() < engine.membership.act_until()
-        ready = (acts or (engine.follow and engine.spread.in_touch)) and not engine.membership.leaving
+        ready = (acts or (engine.follow and engine.dissemination.in_touch)) and not engine.membership.leaving
         # Errors of sources and sinks are quoted there, and the URLs in them may hold tokens.
         told = {"degraded": reporting.degraded(engine)} if refuse(self._secret, request) is None else {}
         return _answer(200 if ready else 503, {"ready": ready, **told})
@@ -256,7 +256,7 @@ class HttpApi:
         return _answer(200, {"name": name, "state": word})
 
     async def _order(self, order: str, task: str) -> HttpResponse:
-        orders = self._engine.orders
+        orders = self._engine.commands
         calls = {"cancel": orders.cancel, "retry": orders.retry, "drop": orders.drop}
         return await self._ordered(partial(calls[order], task), lambda state: {"task": task, "state": state})
 
@@ -288,7 +288,7 @@ class HttpApi:
         target, mode, reason, limit_s = _read_order(request)
 
         def order(reply: Callable[[Ordered], None]) -> None:
-            given.append(control.order(target, mode, reason, reply))
+            given.append(control.issue(target, mode, reason, reply))
 
         try:
             ordered: Ordered = await _wait(order, limit_s)

@@ -113,7 +113,7 @@ def test_a_handler_that_posts_after_it_was_cancelled(rule: OnDoubt) -> None:
         lab.put("stubborn")
         await lab.sure(lambda: bool(engine.executor.running) and len(room.sent) == (rule == "ask"))
         await lab.until(lambda: False, 1.0)
-        engine.orders.cancel("stubborn/k", lambda word: None)
+        engine.commands.cancel("stubborn/k", lambda word: None)
         await lab.sure(lambda: len(raised) == 3)
         await lab.until(lambda: False, LAN.retry_wait_max_s)
         assert [body for _, body, _ in room.sent] == ["first"] * (rule == "ask")

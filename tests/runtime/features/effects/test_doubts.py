@@ -230,7 +230,7 @@ def test_a_refused_effect_is_no_doubt_and_its_task_can_be_tried_again() -> None:
         assert not await over(lab)
         assert posts(engine, 1)[0]["state"] == "refused"
         assert not list(engine.doubts.open())
-        engine.orders.retry(TASK, lambda word: None)
+        engine.commands.retry(TASK, lambda word: None)
         await lab.sure(lambda: lab.state(TASK).reopen is not None)
         assert await over(lab)
         assert [body for _, body, _ in room.sent] == ["x", "x"]
@@ -259,7 +259,7 @@ def test_what_waits_for_another_try_when_its_handler_ends_is_no_doubt() -> None:
         engine = lab.engine("a")
         assert (await lab.outcome("post", ["x"]))[0] is False
         assert not list(engine.doubts.open())
-        engine.orders.retry(TASK, lambda word: None)
+        engine.commands.retry(TASK, lambda word: None)
         await lab.sure(lambda: lab.state(TASK).reopen is not None)
         assert await over(lab)
         assert len(room.sent) == 2
@@ -306,7 +306,7 @@ def test_a_doubt_of_a_task_that_failed_is_listed_and_its_answer_kept_for_a_retry
         assert not await over(lab)
         answer(lab, "b", "resend")
         await lab.sure(lambda: [one.waits for one in lab.engine("a").doubts.open()] == ["retry"])
-        lab.engine("a").orders.retry(TASK, lambda word: None)
+        lab.engine("a").commands.retry(TASK, lambda word: None)
         await lab.sure(lambda: lab.state(TASK).reopen is not None)
         assert await over(lab)
         assert (len(room.sent), doubt(lab).settled) == (3, "resent")
@@ -333,7 +333,7 @@ def test_a_cancelled_task_with_an_effect_on_its_way_leaves_a_doubt() -> None:
     async def scenario() -> None:
         room = Room(SinkUnknown("lost"))
         lab = await asking(room)
-        lab.engine("b").orders.cancel(TASK, lambda word: None)
+        lab.engine("b").commands.cancel(TASK, lambda word: None)
         assert not await over(lab)
         await lab.sure(lambda: not any(engine.executor.running for engine in lab.live()))
         found: list[Open] = list(lab.engine("b").doubts.open())

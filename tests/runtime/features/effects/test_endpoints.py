@@ -222,9 +222,9 @@ def test_lines_are_not_shared_and_say_what_rests() -> None:
         for _ in range(FAILURES_MAX):
             await send(one.to("room", room))
         assert one.to("room", room) is one.to("room", room)
-        assert one.resting() == ["sink room (Room) is left alone after 5 failures in a row: busy"]
+        assert one.backing_off() == ["sink room (Room) is left alone after 5 failures in a row: busy"]
         assert other.to("room", room).endpoints[0].breaker == Breaker()
-        assert other.resting() == []
+        assert other.backing_off() == []
 
     simulate(scenario)
 

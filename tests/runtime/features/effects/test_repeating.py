@@ -94,7 +94,7 @@ def test_a_person_is_believed_also_while_another_effect_is_sent_first() -> None:
         room.dedupe_window_s = math.inf
         lab = make_lab(room)
         engine = await lab.form()
-        ledger, breaker = engine.ledger, engine.services.lines.to("room", room).endpoints[0].breaker
+        ledger, breaker = engine.ledger, engine.services.endpoints.to("room", room).endpoints[0].breaker
         for _ in range(FAILURES_MAX):
             breaker.failed(lab.loop.time() - 2 * REST_S, "away")
         for task in tasks:

@@ -217,10 +217,10 @@ def test_a_lost_edit_is_asked_for_once_the_digests_differ() -> None:
         lab = Lab(agent_of(), "ab")
         await lab.form()
         a = lab.engine("a")
-        line = a.gossip.lines.pop("b")  # the push finds no link
+        line = a.gossip.sessions.pop("b")  # the push finds no link
         await edit(lab, "a", lambda text: text.append("one"))
         await lab.sure(lambda: a.ledger.durable_clock == a.ledger.next_clock)
-        a.gossip.lines["b"] = line
+        a.gossip.sessions["b"] = line
         await lab.sure(lambda: text_of(lab, "b") == "one")
         await lab.until(lambda: False, 3.0)
         asks = lab.engine("b").gossip.counts["text asks"]
@@ -246,13 +246,13 @@ def test_a_hostile_message_ends_the_link_and_changes_nothing(message: Edit | Tex
         await lab.form()
         await edit(lab, "a", lambda text: text.append("fine"))
         await lab.sure(lambda: text_of(lab, "b") == "fine")
-        a, line = lab.engine("a"), lab.engine("b").gossip.lines["a"]
+        a, line = lab.engine("a"), lab.engine("b").gossip.sessions["a"]
         before = a.memory.texts.document.digest, a.ledger.document.digest
         line.link.send(encode(message))
         await lab.sure(lambda: a.gossip.counts["refused"] == 1)
         assert "refused a message of b" in "".join(text for _, text in a.notes)
         assert (a.memory.texts.document.digest, a.ledger.document.digest) == before
-        await lab.sure(lambda: "b" in a.gossip.lines)  # it comes again
+        await lab.sure(lambda: "b" in a.gossip.sessions)  # it comes again
         await edit(lab, "b", lambda text: text.append("!"))
         await lab.sure(lambda: text_of(lab, "a") == "fine!")
 

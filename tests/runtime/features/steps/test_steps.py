@@ -105,7 +105,7 @@ def test_changed_code_starts_over_when_somebody_orders_a_retry() -> None:
         lab = Lab(book.agent)
         engine = await lab.form()
         assert (await lab.outcome("book", ["one", "other"]))[0] is False
-        engine.orders.retry("book/k", answers.append)
+        engine.commands.retry("book/k", answers.append)
         await lab.sure(lambda: bool(answers) and not engine.claims.open)
         done = lab.state("book/k").done
         assert done is not None
@@ -295,7 +295,7 @@ def test_a_child_that_is_asked_for_in_a_step_does_not_begin_inside_it() -> None:
         agent.sink("room", FeedSink(lab.feed, lab_world(lab)))
         engine = await lab.form()
         assert await lab.outcome("parent") == (False, f"TaskFailed: task {failed[0]!r} failed: ActonceError: again")
-        engine.orders.retry(failed[0], lambda answer: None)
+        engine.commands.retry(failed[0], lambda answer: None)
         await lab.sure(lambda: not engine.claims.open)
         done = lab.state(failed[0]).done
         assert done is not None
