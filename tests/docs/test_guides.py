@@ -1,0 +1,132 @@
+"""Runs the opening example of each how-to guide. Only its addresses are replaced, by free ports."""
+
+import asyncio
+import json
+import runpy
+import shlex
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from tests.docs.pages import DOCS, blocks, commands
+
+from actonce import Agent, Replica
+from actonce.lab.demo.feed import Feed
+
+GUIDES = DOCS / "howto"
+WAIT_S = 60
+
+RESULTS: dict[str, object] = {
+    "chat-bot": "You said: hello",
+    "custom-sink": 1,
+    "memory": "Welcome",
+    "quotas": "[hello]",
+    "retries": "fetched news in attempt 2",
+    "steps": "[summarize [notes on herons] [notes on owls]]",
+    "tasks": ["All about herons", "All about owls"],
+}
+"""Guide -> result of its first `actonce submit` command."""
+
+
+@pytest.fixture(autouse=True)
+def empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("MATRIX_HOMESERVER", "http://127.0.0.1:8008")  # The Matrix example is loaded, never started.
+    monkeypatch.setenv("MATRIX_TOKEN", "token")
+
+
+def load(guide: str, feed_url: str = "http://127.0.0.1:7430") -> dict[str, Any]:
+    """Execute the guide's first Python block and return its globals."""
+    code = next(block for language, block in blocks(GUIDES / f"{guide}.md") if language == "python")
+    if "import FastAPI" in code:
+        pytest.importorskip("fastapi")
+    file = Path("example.py")
+    file.write_text(code.replace("127.0.0.1:7421", "127.0.0.1:0").replace("http://127.0.0.1:7430", feed_url))
+    return runpy.run_path(str(file))
+
+
+def command(guide: str, prefix: str) -> list[str]:
+    """Return the words of the guide's first command with this prefix."""
+    consoles = [block for language, block in blocks(GUIDES / f"{guide}.md") if language == "console"]
+    return shlex.split(next(line for block in consoles for line in commands(block) if line.startswith(prefix)))
+
+
+def start(agent: Agent) -> Replica:
+    return Replica(agent, name="a", data="data", listen="127.0.0.1:0", new=True)
+
+
+async def submit(guide: str, agent: Agent) -> Any:
+    words = command(guide, "actonce submit")
+    async with start(agent) as replica:
+        handle = await replica.submit(words[2], json.loads(words[3]), key=words[words.index("--key") + 1])
+        return await handle.result(WAIT_S)
+
+
+@pytest.mark.parametrize("guide", sorted(page.stem for page in GUIDES.glob("*.md")))
+def test_the_opening_example_declares_a_valid_agent(guide: str) -> None:
+    language, _ = blocks(GUIDES / f"{guide}.md")[0]
+    if language != "python":
+        pytest.skip("the guide opens with commands")
+    agent = load(guide)["agent"]
+    agent.check()
+    assert agent.tasks
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("guide", RESULTS)
+async def test_the_submitted_task_succeeds(guide: str) -> None:
+    assert await submit(guide, load(guide)["agent"]) == RESULTS[guide]
+
+
+@pytest.mark.anyio
+async def test_the_effect_reaches_the_feed() -> None:
+    bodies: list[object] = []
+    async with Feed(on_post=lambda post: bodies.append(post.body)) as feed:
+        assert await submit("effects", load("effects", feed.url)["agent"]) is not None
+    assert bodies == [{"text": "hello"}]
+
+
+def test_the_custom_sink_finds_only_what_it_published() -> None:
+    example = load("custom-sink")
+    receipt = example["publish"]({"text": "hello"}, "note/1/#1")
+    assert example["lookup"]("note/1/#1") == receipt
+    assert example["lookup"]("note/2/#1") is None
+
+
+@pytest.mark.anyio
+async def test_the_poll_creates_tasks() -> None:
+    async with start(load("sources")["agent"]) as replica:
+        assert await replica.handle("ticket/1").result(WAIT_S) == "Working on: No coffee"
+
+
+@pytest.mark.anyio
+async def test_the_webhook_accepts_the_curl_command() -> None:
+    words = command("webhooks", "curl")
+    headers = dict(words[index + 1].split(": ") for index, word in enumerate(words) if word == "-H")
+    async with start(load("webhooks")["agent"]) as replica, httpx.AsyncClient(trust_env=False) as client:
+        url = words[1].replace("127.0.0.1:7420", replica.address)
+        response = await client.post(url, headers=headers, content=words[words.index("-d") + 1], timeout=WAIT_S)
+        assert response.status_code == 202
+        assert await replica.handle("order/1").result(WAIT_S) == "Packing seeds"
+
+
+def test_the_embedded_replica_prints_its_result(capsys: pytest.CaptureFixture[str]) -> None:
+    load("embedding")
+    assert capsys.readouterr().out == "You said: hello\n"
+
+
+def test_the_example_test_passes(tmp_path: Path) -> None:
+    load("testing")["test_a_repeated_message_is_answered_once"](tmp_path / "data")
+
+
+def test_the_fastapi_app_answers_the_curl_command() -> None:
+    app = load("fastapi")["app"]
+    _, _, method, url = command("fastapi", "curl")
+
+    async def request() -> httpx.Response:
+        transport = httpx.ASGITransport(app)  # In process: no socket is opened for the URL.
+        async with app.router.lifespan_context(app), httpx.AsyncClient(transport=transport) as client:
+            return await client.request(method, url)
+
+    assert asyncio.run(request()).json() == "You said: hello"
