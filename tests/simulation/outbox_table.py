@@ -1,4 +1,4 @@
-"""The table of runtime/docs/effects.md: what happens to an effect when its replica is killed at a point of its way."""
+"""The table in runtime/docs/reference/effects.md: what happens to an effect when its replica is killed."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from actonce.model.agent import OnDoubt
 
-PAGE = Path(__file__).resolve().parents[2] / "runtime" / "docs" / "effects.md"
+PAGE = Path(__file__).resolve().parents[2] / "runtime" / "docs" / "reference" / "effects.md"
 POINTS = ("before the intent", "after the intent", "during the send", "after the send", "after the receipt")
 RULES: tuple[OnDoubt, ...] = ("resend", "skip", "ask")
 
@@ -14,7 +14,7 @@ RULES: tuple[OnDoubt, ...] = ("resend", "skip", "ask")
 def documented() -> dict[tuple[str, OnDoubt, str], str]:
     """(sort, rule, point) -> cell, from the table of that page."""
     found: dict[tuple[str, OnDoubt, str], str] = {}
-    heads = ("a sink that ...", "on_doubt", *POINTS)
+    heads = ("a sink that", "on_doubt", *POINTS)
     lines = PAGE.read_text(encoding="utf-8").splitlines()
     start = next(index for index, line in enumerate(lines) if cells(line) == list(heads))
     for line in lines[start + 2 :]:

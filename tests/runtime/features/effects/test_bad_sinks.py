@@ -1,5 +1,5 @@
-"""Sinks that misbehave and handlers that do, on a real replica: what comes of it is what runtime/docs/effects.md
-says."""
+"""Sinks that misbehave and handlers that do, on a real replica: the outcomes match the table in
+runtime/docs/reference/effects.md."""
 
 from __future__ import annotations
 
