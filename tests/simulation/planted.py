@@ -41,6 +41,7 @@ from actonce.mesh.wire.messages import Heartbeat
 from actonce.model.agent import Agent
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.inbox import Inbox
 from actonce.tasks.readiness import Readiness
 from actonce_crdt import Change, Claim, Document, Intent, Json, UpdateGap, task
@@ -319,7 +320,7 @@ def gate_open(patch: Patch) -> None:
 
 def intent_not_acknowledged(patch: Patch) -> None:
     """An effect leaves as soon as its intent is on the disk here."""
-    patch.setattr(Outbox, "_safe_clock", lambda self, members: self._ledger.durable_clock)
+    patch.setattr(ReplicationBarrier, "_safe_clock", lambda self, members: self._ledger.durable_clock)
 
 
 def absent_counts_at_once(patch: Patch) -> None:

@@ -11,7 +11,6 @@ import pytest
 
 from actonce.core.ownership import Member
 from actonce.engine.context import Context
-from actonce.features.effects.outbox import Outbox
 from actonce.guards import roster
 from actonce.guards.electorate import Electorate
 from actonce.guards.majority import Majority
@@ -24,6 +23,7 @@ from actonce.lab.sim.world import SimWorld
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
 from actonce.storage.ledger import Ledger
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claims import Claims
 from actonce_crdt import Grant, Json, TaskState, decode
 
@@ -87,8 +87,8 @@ def ownership_off(patch: Patch) -> None:
 
     patch.setattr(Claims, "pump", restless)
     patch.setattr(Membership, "act_until", lambda self: math.inf if self.settled else -math.inf)
-    patch.setattr(Outbox, "_safe_clock", lambda self, members: self._ledger.durable_clock)
-    patch.setattr(Outbox, "_have_read", lambda self, members, clocks: True)
+    patch.setattr(ReplicationBarrier, "_safe_clock", lambda self, members: self._ledger.durable_clock)
+    patch.setattr(ReplicationBarrier, "_have_read", lambda self, members, clocks: True)
 
 
 # The voter

@@ -23,7 +23,7 @@ def cursor_before_tasks(patch: pytest.MonkeyPatch) -> None:
                 self._inbox.add(task, kind, payload, Terms())
 
         self._move(run, poll, batch, reply)
-        self._outbox.when_safe(run, then)
+        self._barrier.when_safe(run, then)
 
     patch.setattr(Polls, "_take", take)
 

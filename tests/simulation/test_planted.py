@@ -9,7 +9,6 @@ import pytest
 
 from actonce.core.journal import Row
 from actonce.core.settings import LAN
-from actonce.features.effects.outbox import Outbox
 from actonce.lab.sim.disk import SimJournal
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.process import Process
@@ -20,6 +19,7 @@ from actonce.mesh.membership import Membership
 from actonce.mesh.peers import Peer
 from actonce.mesh.wire.envelopes import is_envelope
 from actonce.mesh.wire.messages import Announce, decode
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce_crdt import Json
 
 from .mesh import GIVEN_UP_S, SETTLE_S, Mesh, Plan, run
@@ -174,7 +174,7 @@ def no_flush(patch: pytest.MonkeyPatch) -> None:
 
 
 def no_acknowledgement_of_intents(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Outbox, "_safe_clock", lambda self, members: self._ledger.durable_clock)
+    patch.setattr(ReplicationBarrier, "_safe_clock", lambda self, members: self._ledger.durable_clock)
 
 
 def gossip_before_journal(patch: pytest.MonkeyPatch) -> None:

@@ -13,13 +13,13 @@ import anyio
 import pytest
 
 from actonce.engine.context import Context, SyncContext
-from actonce.features.effects.outbox import Outbox
 from actonce.features.steps.api import StepRunner
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.plan import Mix
 from actonce.lab.sim.run import Scenario, Work, run_seed
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce_crdt import Json
 
 from .mesh import Team, broken, run
@@ -143,12 +143,12 @@ def recorded_before_it_ran(patch: pytest.MonkeyPatch) -> None:
 
 def not_acknowledged(patch: pytest.MonkeyPatch) -> None:
     """A step counts as finished at once."""
-    patch.setattr(Outbox, "when_safe", lambda self, run, reply: reply())
+    patch.setattr(ReplicationBarrier, "when_safe", lambda self, run, reply: reply())
 
 
 def on_own_disk_only(patch: pytest.MonkeyPatch) -> None:
     """A step counts as finished when it is on the disk here: no other replica need know of it."""
-    patch.setattr(Outbox, "when_safe", lambda self, run, reply: self._ledger.when_durable(reply))
+    patch.setattr(ReplicationBarrier, "when_safe", lambda self, run, reply: self._ledger.when_durable(reply))
 
 
 @pytest.mark.parametrize(

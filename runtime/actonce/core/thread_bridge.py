@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
 from actonce.core.errors import ActonceError, ReplicaFailed
-from actonce.core.world import HandlerRunner
+from actonce.core.world import HandlerRunner, World
 
 Answer = TypeVar("Answer")
 ELSEWHERE = (
@@ -98,3 +99,38 @@ async def wait(
         call(lambda: reply(None))
 
     await ask(runner, ask_nothing, unanswered)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ThreadBridge:
+    """Carries calls from the handler loop to the engine thread.
+
+    Each feature extends it with the engine parts that its handler side needs. Those parts belong to the engine thread:
+    call them only inside `ask`, `wait`, `ask_unless` and `tell`.
+    """
+
+    world: World
+
+    async def ask(self, call: Callable[[Callable[[Answer], None]], None]) -> Answer:
+        """Run `call(reply)` on the engine and return the value that it passes to `reply`."""
+        return await ask(self.world.runner, call)
+
+    async def wait(self, call: Callable[[Callable[[], None]], None]) -> None:
+        """Like `ask`, for a reply without a value."""
+        await wait(self.world.runner, call)
+
+    async def ask_unless(self, call: Callable[[Callable[[Answer], None]], Callable[[], None]]) -> Answer:
+        """Like `ask`. If the caller is cancelled, the function that `call` returned runs on the engine."""
+        return await ask_unless(self.world.runner, call)
+
+    async def draw(self, cap_s: float) -> float:
+        """Return a random duration below `cap_s`. The replica's random generator belongs to the engine thread."""
+
+        def drawn(reply: Callable[[float], None]) -> None:
+            reply(self.world.rng.uniform(0.0, cap_s))
+
+        return await self.ask(drawn)
+
+    def tell(self, call: Callable[[], None]) -> None:
+        """Schedule `call` on the engine without waiting for it."""
+        self.world.runner.engine(call)

@@ -38,7 +38,7 @@ class Context:
 
     def __init__(self, services: HandlerServices, run: Run) -> None:
         self._services, self._run, self.patience = services, run, AttemptDeadline()
-        self._steps = StepRunner(services, run, self.patience)
+        self._steps = StepRunner(services=services.for_steps, run=run, patience=self.patience)
         self._steps.lead()
         self._children = Counter[str]()
         self._asked: dict[str, bytes] = {}
@@ -260,7 +260,7 @@ class Context:
             raise ConfigError(f"agent {self._services.agent.name!r} has no quota {name!r}; it has: {known}")
         timeout_s = None if timeout is None else parse_duration_s(timeout)
         return Spending(
-            self._services,
+            self._services.for_quotas,
             self._run,
             self.patience,
             pool,
@@ -287,7 +287,15 @@ class Context:
         _, sink, _ = post
         there = self._services.agent.sinks[sink]
         try:
-            return await Effect(self._services, self._run, key, sink, there, packed, self.patience).perform()
+            return await Effect(
+                services=self._services.for_effects,
+                run=self._run,
+                key=key,
+                sink_name=sink,
+                sink=there,
+                body=packed,
+                patience=self.patience,
+            ).perform()
         except BaseException:
             self._raised[post] = key
             raise

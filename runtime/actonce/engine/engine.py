@@ -18,14 +18,18 @@ from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel, World
 from actonce.engine.services import HandlerServices
+from actonce.features.effects.api import EffectServices
 from actonce.features.effects.doubts import Doubts
+from actonce.features.effects.endpoints import EndpointPools
 from actonce.features.effects.outbox import Outbox
 from actonce.features.memory.merges import Merges
 from actonce.features.memory.service import Memory
+from actonce.features.quotas.api import QuotaServices
 from actonce.features.quotas.service import Quotas
-from actonce.features.sources.listeners import Listeners
+from actonce.features.sources.listeners import Listeners, SourceServices
 from actonce.features.sources.polls import Polls
 from actonce.features.sources.scheduler import Scheduler, mesh_wall
+from actonce.features.steps.api import StepServices
 from actonce.features.steps.service import Steps
 from actonce.guards.electorate import Electorate
 from actonce.guards.fenced import Fenced
@@ -46,6 +50,7 @@ from actonce.model.agent import Agent
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import Children
 from actonce.tasks.claims import Claims
 from actonce.tasks.commands import TaskCommands
@@ -138,16 +143,26 @@ class Engine:
     def _make_hands(self, perform: Callable[[HandlerServices, Run], Cancel]) -> None:
         world, agent, settings = self.world, self.agent, self.settings
         self.memory = Memory(self.ledger, self.me.name, self.metadata.journal, world.wall)
+        self.barrier = ReplicationBarrier(
+            ledger=self.ledger, membership=self.membership, gate=self.gate, guards=self.guards
+        )
         self.executor = Executor(
             *(world, settings, agent, self.me, self.ledger, self.guards, self.poison, self.controls),
             perform=lambda run: perform(self.services, run),
-            when_safe=lambda run, reply: self.outbox.when_safe(run, reply),
+            barrier=self.barrier,
             remember=lambda run: self.memory.write(run.writes, run.task),
             on_free=self.wake,
         )
         parts = (world, self.ledger, self.membership, self.executor, self.guards, self.poison, self.controls)
         self.claims = Claims(*parts, agent.tasks, on_takeover=self._takeover)
-        self.outbox = Outbox(world.now, self.ledger, self.membership, self.gate, self.guards)
+        self.outbox = Outbox(
+            now=world.now,
+            ledger=self.ledger,
+            membership=self.membership,
+            gate=self.gate,
+            guards=self.guards,
+            barrier=self.barrier,
+        )
         self.inbox = Inbox(world, agent, self.ledger, self.membership, self.controls)
         self.commands = TaskCommands(self.ledger, self.membership, self.inbox)
         self.doubts = Doubts(self.me.name, self.ledger, self.inbox, self.outbox, self.executor)
@@ -162,7 +177,9 @@ class Engine:
         acting = (self.gate, self.executor, self.claims, self.inbox, self.controls)
         self.control = Control(world, settings, agent, self.ledger, self.membership, *acting, self.note)
         self.services = self._make_services()
-        self.listeners = Listeners(self.services, self.me.name, agent.sources if self.metadata.kinds else {}, self.note)
+        self.listeners = Listeners(
+            self.services.for_sources, self.me.name, agent.sources if self.metadata.kinds else {}, self.note
+        )
 
     def _introduce(self, recovered: Recovered, address: str, witness: bool) -> PeerMetadata:
         kinds = {kind: str(one.placement) for kind, one in self.agent.tasks.items() if not (witness or self.follow)}
@@ -185,11 +202,48 @@ class Engine:
         return Guards(self.agent, {"available": available, "majority": self.majority, "fenced": self.fenced})
 
     def _make_services(self) -> HandlerServices:
-        steps, children = Steps(self.ledger, self.membership, self.outbox), Children(self.inbox, self.executor)
-        acting = (self.outbox, self.executor, steps, self.inbox, children, self.quotas, self.memory, self.doubts)
-        parts = (self.world, self.agent, self.ledger, self.membership)
-        polls = Polls(*parts, self.inbox, self.outbox, self.executor, self.controls)
-        return HandlerServices(self.world, self.settings, self.agent, self.gate, *acting, polls)
+        steps = Steps(ledger=self.ledger, membership=self.membership, barrier=self.barrier)
+        polls = Polls(
+            world=self.world,
+            agent=self.agent,
+            ledger=self.ledger,
+            membership=self.membership,
+            inbox=self.inbox,
+            barrier=self.barrier,
+            executor=self.executor,
+            standing=self.controls,
+        )
+        endpoints = EndpointPools()
+        return HandlerServices(
+            world=self.world,
+            settings=self.settings,
+            agent=self.agent,
+            gate=self.gate,
+            barrier=self.barrier,
+            executor=self.executor,
+            steps=steps,
+            inbox=self.inbox,
+            children=Children(inbox=self.inbox, executor=self.executor),
+            quotas=self.quotas,
+            memory=self.memory,
+            polls=polls,
+            endpoints=endpoints,
+            for_effects=EffectServices(
+                world=self.world,
+                settings=self.settings,
+                gate=self.gate,
+                barrier=self.barrier,
+                executor=self.executor,
+                outbox=self.outbox,
+                doubts=self.doubts,
+                endpoints=endpoints,
+            ),
+            for_steps=StepServices(world=self.world, gate=self.gate, barrier=self.barrier, steps=steps),
+            for_quotas=QuotaServices(world=self.world, executor=self.executor, quotas=self.quotas),
+            for_sources=SourceServices(
+                world=self.world, agent=self.agent, gate=self.gate, inbox=self.inbox, polls=polls
+            ),
+        )
 
     def _make_quotas(self, journal: str, witness: bool) -> Quotas:
         world, agent, membership = self.world, self.agent, self.membership
@@ -324,7 +378,7 @@ class Engine:
 
     def _heard(self) -> None:
         """A peer answered. Mostly nobody waits for that, and the next tick sees it."""
-        waiting = (self.claims, self.outbox, self.inbox, self.control, self.majority, self.fenced)
+        waiting = (self.claims, self.barrier, self.inbox, self.control, self.majority, self.fenced)
         if self.world.now() >= self.gate.until or any(part.waits for part in waiting):
             self.wake()
 
@@ -350,7 +404,7 @@ class Engine:
             settled, self._wait_settled = self._wait_settled, []
             for reply in settled:
                 reply()
-        self.outbox.pump()
+        self.barrier.pump()
         self.inbox.pump()
 
     # What the parts report

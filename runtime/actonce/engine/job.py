@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from functools import partial
 
 import anyio
 
@@ -33,7 +34,7 @@ async def run_handler(services: HandlerServices, run: Run) -> None:
     try:
         ended = await _attempt(services, run)
         if _is_effect(run):
-            await services.wait(lambda reply: services.outbox.when_open(run, reply))
+            await services.wait(lambda reply: services.barrier.when_open(run, reply))
         how = ended  # not earlier: who is cancelled while it waits has written nothing
     finally:
         until = services.world.now() + LEAVES_S
@@ -49,7 +50,7 @@ def _finish(services: HandlerServices, run: Run, how: Finished, until: float) ->
     waits = how.result is None or _is_effect(run)  # whoever has the task by now may yet succeed
     if how is not CANCELLED and waits and not (run.revoked or services.gate.is_open(run)):
         # It closed on the way from over there, where other handlers may block the loop for long, or while we slept.
-        services.outbox.when_open(run, lambda: _finish(services, run, how, until))
+        services.barrier.when_open(run, lambda: _finish(services, run, how, until))
         return
     if how.again:
         services.steps.start_over(run)
@@ -101,9 +102,10 @@ async def _call(services: HandlerServices, run: Run, scope: anyio.CancelScope) -
     context, payload = Context(services, run), unpack_value(run.payload)
     context.patience.scope = scope
     if run.spec.poll is not None:
-        return await poll_forever(services, run, run.spec.poll)
+        return await poll_forever(services.for_sources, run, run.spec.poll)
     if run.spec.merge is not None:
-        return await resolve(services, run, context)
+        merge = partial(call_handler, services, run, context)
+        return await resolve(run, world=services.world, memory=services.memory, merge=merge)
     value: Json = await call_handler(services, run, context, payload)
     return value
 

@@ -14,6 +14,7 @@ from actonce.model.agent import Agent, TaskSpec
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.poison import APART_S, DEATHS_MAX, WAITED_LONG_S, Poison, must_be_apart
 from actonce.tasks.readiness import failed_before
@@ -56,20 +57,19 @@ class Executor:
         standing: ActiveControls,
         *,
         perform: Callable[[Run], Cancel],
-        when_safe: Callable[[Run, Callable[[], None]], None],
+        barrier: ReplicationBarrier,
         remember: Callable[[Run], object],
         on_free: Callable[[], None],
     ) -> None:
         """
         Args:
             perform: starts a run over at the hands; `finished` is called back on the engine.
-            when_safe: calls back once all that we wrote is on disk and read by every member in play.
             remember: writes what a successful run wrote to memory.
             on_free: a slot came free.
         """
         self._world, self._settings, self._agent, self._me, self._ledger = world, settings, agent, me, ledger
         self._guards, self._poison, self._standing, self._perform = guards, poison, standing, perform
-        self._when_safe, self._remember, self._on_free = when_safe, remember, on_free
+        self._barrier, self._remember, self._on_free = barrier, remember, on_free
         self.running: dict[str, Run] = {}
         self._retries: dict[str, tuple[Run, Cancel]] = {}
         self._due: dict[str, Run] = {}
@@ -138,7 +138,7 @@ class Executor:
         if spec.kind == RECLAIM:
             self._parked[run] = 1
         if self._poison.is_suspect(task):
-            self._when_safe(run, lambda: self._begin(run))
+            self._barrier.when_safe(run, lambda: self._begin(run))
         else:
             self._begin(run)
 

@@ -10,10 +10,10 @@ from tests.runtime.harness import Lab, run
 from tests.runtime.tasks.test_inbox import make_agent
 
 from actonce.core.ownership import Member
-from actonce.features.effects.outbox import Outbox
 from actonce.mesh.peers import Peer
 from actonce.mesh.wire.messages import MEMBERS_MAX
 from actonce.tasks import rescan
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claims import Claims
 from actonce.tasks.control_state import Target
 from actonce_crdt import TaskState
@@ -22,9 +22,9 @@ POSTS = 500
 
 
 def test_posts_that_wait_are_not_looked_through_for_each_one_more(monkeypatch: pytest.MonkeyPatch) -> None:
-    looks, is_safe = list[None](), Outbox._is_safe
+    looks, is_safe = list[None](), ReplicationBarrier._is_safe
 
-    def counted(self: Outbox, *args: Any) -> bool:
+    def counted(self: ReplicationBarrier, *args: Any) -> bool:
         looks.append(None)
         return is_safe(self, *args)
 
@@ -33,7 +33,7 @@ def test_posts_that_wait_are_not_looked_through_for_each_one_more(monkeypatch: p
         await lab.form()
         assert await lab.outcome("both", [f"k{number}" for number in range(POSTS)]) == (True, ["str"] * POSTS)
 
-    monkeypatch.setattr(Outbox, "_is_safe", counted)
+    monkeypatch.setattr(ReplicationBarrier, "_is_safe", counted)
     run(scenario)
     assert len(looks) < 100 * POSTS
 

@@ -11,12 +11,16 @@ import anyio
 
 from actonce.core.errors import EffectFailed, GateClosed, PayloadInvalid, PayloadTooLarge, SinkRefused, SinkUnknown
 from actonce.core.payloads import pack_payload
+from actonce.core.settings import Settings
 from actonce.core.sink import Sink, Stamping
-from actonce.engine.services import HandlerServices
-from actonce.features.effects.endpoints import EndpointPool
-from actonce.features.effects.outbox import Plan, Publish, Refuse, Replay, Settle
-from actonce.model.run import Run
+from actonce.core.thread_bridge import ThreadBridge
+from actonce.features.effects.doubts import Doubts
+from actonce.features.effects.endpoints import EndpointPool, EndpointPools
+from actonce.features.effects.outbox import Outbox, Plan, Publish, Refuse, Replay, Settle
+from actonce.model.run import Gate, Run
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import SLOT_KEPT_S, AttemptDeadline
+from actonce.tasks.executor import Executor
 from actonce_crdt import Json, unpack_value
 
 log = logging.getLogger("actonce.handlers")
@@ -28,11 +32,25 @@ OTHER_BODY = (
 )
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EffectServices(ThreadBridge):
+    """The parts of a replica that an effect uses."""
+
+    settings: Settings
+    gate: Gate
+    barrier: ReplicationBarrier
+    executor: Executor
+    outbox: Outbox
+    doubts: Doubts
+    endpoints: EndpointPools
+    """Used on the handler loop only."""
+
+
 @dataclass(slots=True)
 class Effect:
     """One `ctx.post` under way."""
 
-    services: HandlerServices
+    services: EffectServices
     run: Run
     key: str
     sink_name: str
@@ -88,7 +106,7 @@ class Effect:
                     raise
                 # Out of contact, or short of lease: nothing left. Wait for the gate, and ask again what is known then.
                 with self.patience.waiting():
-                    await services.wait(lambda reply: services.outbox.when_open(self.run, reply))
+                    await services.wait(lambda reply: services.barrier.when_open(self.run, reply))
             except (SinkRefused, SinkUnknown) as error:
                 attempt += 1
                 await self._pause(error, attempt)

@@ -16,18 +16,17 @@ Not promised: once in the world. Between "the sink did it" and "we know it" ther
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass
 
 from msgspec.structs import replace
 
 from actonce.core.errors import GateClosed, KeyReused
-from actonce.core.ownership import Member
 from actonce.guards.guard import Guards
 from actonce.mesh.membership import Membership
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.inbox import CROWD
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce_crdt import Done, Doubt, EffectState, Intent, Receipt
 
 SWEEP_MIN = 256
@@ -72,29 +71,23 @@ class Refuse:
 Plan = Replay | Publish | Settle | Refuse
 
 _NO_WORD: tuple[int, str | None] = (0, None)
-_NOTHING = Publish(b"")
-"""The plan of what waits only for others to have read."""
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class _Pending:
-    clock: int
-    run: Run
-    plan: Publish | Settle
-    reply: Callable[[Plan], None]
-    also: Mapping[int, int] = field(default_factory=dict)
-    """Client ids of others -> clocks that every member in play must have read too."""
 
 
 class Outbox:
     """Effects under way on this replica."""
 
     def __init__(
-        self, now: Callable[[], float], ledger: Ledger, membership: Membership, gate: Gate, guards: Guards
+        self,
+        *,
+        now: Callable[[], float],
+        ledger: Ledger,
+        membership: Membership,
+        gate: Gate,
+        guards: Guards,
+        barrier: ReplicationBarrier,
     ) -> None:
         self._now, self._ledger, self._membership, self._gate, self._guards = now, ledger, membership, gate, guards
-        self._pending: list[_Pending] = []
-        self._at_gate: list[tuple[Run, Callable[[], None]]] = []
+        self._barrier = barrier
         self._tried: Counter[tuple[str, int]] = Counter()
         """(effect, epoch) -> publishes of this process whose outcome is not known."""
         self._adopted: dict[tuple[str, int], int] = {}
@@ -127,14 +120,14 @@ class Outbox:
             self._send_again(run, key, effect, "resent" if word == "resend" else None, reply)
         elif word == "sending" and self._is_ours(run, effect.doubt) and self._is_unsent(run, key):
             known = Publish(effect.intent.body, self._words.get((key, run.epoch), _NO_WORD)[1])
-            self._wait(_Pending(self._ledger.next_clock, run, known, reply))
+            self._release(self._ledger.next_clock, run, known, reply)
         elif not self._is_ours(run, effect.intent):
             self._adopt(run, key, effect.intent, reply)
         elif word is None and self._tried[key, run.epoch] <= 0 and self._unknown_since(run) is None:
             # Surely not published so far: refused by the sink, or by the gate.
-            self._wait(_Pending(self._ledger.next_clock, run, Publish(effect.intent.body), reply))
+            self._release(self._ledger.next_clock, run, Publish(effect.intent.body), reply)
         else:
-            self._wait(_Pending(self._ledger.next_clock, run, self._settle(run, effect.intent), reply))
+            self._release(self._ledger.next_clock, run, self._settle(run, effect.intent), reply)
 
     def _is_ours(self, run: Run, record: Intent | Doubt | Done | None) -> bool:
         """Whether this run wrote it."""
@@ -163,14 +156,14 @@ class Outbox:
         intent = Intent(key, self._ledger.stamp(), self._membership.me.name, run.task, run.epoch, sink, body)
         known = self._unknown_since(run) is None
         plan = Publish(body) if known else self._settle(run, intent)
-        self._wait(_Pending(self._ledger.write(intent), run, plan, reply))
+        self._release(self._ledger.write(intent), run, plan, reply)
 
     def _adopt(self, run: Run, key: str, intent: Intent, reply: Callable[[Plan], None]) -> None:
         """Somebody intended it, and may have died before all had read so. We may send it: they must know that first."""
         if not self._gate.is_open(run):
             reply(Refuse(GateClosed("contact with the other replicas is stale")))
             return
-        self._wait(_Pending(self._copy(run, key, intent), run, self._settle(run, intent), reply))
+        self._release(self._copy(run, key, intent), run, self._settle(run, intent), reply)
 
     def _copy(self, run: Run, key: str, intent: Intent) -> int:
         clock = self._adopted.get((key, run.epoch))
@@ -191,7 +184,7 @@ class Outbox:
             self._copy(run, key, effect.intent)
         self._tried[key, run.epoch], self._words[key, run.epoch] = 0, (run.fence, settled)
         clock = self._doubt(run, key, "sending", again=1)
-        self._wait(_Pending(clock, run, Publish(effect.intent.body, settled), reply))
+        self._release(clock, run, Publish(effect.intent.body, settled), reply)
 
     def _settle(self, run: Run, intent: Intent) -> Settle:
         """The one thing that is certain: nobody else acts on the task since we claimed it.
@@ -287,79 +280,9 @@ class Outbox:
         me, stamp = self._membership.me.name, self._ledger.stamp()
         return self._ledger.write(Doubt(key, stamp, me, run.epoch, settled, count))
 
-    def when_open(self, run: Run, reply: Callable[[], None]) -> None:
-        """Reply when the gate is open for this run, or will never be."""
-        self._at_gate.append((run, reply))
-        self._pump_few()
-
-    def when_safe(self, run: Run, reply: Callable[[], None]) -> None:
-        """Reply once all that we wrote is on disk and read by every member in play, or the run is revoked.
-
-        Where the kind has a guard: and once whoever may be given the task next will find it.
-        """
-        self._wait(_Pending(self._ledger.next_clock, run, _NOTHING, lambda plan: reply()))
-
-    def when_all_read(self, run: Run, reply: Callable[[], None]) -> None:
-        """The same for all that we know, whoever wrote it."""
-        known = dict(self._ledger.state_vector())
-        known.pop(self._ledger.client_id, None)
-        self._wait(_Pending(self._ledger.next_clock, run, _NOTHING, lambda plan: reply(), known))
-
-    def _wait(self, pending: _Pending) -> None:
-        self._pending.append(pending)
-        self._pump_few()
-
-    def _pump_few(self) -> None:
-        if len(self._pending) + len(self._at_gate) <= CROWD:
-            self.pump()
-
-    @property
-    def waits(self) -> bool:
-        """Something waits for others to read, or to answer."""
-        return bool(self._pending or self._at_gate)
-
-    def pump(self) -> None:
-        """Contact, acknowledgement or disk made progress: release what waited for it."""
-        if self._pending:
-            # Lingering members too: one that comes back within its grace may take over from us at once if we die.
-            members = self._membership.in_play() - {self._membership.me}
-            safe = self._safe_clock(members)
-            ready = [
-                pending for pending in self._pending if pending.run.revoked or self._is_safe(pending, safe, members)
-            ]
-            if ready:
-                gone = set(ready)
-                self._pending = [pending for pending in self._pending if pending not in gone]
-                for pending in ready:
-                    pending.reply(pending.plan)
-        if self._at_gate:
-            passed = [(run, reply) for run, reply in self._at_gate if self._gate.is_open(run) or run.revoked]
-            if passed:
-                through = set(passed)
-                self._at_gate = [waiting for waiting in self._at_gate if waiting not in through]
-                for _, reply in passed:
-                    reply()
-
-    def _is_safe(self, pending: _Pending, safe: int, members: frozenset[Member]) -> bool:
-        if pending.clock > safe or not self._have_read(members, pending.also):
-            return False
-        return self._guards.of(pending.run.spec.kind).kept(pending.run, pending.clock, pending.also)
-
-    def _safe_clock(self, members: frozenset[Member]) -> int:
-        """Our entries below this clock are on disk here and read by every member in play."""
-        safe = self._ledger.durable_clock
-        for member in members:
-            peer = self._membership.peers.get(member.name)
-            known = peer is not None and peer.member == member
-            safe = min(safe, peer.read.get(self._ledger.client_id, 0) if peer is not None and known else 0)
-        return safe
-
-    def _have_read(self, members: frozenset[Member], clocks: Mapping[int, int]) -> bool:
-        """Whether every one of these members has read these clocks."""
-        if not clocks:
-            return True
-        peers = [self._membership.peers.get(member.name) for member in members]
-        return all(peer is not None and peer.covers(clocks) for peer in peers)
+    def _release(self, clock: int, run: Run, plan: Publish | Settle, reply: Callable[[Plan], None]) -> None:
+        """Reply with `plan` once our entries below `clock` are replicated."""
+        self._barrier.when_replicated(clock, run, lambda: reply(plan))
 
 
 def is_open(effect: EffectState | None) -> bool:

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 import anyio
 
 from actonce.core.errors import MemoryInvalid
-from actonce.engine.calling import call_handler
-from actonce.engine.context import Context
-from actonce.engine.services import HandlerServices
+from actonce.core.world import World
 from actonce.features.memory.merges import Dispute, seen_by, still_there, unpack_dispute
-from actonce.features.memory.service import Value, pack_memory, to_value
+from actonce.features.memory.service import Memory, Value, pack_memory, to_value
 from actonce.model.run import Run
 from actonce.model.writes import Put
 from actonce_crdt import Cell, CellState, Json, parse_place, place
@@ -33,39 +32,42 @@ class Conflict:
     was taken away at the same time is not among them: as ever, what is there wins."""
 
 
-async def resolve(services: HandlerServices, run: Run, context: Context) -> Json:
+async def resolve(run: Run, *, world: World, memory: Memory, merge: Callable[[Conflict], Awaitable[object]]) -> Json:
     """The attempt of a task that merges. Returns what became of the conflict.
+
+    Args:
+        merge: calls the user's merge function.
 
     Raises:
         MemoryInvalid: the payload is no conflict; or a part of it did not come; or the result cannot be remembered.
         MemoryFull: a limit would be passed.
     """
     dispute = unpack_dispute(run.payload)
-    live, now_ms = CellState((), tuple(await _read(services, dispute))), int(services.world.wall() * 1000)
+    live, now_ms = CellState((), tuple(await _read(world, memory, dispute))), int(world.wall() * 1000)
     values = live.different(now_ms)
     parsed = parse_place(dispute.place)
     if parsed is None or len(values) < 2:
         return "resolved meanwhile"
     shape, name, field = parsed
     conflict = Conflict(name, field, tuple(map(to_value, values)))
-    value = await call_handler(services, run, context, conflict)
+    value = await merge(conflict)
     ends = [cell.expires_ms for cell in live.values(now_ms)]
-    seen = seen_by(dispute, services.memory.cells.get(dispute.place, CellState()))
+    seen = seen_by(dispute, memory.cells.get(dispute.place, CellState()))
     put = Put(shape, name, field, pack_memory(value), seen, 0 if 0 in ends else max(ends))
     rest = [one for one in run.writes if not (isinstance(one, Put) and _place(one) == dispute.place)]
-    services.memory.check([*rest, put])
+    memory.check([*rest, put])
     run.writes[:] = [*rest, put]
     return "merged"
 
 
-async def _read(services: HandlerServices, dispute: Dispute) -> list[Cell]:
+async def _read(world: World, memory: Memory, dispute: Dispute) -> list[Cell]:
     """The writes in dispute that nobody has replaced, once all of them are known here."""
-    ends = services.world.now() + UNKNOWN_S
+    ends = world.now() + UNKNOWN_S
     while True:
-        live, known = still_there(dispute, services.memory.cells.get(dispute.place, CellState()))
+        live, known = still_there(dispute, memory.cells.get(dispute.place, CellState()))
         if known:
             return live
-        if services.world.now() >= ends:
+        if world.now() >= ends:
             raise MemoryInvalid(f"a part of the conflict did not reach this replica within {UNKNOWN_S:g} s")
         await anyio.sleep(LOOK_S)
 

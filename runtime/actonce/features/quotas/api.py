@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from types import TracebackType
 
@@ -12,12 +13,14 @@ import anyio
 from actonce.core.errors import ConfigError, GateClosed, QuotaBusy, QuotaTimeout
 from actonce.core.limit_headers import UNBILLED, LimitNotice, read_complaint
 from actonce.core.settings import KEY_BYTES_MAX
+from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.world import RunAsync
-from actonce.engine.services import HandlerServices
 from actonce.features.quotas.pool import Pool
+from actonce.features.quotas.service import Quotas
 from actonce.model.quotas import BURST, REQUESTS
 from actonce.model.run import Run
 from actonce.tasks.deadline import SLOT_KEPT_S, AttemptDeadline
+from actonce.tasks.executor import Executor
 from actonce_crdt import COUNT_MAX
 
 PRIORITY_MAX = 10
@@ -97,12 +100,20 @@ class Spend:
             self._pool.finish(self._amounts, self._spent(), answered=error is None)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class QuotaServices(ThreadBridge):
+    """The parts of a replica that `ctx.quota` uses."""
+
+    executor: Executor
+    quotas: Quotas
+
+
 class Spending:
     """The `async with` of `Context.quota`."""
 
     def __init__(
         self,
-        services: HandlerServices,
+        services: QuotaServices,
         run: Run,
         patience: AttemptDeadline,
         pool: Pool,

@@ -19,11 +19,14 @@ from typing import Any
 
 from actonce.core.errors import printable, told
 from actonce.core.payloads import pack_payload
+from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.world import Cancel
-from actonce.engine.services import HandlerServices
 from actonce.features.sources.backoff import pause_s
+from actonce.features.sources.polls import Polls
+from actonce.model.agent import Agent
+from actonce.model.run import Gate
 from actonce.model.sources import Source
-from actonce.tasks.inbox import Submitted
+from actonce.tasks.inbox import Inbox, Submitted
 from actonce.tasks.readiness import make_terms
 
 log = logging.getLogger("actonce.sources")
@@ -33,10 +36,20 @@ HEALTHY_S = 30.0
 ERROR_CHARS_MAX = 300
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SourceServices(ThreadBridge):
+    """The parts of a replica that listeners and polled sources use."""
+
+    agent: Agent
+    gate: Gate
+    inbox: Inbox
+    polls: Polls
+
+
 class SourceContext:
     """The first argument of a listener."""
 
-    def __init__(self, services: HandlerServices, replica: str, name: str) -> None:
+    def __init__(self, services: SourceServices, replica: str, name: str) -> None:
         self._services = services
         self.replica = replica
         """Name of the replica that this listener runs on."""
@@ -74,7 +87,7 @@ class SourceContext:
         return submitted
 
 
-async def run_listener(services: HandlerServices, replica: str, source: Source, ended: Callable[[str], None]) -> None:
+async def run_listener(services: SourceServices, replica: str, source: Source, ended: Callable[[str], None]) -> None:
     """Run it once, over at the hands, and tell the engine how it ended."""
     how = "it was cancelled, and not by its replica"
     try:
@@ -104,7 +117,7 @@ class Listeners:
     """The listeners of one replica, seen from the engine."""
 
     def __init__(
-        self, services: HandlerServices, replica: str, sources: Mapping[str, Source], note: Callable[[str], None]
+        self, services: SourceServices, replica: str, sources: Mapping[str, Source], note: Callable[[str], None]
     ) -> None:
         self._services, self._replica, self._note = services, replica, note
         self._listeners = [_Listener(source) for _, source in sorted(sources.items())]

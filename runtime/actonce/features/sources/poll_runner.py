@@ -13,8 +13,7 @@ import anyio
 from actonce.core.errors import PollInvalid, printable, told
 from actonce.core.payloads import pack_payload
 from actonce.core.placement import Way
-from actonce.engine.services import HandlerServices
-from actonce.features.sources.listeners import SourceContext
+from actonce.features.sources.listeners import SourceContext, SourceServices
 from actonce.features.sources.polls import Batch
 from actonce.features.steps.api import call, is_cancelled
 from actonce.model.agent import TaskSpec
@@ -34,7 +33,7 @@ Found = tuple[str, str, bytes]
 """Task, kind, payload."""
 
 
-async def poll_forever(services: HandlerServices, run: Run, poll: Poll) -> Json:
+async def poll_forever(services: SourceServices, run: Run, poll: Poll) -> Json:
     """Until the run is revoked, and then the job is cancelled."""
     cancelled = anyio.get_cancelled_exc_class()
     while not run.revoked:
@@ -57,7 +56,7 @@ async def poll_forever(services: HandlerServices, run: Run, poll: Poll) -> Json:
     return None
 
 
-async def _call(services: HandlerServices, poll: Poll, since: Cursor | None) -> Batch:
+async def _call(services: SourceServices, poll: Poll, since: Cursor | None) -> Batch:
     context = SourceContext(services, services.polls.me, poll.name)
     cursor = unpack_value(since.value) if since is not None else None
     try:
@@ -71,7 +70,7 @@ async def _call(services: HandlerServices, poll: Poll, since: Cursor | None) -> 
     return Batch(since, items, moved, more)
 
 
-async def _failed(services: HandlerServices, poll: Poll, error: BaseException) -> float:
+async def _failed(services: SourceServices, poll: Poll, error: BaseException) -> float:
     expected = isinstance(error, PollInvalid)
     log.warning("source %s: %s", poll.name, error if expected else printable(traceback.format_exc()))
     text = (printable(str(error)) if expected else told(error))[:ERROR_CHARS_MAX]

@@ -27,13 +27,13 @@ from typing import Any
 
 from actonce.core.ownership import owner
 from actonce.core.world import World, nothing
-from actonce.features.effects.outbox import Outbox
 from actonce.features.sources.backoff import AGAIN_S_MAX, pause_s
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.model.sources import Poll
 from actonce.storage.ledger import Ledger
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.commands import TaskCommands
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.executor import Executor
@@ -66,12 +66,12 @@ class Polls:
         ledger: Ledger,
         membership: Membership,
         inbox: Inbox,
-        outbox: Outbox,
+        barrier: ReplicationBarrier,
         executor: Executor,
         standing: ActiveControls,
     ) -> None:
         self._world, self._agent, self._ledger, self._membership = world, agent, ledger, membership
-        self._inbox, self._outbox, self._executor, self._standing = inbox, outbox, executor, standing
+        self._inbox, self._barrier, self._executor, self._standing = inbox, barrier, executor, standing
         self._orders = TaskCommands(ledger, membership, inbox)
         self._resting: list[tuple[Run, Poll, Callable[[Cursor | None], None]]] = []
         """Runs that wait for an order to be lifted."""
@@ -114,12 +114,12 @@ class Polls:
             return
 
         def read() -> None:
-            self._outbox.when_open(run, answer)
+            self._barrier.when_open(run, answer)
 
         def answer() -> None:
             reply(self._ledger.state.cursors.get(poll.name))
 
-        self._outbox.when_all_read(run, read)
+        self._barrier.when_all_read(run, read)
 
     def _rests(self, poll: Poll) -> bool:
         """By order: what is drained takes in nothing new, and a call is to begin as any task is."""
@@ -128,7 +128,7 @@ class Polls:
 
     def take(self, run: Run, poll: Poll, batch: Batch, reply: Callable[[bool], None]) -> None:
         """Take the items in, then move the cursor; reply whether it moved."""
-        self._outbox.when_open(run, lambda: self._take(run, poll, batch, reply))
+        self._barrier.when_open(run, lambda: self._take(run, poll, batch, reply))
 
     def _take(self, run: Run, poll: Poll, batch: Batch, reply: Callable[[bool], None]) -> None:
         self._failures.pop(poll.name, None)
@@ -138,7 +138,7 @@ class Polls:
         for task, kind, payload in batch.items:
             self._inbox.add(task, kind, payload, Terms())
         # Also what others wrote: of an item that we found known, perhaps nobody else has read yet.
-        self._outbox.when_all_read(run, lambda: self._move(run, poll, batch, reply))
+        self._barrier.when_all_read(run, lambda: self._move(run, poll, batch, reply))
 
     def _move(self, run: Run, poll: Poll, batch: Batch, reply: Callable[[bool], None]) -> None:
         known = self._ledger.state.cursors.get(poll.name)

@@ -14,9 +14,11 @@ from typing import Any
 from actonce.core.errors import ConfigError, GateClosed, KeyReused, StepsChanged
 from actonce.core.payloads import pack_payload
 from actonce.core.settings import KEY_BYTES_MAX
-from actonce.engine.services import HandlerServices
-from actonce.features.steps.service import BESIDE, NOTHING_BEFORE, Begin, Changed, Known, Plan, fingerprint
-from actonce.model.run import Run
+from actonce.core.thread_bridge import ThreadBridge
+from actonce.core.world import nothing
+from actonce.features.steps.service import BESIDE, NOTHING_BEFORE, Begin, Changed, Known, Plan, Steps, fingerprint
+from actonce.model.run import Gate, Run
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import AttemptDeadline
 from actonce_crdt import Json, unpack_value
 
@@ -24,11 +26,22 @@ inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
 """Label of the step whose function runs here, or ""; None where that is not known, as in the threads of a pool."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StepServices(ThreadBridge):
+    """The parts of a replica that a step uses."""
+
+    gate: Gate
+    barrier: ReplicationBarrier
+    steps: Steps
+    watch: Callable[[str, Run, str], None] = nothing
+    """Called on the handler loop with "step begun", "step ran" or "step finished", the run and the step's label."""
+
+
 @dataclass(slots=True)
 class StepRunner:
     """The steps of one attempt of a handler."""
 
-    services: HandlerServices
+    services: StepServices
     run: Run
     patience: AttemptDeadline
     _main: object = None
@@ -88,7 +101,7 @@ class StepRunner:
             case Begin():
                 while not services.gate.is_open(self.run):  # it may have closed on the way from the engine to here
                     with self.patience.waiting():
-                        await services.wait(lambda reply: services.outbox.when_open(self.run, reply))
+                        await services.wait(lambda reply: services.barrier.when_open(self.run, reply))
                     self._check()
                 services.watch("step begun", self.run, label)
                 return None
@@ -150,9 +163,9 @@ def within(label: str | None) -> Iterator[None]:
         inside.reset(token)
 
 
-async def call(services: HandlerServices, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+async def call(bridge: ThreadBridge, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
     """`fn(...)`: awaited if it is async, else in a worker thread; an awaitable that it returns is awaited."""
     if inspect.iscoroutinefunction(fn):
         return await fn(*args, **kwargs)
-    value = await services.world.runner.plain(lambda run_async: fn(*args, **kwargs))
+    value = await bridge.world.runner.plain(lambda run_async: fn(*args, **kwargs))
     return await value if inspect.isawaitable(value) else value

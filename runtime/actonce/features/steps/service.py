@@ -17,10 +17,10 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 
 from actonce.core.errors import GateClosed
-from actonce.features.effects.outbox import Outbox
 from actonce.mesh.membership import Membership
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce_crdt import NO_BASE, ClaimId, Step, lineage, step_key
 
 NOTHING_BEFORE = ""
@@ -68,8 +68,8 @@ class _Memory:
 class Steps:
     """Steps of the runs of this replica."""
 
-    def __init__(self, ledger: Ledger, membership: Membership, outbox: Outbox) -> None:
-        self._ledger, self._membership, self._outbox = ledger, membership, outbox
+    def __init__(self, ledger: Ledger, membership: Membership, barrier: ReplicationBarrier) -> None:
+        self._ledger, self._membership, self._barrier = ledger, membership, barrier
         self._memories: dict[str, _Memory] = {}
 
     def begin(self, run: Run, name: str, before: str, reply: Callable[[Plan], None]) -> None:
@@ -92,7 +92,7 @@ class Steps:
                 known.is_read = True
                 self._decide(run, known, name, before, reply)
 
-            self._outbox.when_all_read(run, read)
+            self._barrier.when_all_read(run, read)
 
     def _decide(self, run: Run, memory: _Memory, name: str, before: str, reply: Callable[[Plan], None]) -> None:
         step = memory.steps.get(name)
@@ -103,7 +103,7 @@ class Steps:
         elif step is not None:
             reply(Known(step.result))
         else:
-            self._outbox.when_open(run, lambda: reply(Begin()))
+            self._barrier.when_open(run, lambda: reply(Begin()))
 
     def finish(self, run: Run, name: str, before: str, result: bytes, reply: Callable[[], None]) -> None:
         """Remember that the step returned `result`; `reply` comes when it is finished, or the run was revoked.
@@ -115,7 +115,7 @@ class Steps:
         if run.revoked or memory is None or memory.run is not run:
             raise GateClosed(f"task {run.task!r} was taken over: step {name!r} is not remembered")
         memory.steps[name] = self._record(memory, name, before, result)
-        self._outbox.when_safe(run, reply)
+        self._barrier.when_safe(run, reply)
 
     def start_over(self, run: Run) -> None:
         """Void all that is remembered: the next attempt runs every step."""

@@ -196,7 +196,8 @@ class Cluster:
         pid = world.process.pid
         self.history.add("begin", pid, world.name, run.task, run.epoch, run.attempt)
         try:
-            await run_handler(replace(services, watch=watching.steps(self.history, world)), run)
+            watched = replace(services.for_steps, watch=watching.steps(self.history, world))
+            await run_handler(replace(services, for_steps=watched), run)
         finally:
             if not world.dead:
                 self.history.add("end", pid, world.name, run.task, run.epoch, int(run.revoked))

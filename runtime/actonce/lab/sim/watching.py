@@ -26,7 +26,7 @@ NOTED = {
 
 
 def steps(history: History, world: SimWorld) -> Callable[[str, Run, str], None]:
-    """For `HandlerServices.watch`: the steps of this process."""
+    """For `StepServices.watch`: the steps of this process."""
 
     def watch(what: str, run: Run, label: str) -> None:
         if not world.dead:

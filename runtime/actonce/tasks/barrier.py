@@ -1,0 +1,116 @@
+"""Holds a run back until its entries are replicated, or until the gate is open for it.
+
+The executor waits here before it starts a run that others must know of, steps before they count as finished, and the
+outbox before an effect leaves. A revoked run is always released, so callers check `run.revoked` afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+from actonce.core.ownership import Member
+from actonce.guards.guard import Guards
+from actonce.mesh.membership import Membership
+from actonce.model.run import Gate, Run
+from actonce.storage.ledger import Ledger
+from actonce.tasks.inbox import CROWD
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Pending:
+    clock: int
+    run: Run
+    reply: Callable[[], None]
+    also: Mapping[int, int] = field(default_factory=dict)
+    """Client id of another replica -> clock that every member in play must have read too."""
+
+
+class ReplicationBarrier:
+    """The runs of one replica that wait for replication or for the gate."""
+
+    def __init__(self, *, ledger: Ledger, membership: Membership, gate: Gate, guards: Guards) -> None:
+        self._ledger = ledger
+        self._membership = membership
+        self._gate = gate
+        self._guards = guards
+        self._pending: list[_Pending] = []
+        self._at_gate: list[tuple[Run, Callable[[], None]]] = []
+
+    def when_open(self, run: Run, reply: Callable[[], None]) -> None:
+        """Reply when the gate is open for this run, or will never be."""
+        self._at_gate.append((run, reply))
+        self._pump_few()
+
+    def when_safe(self, run: Run, reply: Callable[[], None]) -> None:
+        """Reply once all that we wrote is on disk and read by every member in play, or the run is revoked.
+
+        Where the kind has a guard: and once whoever may be given the task next will find it.
+        """
+        self.when_replicated(self._ledger.next_clock, run, reply)
+
+    def when_replicated(self, clock: int, run: Run, reply: Callable[[], None]) -> None:
+        """Like `when_safe`, for our entries below `clock` only."""
+        self._wait(_Pending(clock=clock, run=run, reply=reply))
+
+    def when_all_read(self, run: Run, reply: Callable[[], None]) -> None:
+        """The same for all that we know, whoever wrote it."""
+        known = dict(self._ledger.state_vector())
+        known.pop(self._ledger.client_id, None)
+        self._wait(_Pending(clock=self._ledger.next_clock, run=run, reply=reply, also=known))
+
+    def _wait(self, pending: _Pending) -> None:
+        self._pending.append(pending)
+        self._pump_few()
+
+    def _pump_few(self) -> None:
+        if len(self._pending) + len(self._at_gate) <= CROWD:
+            self.pump()
+
+    @property
+    def waits(self) -> bool:
+        """Something waits for others to read, or to answer."""
+        return bool(self._pending or self._at_gate)
+
+    def pump(self) -> None:
+        """Contact, acknowledgement or disk made progress: release what waited for it."""
+        if self._pending:
+            # Lingering members too: one that comes back within its grace may take over from us at once if we die.
+            members = self._membership.in_play() - {self._membership.me}
+            safe = self._safe_clock(members)
+            ready = [
+                pending for pending in self._pending if pending.run.revoked or self._is_safe(pending, safe, members)
+            ]
+            if ready:
+                gone = set(ready)
+                self._pending = [pending for pending in self._pending if pending not in gone]
+                for pending in ready:
+                    pending.reply()
+        if self._at_gate:
+            passed = [(run, reply) for run, reply in self._at_gate if self._gate.is_open(run) or run.revoked]
+            if passed:
+                through = set(passed)
+                self._at_gate = [waiting for waiting in self._at_gate if waiting not in through]
+                for _, reply in passed:
+                    reply()
+
+    def _is_safe(self, pending: _Pending, safe: int, members: frozenset[Member]) -> bool:
+        if pending.clock > safe or not self._have_read(members, pending.also):
+            return False
+        return self._guards.of(pending.run.spec.kind).kept(pending.run, pending.clock, pending.also)
+
+    def _safe_clock(self, members: frozenset[Member]) -> int:
+        """Our entries below this clock are on disk here and read by every member in play."""
+        safe = self._ledger.durable_clock
+        for member in members:
+            peer = self._membership.peers.get(member.name)
+            known = peer is not None and peer.member == member
+            safe = min(safe, peer.read.get(self._ledger.client_id, 0) if peer is not None and known else 0)
+        return safe
+
+    def _have_read(self, members: frozenset[Member], clocks: Mapping[int, int]) -> bool:
+        """Whether every one of these members has read these clocks."""
+        if not clocks:
+            return True
+        peers = [self._membership.peers.get(member.name) for member in members]
+        return all(peer is not None and peer.covers(clocks) for peer in peers)
