@@ -1,0 +1,415 @@
+"""Generate the API, CLI, settings and error pages of the manual from the code.
+
+Run `python -m tests.docs.reference` after changing a public signature, a docstring or a help text.
+
+Signatures come from the syntax tree and options from click's objects, not from `repr` or `--help`, so the pages do not
+depend on the terminal, the machine or the Python version.
+"""
+
+from __future__ import annotations
+
+import ast
+import dataclasses
+import functools
+import importlib
+import inspect
+import re
+import sys
+import textwrap
+import typing
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import click
+
+import actonce
+from actonce.cli.main import commands
+
+FOLDER = Path(__file__).resolve().parents[2] / "runtime" / "docs" / "reference"
+COMMAND = "python -m tests.docs.reference"
+WIDTH = 120
+
+PUBLIC_MODULES = (
+    "actonce",
+    "actonce.matrix",
+    "actonce.sinks.nostr",
+    "actonce.sinks.contract_suite",
+    "actonce.locks",
+    "actonce.locks.contract_suite",
+)
+PRESETS = ("LAN", "WAN", "LAPTOP")
+
+VALUES = {
+    "actonce.Json": "Type alias for `None`, `bool`, `int`, `float`, `str`, `bytes`, and lists, tuples and string-keyed "
+    "dicts of these.",
+    "actonce.__version__": "The installed version, as a string.",
+    "actonce.matrix.Message": "Type alias for a Matrix message payload, a `dict`.",
+}
+"""Descriptions of the exported objects that cannot carry a docstring."""
+
+CREATED_BY_RUNTIME = {"Child", "Context", "Handle", "SourceContext", "Spend", "SyncContext"}
+"""Users receive these objects and never construct them, so their constructors are not public."""
+
+SPECIAL_METHODS = {
+    f"__{name}__" for name in ("aenter", "aexit", "contains", "delitem", "getitem", "iter", "len", "setitem", "str")
+}
+SECTION = re.compile(r"(Args|Attributes|Raises|Returns|Yields):")
+
+Function = ast.FunctionDef | ast.AsyncFunctionDef
+
+
+def pages() -> dict[str, str]:
+    """Return the text of each generated page by file name."""
+    return {
+        "api.md": page("Python API", api_blocks()),
+        "cli.md": page("Command line", cli_blocks()),
+        "errors.md": page("Errors", error_blocks()),
+        "settings.md": page("Settings", settings_blocks()),
+    }
+
+
+def page(title: str, blocks: Iterator[str]) -> str:
+    notice = f"<!-- Generated from the code by `{COMMAND}`. Do not edit. -->"
+    return "\n\n".join([f"# {title}", notice, *filter(None, blocks)]) + "\n"
+
+
+# Markdown
+
+
+def paragraph(text: str, first: str = "", rest: str = "") -> str:
+    """Wrap text. A wrapped line never starts with a character that would open a list, heading or quote."""
+    joined = re.sub(r" (?=([-+*>#]|\d+\.) )", "\0", " ".join(text.split()))
+    wrapped = textwrap.fill(
+        joined, WIDTH, initial_indent=first, subsequent_indent=rest, break_long_words=False, break_on_hyphens=False
+    )
+    return wrapped.replace("\0", " ")
+
+
+def bullet(text: str) -> str:
+    return paragraph(text, first="- ", rest="  ")
+
+
+def fence(code: str, language: str = "") -> str:
+    return f"```{language}\n{code}\n```"
+
+
+def markdown(docstring: str | None) -> str:
+    """Convert a Google-style docstring or a click help text."""
+    blocks: list[str] = []
+    for block in re.split(r"\n\s*\n", inspect.cleandoc(docstring or "")):
+        head, _, body = block.partition("\n")
+        if not block:
+            continue
+        if head.strip() == "\b":  # click's marker for text that keeps its line breaks
+            blocks.append(fence(textwrap.dedent(body)))
+        elif head.startswith(" "):
+            blocks.append(fence(textwrap.dedent(block)))
+        elif SECTION.fullmatch(head):
+            blocks.append(head)
+            blocks.append("\n".join(section_item(item) for item in re.split(r"\n(?=\S)", textwrap.dedent(body))))
+        elif head.startswith("- "):
+            blocks.append("\n".join(bullet(item) for item in block[2:].split("\n- ")))
+        elif head.startswith("Example: actonce"):
+            blocks += ["Example:", fence(" ".join(block.split()).removeprefix("Example: "))]
+        else:
+            blocks.append(paragraph(block))
+    return "\n\n".join(blocks).replace("\n```\n\n```\n", "\n\n")
+
+
+def section_item(item: str) -> str:
+    return bullet(re.sub(r"^([*\w]+(?:, [*\w]+)*):", r"`\1`:", item))
+
+
+# Source code
+
+
+@functools.cache
+def syntax_tree(module: str) -> ast.Module:
+    return ast.parse(inspect.getsource(sys.modules[module]))
+
+
+def definition(thing: Any) -> ast.ClassDef | Function:
+    """Find a top-level class or function. Of several overloads, the last is the implementation."""
+    nodes = [node for node in syntax_tree(thing.__module__).body if isinstance(node, ast.ClassDef | Function)]
+    return [node for node in nodes if node.name == thing.__name__][-1]
+
+
+def own_bases(cls: type) -> list[type]:
+    """The class and those of its bases that Actonce defines, the class first."""
+    return [base for base in cls.__mro__ if base.__module__.startswith("actonce")]
+
+
+def methods(cls: type) -> dict[str, tuple[Function, str]]:
+    """Return each method's definition and the module that holds it, inherited methods last."""
+    found: dict[str, tuple[Function, str]] = {}
+    for base in own_bases(cls):
+        declared = {node.name: (node, base.__module__) for node in definition(base).body if isinstance(node, Function)}
+        found |= {name: method for name, method in declared.items() if name not in found}
+    return found
+
+
+def fields(cls: type) -> Iterator[tuple[str, ast.AnnAssign, str]]:
+    """Yield the name, declaration and docstring of each public annotated attribute."""
+    body = definition(cls).body
+    for node, following in zip(body, [*body[1:], None], strict=True):
+        if isinstance(node, ast.AnnAssign) and isinstance(node.target, ast.Name) and node.target.id[0] != "_":
+            match following:
+                case ast.Expr(value=ast.Constant(value=str(docstring))):
+                    yield node.target.id, node, docstring
+                case _:
+                    yield node.target.id, node, ""
+
+
+def default_value(node: ast.expr, module: str) -> str:
+    """Show a constant's value in place of its name, which a user cannot import."""
+    if isinstance(node, ast.Name):
+        value = vars(sys.modules[module]).get(node.id)
+        if isinstance(value, str | int | float):
+            return repr(value)
+        if dataclasses.is_dataclass(value) and node.id not in actonce.__all__:
+            changed = [one for one in dataclasses.fields(value) if getattr(value, one.name) != one.default]
+            arguments = ", ".join(f"{one.name}={getattr(value, one.name)!r}" for one in changed)
+            return f"{type(value).__name__}({arguments})"
+    return ast.unparse(node)
+
+
+def parameters(arguments: ast.arguments, module: str) -> list[str]:
+    def show(argument: ast.arg, default: ast.expr | None) -> str:
+        return ast.unparse(argument) + (f" = {default_value(default, module)}" if default else "")
+
+    positional = [*arguments.posonlyargs, *arguments.args]
+    defaults = [None] * (len(positional) - len(arguments.defaults)) + [*arguments.defaults]
+    shown = [show(argument, default) for argument, default in zip(positional, defaults, strict=True)]
+    if arguments.posonlyargs:
+        shown.insert(len(arguments.posonlyargs), "/")
+    if arguments.vararg or arguments.kwonlyargs:
+        shown.append("*" + (ast.unparse(arguments.vararg) if arguments.vararg else ""))
+    shown += [show(*pair) for pair in zip(arguments.kwonlyargs, arguments.kw_defaults, strict=True)]
+    if arguments.kwarg:
+        shown.append("**" + ast.unparse(arguments.kwarg))
+    return [one for one in shown if one not in ("self", "cls")]
+
+
+def signature(node: Function, module: str, class_name: str = "") -> str:
+    """Format a function, a property or, given `class_name`, a constructor."""
+    returns = ast.unparse(node.returns) if node.returns else "Any"
+    if any(ast.unparse(decorator).endswith("property") for decorator in node.decorator_list):
+        return fence(f"{node.name}: {returns}", "python")
+    keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
+    head = f"{class_name}(" if class_name else f"{keyword} {node.name}("
+    tail = ")" if class_name else f") -> {returns}"
+    shown = parameters(node.args, module)
+    line = head + ", ".join(shown) + tail
+    return fence(line if len(line) <= WIDTH else "\n".join([head, *(f"    {one}," for one in shown), tail]), "python")
+
+
+def exports(module_name: str) -> dict[str, Any]:
+    """Return a module's `__all__`, or else the public classes that it defines."""
+    module = importlib.import_module(module_name)
+    classes = inspect.getmembers(module, inspect.isclass)
+    defined = [name for name, cls in classes if cls.__module__ == module.__name__ and name[0] != "_"]
+    return {name: getattr(module, name) for name in getattr(module, "__all__", defined)}
+
+
+def is_error(thing: object) -> bool:
+    return inspect.isclass(thing) and issubclass(thing, Exception)
+
+
+# api.md
+
+
+def api_blocks() -> Iterator[str]:
+    yield paragraph(
+        "Every public class and function, by the module to import it from. [Errors](errors.md) lists the exceptions. "
+        "[Settings](settings.md) covers `Settings` and the presets `LAN`, `WAN` and `LAPTOP`. Other modules are "
+        "internal and may move."
+    )
+    listed = {
+        module: {
+            name: thing
+            for name, thing in exports(module).items()
+            if not is_error(thing) and name not in ("Settings", *PRESETS)
+        }
+        for module in PUBLIC_MODULES
+    }
+    index = [
+        bullet(f"`{module}`: " + ", ".join(f"[`{name}`](#{name.lower()})" for name in names))
+        for module, names in listed.items()
+    ]
+    yield "\n".join([*index, bullet("[The objects of `ctx.memory`](#memory-objects)")])
+    for module, things in listed.items():
+        yield f"## Module `{module}`"
+        for name, thing in things.items():
+            yield f"### `{name}`"
+            if f"{module}.{name}" in VALUES:
+                yield paragraph(VALUES[f"{module}.{name}"])
+            elif inspect.isclass(thing):
+                yield from class_blocks(thing, name, constructor=name not in CREATED_BY_RUNTIME)
+            else:
+                yield from function_blocks(thing)
+    yield "## Memory objects"
+    for name, cls in memory_classes().items():
+        yield f"### `{name}`"
+        yield f"An instance of `{cls.__name__}`."
+        yield from class_blocks(cls, cls.__name__, constructor=False)
+
+
+def memory_classes() -> dict[str, type]:
+    """Follow return annotations from `Context.memory`, because these classes are not exported."""
+    memory = typing.get_type_hints(vars(actonce.Context)["memory"].fget)["return"]
+    found = {"ctx.memory": memory}
+    for name in ("counter", "set", "map", "list", "text"):
+        found[f"ctx.memory.{name}(name)"] = typing.get_type_hints(getattr(memory, name))["return"]
+    return found
+
+
+def function_blocks(function: Any) -> Iterator[str]:
+    node = definition(function)
+    assert isinstance(node, Function)
+    yield signature(node, function.__module__)
+    yield markdown(ast.get_docstring(node))
+
+
+def class_blocks(cls: type, name: str, *, constructor: bool) -> Iterator[str]:
+    members = methods(cls)
+    yield markdown(ast.get_docstring(definition(cls)))
+    if constructor and "__init__" in members:
+        node, module = members["__init__"]
+        yield signature(node, module, class_name=name)
+        yield markdown(ast.get_docstring(node))
+    attributes = [
+        bullet(f"`{ast.unparse(node)}`" + (f": {docstring}" if docstring else "")) for _, node, docstring in fields(cls)
+    ]
+    if attributes:
+        generated = dataclasses.is_dataclass(cls) or issubclass(cls, tuple)
+        yield "Constructor arguments and attributes:" if constructor and generated else "Attributes:"
+        yield "\n".join(attributes)
+    for member, (node, module) in members.items():
+        if member in SPECIAL_METHODS or not member.startswith(("_", "test_")):
+            yield f"#### `{name}.{member}`"
+            yield signature(node, module)
+            yield markdown(ast.get_docstring(node))
+
+
+# errors.md
+
+
+def error_blocks() -> Iterator[str]:
+    origins = {cls: module for module in PUBLIC_MODULES for cls in exports(module).values() if is_error(cls)}
+    core = [cls for cls in vars(sys.modules[actonce.ActonceError.__module__]).values() if is_error(cls)]
+    errors = sorted({*origins, *core}, key=lambda cls: cls.__name__)
+    yield paragraph(
+        "Subclasses are indented below their base. Import an exception from `actonce` unless another module is given. "
+        'One marked "not exported" can appear in tracebacks; catch a base class instead. The packages `actonce_crdt` '
+        "and `actonce_transports` have their own roots, `CrdtError` and `TransportError`."
+    )
+
+    def subtree(cls: type, indent: str) -> Iterator[str]:
+        origin = origins.get(cls)
+        note = "" if origin == "actonce" else f" (`{origin}`)" if origin else " (not exported)"
+        docstring = ast.get_docstring(definition(cls)) or ""
+        yield paragraph(f"**`{cls.__name__}`**{note}: {docstring}", first=f"{indent}- ", rest=f"{indent}  ")
+        for child in errors:
+            if child.__base__ is cls:
+                yield from subtree(child, indent + "  ")
+
+    yield "\n".join(line for cls in errors if cls.__base__ not in errors for line in subtree(cls, ""))
+    yield "## Constructors"
+    yield "These exceptions take more than a message."
+    for cls in errors:
+        if cls in origins and "__init__" in vars(cls):
+            node, module = methods(cls)["__init__"]
+            yield signature(node, module, class_name=cls.__name__)
+
+
+# settings.md
+
+
+def settings_blocks() -> Iterator[str]:
+    yield paragraph(
+        "`actonce.Settings` holds a replica's timeouts and limits. Use the same settings on all replicas. On the "
+        "command line, choose a `--preset` and adjust it with `--slots` and `--forget-after`. In a program:"
+    )
+    yield fence(
+        "settings = dataclasses.replace(actonce.WAN, slots=8)\n"
+        'replica = actonce.Replica(agent, name="a", data="data/a", settings=settings)',
+        "python",
+    )
+    yield markdown(sys.modules[actonce.Settings.__module__].__doc__)
+    yield "## Presets"
+    rows = [["Setting", *(f"`{preset}`" for preset in PRESETS)], ["---"] * (len(PRESETS) + 1)]
+    for name, _, _ in fields(actonce.Settings):
+        rows.append([f"`{name}`", *(f"{getattr(getattr(actonce, preset), name):,g}" for preset in PRESETS)])
+    yield "`LAN` is the default. Names that end in `_s` are in seconds."
+    yield "\n".join(f"| {' | '.join(row)} |" for row in rows)
+    yield "## Fields"
+    yield "\n".join(bullet(f"`{name}`: {docstring}") for name, _, docstring in fields(actonce.Settings))
+
+
+# cli.md
+
+
+def cli_blocks() -> Iterator[str]:
+    yield markdown(commands.help)
+    yield paragraph(
+        "Every command takes `-h` or `--help`, and `actonce --version` prints the version. "
+        "[Monitor](../operations/monitor.md#exit-status) lists the exit statuses."
+    )
+    names = sorted(commands.commands)
+    yield paragraph("Commands: " + ", ".join(f"[`{name}`](#actonce-{name})" for name in names) + ".")
+    shared = shared_options()
+    yield "## Shared options"
+    yield "Commands that contact a running replica take these options."
+    yield "\n".join(shared)
+    for name in names:
+        yield from command_blocks(commands.commands[name], ("actonce", name), shared)
+
+
+def shared_options() -> dict[str, str]:
+    """Map the description of each option that most commands take to its flag."""
+    flags = ("--at", "--secret-file", "--json")
+    options = [option for option in commands.commands["status"].params if isinstance(option, click.Option)]
+    return {describe(option): option.opts[0] for option in options if option.opts[0] in flags}
+
+
+def command_blocks(command: click.Command, path: tuple[str, ...], shared: dict[str, str]) -> Iterator[str]:
+    yield f"{'#' * len(path)} `{' '.join(path)}`"
+    yield fence(" ".join([*path, *command.collect_usage_pieces(click.Context(command))]))
+    yield markdown(command.help)
+    options = [describe(option) for option in command.params if isinstance(option, click.Option) and not option.hidden]
+    lines = [option for option in options if option not in shared]
+    if flags := [f"`{shared[option]}`" for option in options if option in shared]:
+        lines.append(bullet(", ".join(flags) + ": see [shared options](#shared-options)."))
+    yield "\n".join(lines)
+    yield markdown(command.epilog)
+    if isinstance(command, click.Group):
+        for name in sorted(command.commands):
+            yield from command_blocks(command.commands[name], (*path, name), shared)
+
+
+def describe(option: click.Option) -> str:
+    usage = ", ".join([*option.opts, *option.secondary_opts])
+    if isinstance(option.type, click.Choice) and not option.metavar:
+        usage += " " + "|".join(map(str, option.type.choices))
+    elif not option.is_flag:
+        usage += " " + (option.metavar or option.type.name.split()[0].upper())
+    notes = [option.help or ""]
+    if option.required:
+        notes.append("Required.")
+    if isinstance(option.show_default, str):
+        notes.append(f"Default: {option.show_default}.")
+    elif option.show_default and isinstance(option.default, str | int | float):
+        notes.append(f"Default: `{option.default}`.")
+    if option.envvar:
+        notes.append(f"Environment variable: `{option.envvar}`.")
+    return bullet(f"`{usage}`: " + " ".join(notes))
+
+
+def main() -> None:
+    for name, text in pages().items():
+        (FOLDER / name).write_text(text, encoding="utf-8")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,43 @@
+"""The generated reference pages match the code."""
+
+import re
+
+import pytest
+from tests.docs import reference
+
+import actonce
+
+PAGES = reference.pages()
+
+
+@pytest.mark.parametrize("name", PAGES)
+def test_the_page_is_current(name: str) -> None:
+    path = reference.FOLDER / name
+    if not path.exists() or path.read_text(encoding="utf-8") != PAGES[name]:
+        pytest.fail(f"runtime/docs/reference/{name} is out of date. Run `{reference.COMMAND}`.", pytrace=False)
+
+
+def test_every_exported_name_is_documented() -> None:
+    documented = set(re.findall(r"`(?:actonce\.)?(\w+)`", "".join(PAGES.values())))
+    assert set(actonce.__all__) <= documented
+
+
+def test_the_pages_do_not_depend_on_the_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "40")
+    assert reference.pages() == PAGES
+
+
+def test_docstring_sections_become_lists_and_indented_text_becomes_code() -> None:
+    docstring = """Submit a task.
+
+        await submit("reply")
+
+    Args:
+        kind: the handler's
+            name.
+        key: optional.
+    """
+    assert reference.markdown(docstring) == (
+        'Submit a task.\n\n```\nawait submit("reply")\n```\n\nArgs:\n\n'
+        "- `kind`: the handler's name.\n- `key`: optional."
+    )
