@@ -25,7 +25,8 @@ RATE = 40.0
 FEED_DELAY_MS = 150.0
 """Long, so that some effects are on their way at any moment."""
 WINDOW_S = 0.02
-"""Between the last check and the socket: microseconds, unless the machine is busy. See runtime/docs/limits.md."""
+"""Between the last check and the socket: microseconds, unless the machine is busy.
+See runtime/docs/concepts/guarantees.md."""
 GIVEN_UP_S = LAN.suspicion_s + LAN.grace_s
 LONG_S = GIVEN_UP_S + 1.4
 """Long enough for all of its tasks to begin elsewhere before it wakes, on a busy machine too: a few dozen at once."""

@@ -35,7 +35,7 @@ BATCH = 12
 SIMULATED = ("actonce.lab.sim.", "asyncio", "_asyncio")
 """Modules whose objects are not looked into: they are not the replica's."""
 ONCE = ("_known", "_logs", "_deleted", "_hashes", "read", "line.told", "notes")
-"""Grow with starts of replicas, which have client ids (see runtime/docs/journal.md), or have a limit of their own."""
+"""These grow with replica starts (see runtime/docs/internals/storage.md), or have a limit of their own."""
 ALIVE = ("ledger.state.", "ledger.document.")
 """What is alive, which comes and goes, and is looked at by `all_forgotten`."""
 

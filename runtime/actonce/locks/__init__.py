@@ -1,4 +1,4 @@
-"""Lock services that the user runs already, behind one small protocol: see `service`, and runtime/docs/guards.md."""
+"""Adapters for the lock services of fenced tasks. See runtime/docs/howto/guards.md."""
 
 from actonce.core.errors import ConfigError
 from actonce.core.lock_address import LockAddress, parse_lock_url

@@ -13,7 +13,8 @@ ever got its lock.)
 A handler usually starts before its claim is on disk. Of a process that dies that fast nobody would ever hear: so
 what was open when a process died or this one restarted, and what comes in shortly after, is a *suspect*, whose
 handler starts only once its claim is on disk and read by every replica in play. So one death at most goes uncounted,
-of a task that kills its process within a millisecond. (Ownership needs that, too: see `runtime/docs/ownership.md`.)
+of a task that kills its process within a millisecond. Ownership needs that, too: see
+`runtime/docs/internals/ownership.md`.
 
 Others die with it, innocent. So tasks that saw a process die begin one after the other on a replica, and those that saw
 two run alone among them (`must_be_apart`): the guilty one then dies without them.
