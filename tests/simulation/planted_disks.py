@@ -10,23 +10,23 @@ from actonce.core.journal import Recovered, Row
 from actonce.lab.sim.disk import Disk
 from actonce.mesh.peers import Peer
 from actonce.storage import recovery
-from actonce.storage.recovery import Found, Verdict, judge
+from actonce.storage.recovery import StoredRow, Verdict, verify_rows
 
 from .planted import Patch
 
 
 def checksum_ignored(patch: Patch) -> None:
     """Whatever stands in a row is taken for what was written there."""
-    patch.setattr(recovery, "is_sound", lambda found: True)
+    patch.setattr(recovery, "is_intact", lambda found: True)
 
 
 def mark_ignored(patch: Patch) -> None:
     """A journal that ends early, but whole, is taken for one whose last rows never reached the disk."""
 
-    def judged(image: Sequence[Found], durable: int) -> Verdict:
-        return judge(image, len(image))
+    def judged(image: Sequence[StoredRow], durable: int) -> Verdict:
+        return verify_rows(image, len(image))
 
-    patch.setattr(actonce.lab.sim.disk, "judge", judged)
+    patch.setattr(actonce.lab.sim.disk, "verify_rows", judged)
 
 
 def started_as_empty(patch: Patch) -> None:
@@ -48,7 +48,7 @@ def memory_trusted(patch: Patch) -> None:
 
     def recover(self: Disk, name: str) -> None:
         assert self.image is not None
-        rows: list[Row] = list(judge(self.image[0], 0).rows)
+        rows: list[Row] = list(verify_rows(self.image[0], 0).rows)
         self.rows, self.image, self.journal = rows, None, self.journal + 1
         self.damage, self.synced, self.mark = "the journal was damaged", len(rows), len(rows)
 

@@ -24,7 +24,7 @@ from actonce.lab.sim.disk import Disk
 from actonce.lab.sim.disk_faults import WAYS, damage
 from actonce.lab.sim.plan import Mix, to_json
 from actonce.lab.sim.run import run_seed
-from actonce.storage.recovery import Found, judge, name_rows
+from actonce.storage.recovery import StoredRow, name_rows, verify_rows
 from actonce_crdt import Change, Document, Entry, EntryInvalid
 from actonce_crdt.ranges import Ranges
 
@@ -141,7 +141,7 @@ def forget(mesh: Mesh, name: str, rows: int) -> None:
     """All after the first rows of this disk is cut off; they are those of a sound, older journal."""
     disk = mesh.nodes[name].disk
     kept = enumerate(disk.rows[:rows], 1)
-    disk.image = [Found(seq, row, checksum(seq, row.kind, row.data)) for seq, row in kept], rows
+    disk.image = [StoredRow(seq, row, checksum(seq, row.kind, row.data)) for seq, row in kept], rows
 
 
 async def forgot_who_joined() -> Mesh:
@@ -333,14 +333,14 @@ def test_lost_rows_are_named() -> None:
     assert named(4, 5) == "rows 4 to 5"
     assert named(1, 3, 4, 7) == "rows 1, 3 to 4 and 7"
     assert named(1, 3, 5, 7, 9, 10) == "rows 1, 3, 5 and 3 more"
-    assert judge([], 0).lost == ""
-    assert judge([], 2).lost == "rows 1 to 2"
+    assert verify_rows([], 0).lost == ""
+    assert verify_rows([], 2).lost == "rows 1 to 2"
     rows = [(1, "journal"), (7, "snapshot"), (8, "update")]  # what a snapshot took the place of is not lost
-    image = [Found(seq, Row(kind, b""), checksum(seq, kind, b"")) for seq, kind in rows]
-    assert judge(image, 8).lost == ""
-    assert judge(image[1:], 9).lost == "rows 1 and 9"
+    image = [StoredRow(seq, Row(kind, b""), checksum(seq, kind, b"")) for seq, kind in rows]
+    assert verify_rows(image, 8).lost == ""
+    assert verify_rows(image[1:], 9).lost == "rows 1 and 9"
 
 
 def test_a_journal_that_is_gone_is_named_however_long_it_was() -> None:
     """Its rows are counted for years: one by one they would not fit into memory."""
-    assert judge([], 10**12).lost == f"rows 1 to {10**12}"
+    assert verify_rows([], 10**12).lost == f"rows 1 to {10**12}"

@@ -1,4 +1,4 @@
-"""What can go wrong, as one tree. Each message is one sentence: what happened and, where there is one, what to do.
+"""The exception hierarchy. Each message is one sentence: what happened and, where possible, what to do.
 
     ActonceError
     ├── ConfigError            an option, a module or a file that the user named is not usable
@@ -6,28 +6,28 @@
     ├── UnknownKind            no handler is registered for this kind of task
     ├── PayloadInvalid         the payload, effect body or result is not JSON-like
     ├── PayloadTooLarge        ... or has more bytes than the limit that the message names
-    ├── PollInvalid            a polled source returned what cannot be taken in
+    ├── PollInvalid            a polled source returned an invalid result
     ├── KeyReused              one key, two different tasks, steps or effects
-    ├── MemoryInvalid          a name or a value that cannot be remembered
-    ├── MemoryFull             a limit of the memory would be passed
-    ├── NotSettled             this replica may not act or accept yet; it said why
-    ├── NotAMember             this replica only follows, and changes nothing
+    ├── MemoryInvalid          a name or a value that cannot be stored in memory
+    ├── MemoryFull             the write would exceed a memory limit
+    ├── NotSettled             this replica has not caught up enough to act or acknowledge
+    ├── NotAMember             this replica is a read-only follower
     ├── NoSuchTask             no task of this id is known here
-    ├── NoSuchTarget           an order for a kind or a replica that nobody has heard of
-    ├── Draining               new tasks are refused, by order
-    ├── NotConfirmed           an emergency stop that not everybody has confirmed so far
-    ├── WrongState             what the task, or the target of an order, is in now does not allow this
+    ├── NoSuchTarget           a control command names an unknown kind or replica
+    ├── Draining               new tasks are refused during a drain
+    ├── NotConfirmed           an emergency stop that not every replica has confirmed yet
+    ├── WrongState             the state of the task or target does not allow the command
     ├── TaskFailed             the task ended without a result: its last error
-    ├── StepsChanged           the steps that are remembered of a task do not fit its handler any more
-    ├── EffectFailed           an effect was refused for good, or its retries are used up
+    ├── StepsChanged           a task's recorded steps no longer match its handler
+    ├── EffectFailed           an effect was refused permanently, or its retries are used up
     ├── RosterRefused          the roster cannot be changed like that, or not now
     ├── QuotaError
     │   ├── QuotaBusy          nothing is free, and the caller would not wait
     │   └── QuotaTimeout       nothing came free within the caller's time limit
-    ├── GateClosed             an effect may not leave now: superseded, or out of contact
+    ├── GateClosed             an effect may not be sent now: superseded, or out of contact
     ├── SinkError
-    │   ├── SinkRefused        surely not done
-    │   └── SinkUnknown        may have been done: a doubt
+    │   ├── SinkRefused        certainly not performed
+    │   └── SinkUnknown        may have been performed: in doubt
     ├── MessageInvalid         a peer's frame is no message of this protocol
     ├── ReplicaFailed          the replica stopped on an error of its own; nothing more is acknowledged
     └── JournalError
@@ -40,15 +40,15 @@
         ├── ExportRefused      a file to import is damaged, of another agent or of another version
         └── JournalFailed      a write failed; nothing after it was kept or acknowledged
 
-Errors of other libraries are translated once, at the edge, and never cross it. Errors of the document and of the
-transports have their own roots, `actonce_crdt.CrdtError` and `actonce_transports.TransportError`.
+Errors of other libraries are translated once, at the boundary, and never cross it. The CRDT document and the transports
+have their own roots, `actonce_crdt.CrdtError` and `actonce_transports.TransportError`.
 """
 
 from __future__ import annotations
 
 
 class ActonceError(Exception):
-    """Root of all errors that a user of Actonce can meet."""
+    """Base class of all errors that the runtime raises."""
 
 
 class ConfigError(ActonceError):
@@ -72,27 +72,27 @@ class PayloadTooLarge(ActonceError):
 
 
 class PollInvalid(ActonceError):
-    """A polled source did not answer, or returned what cannot be taken in."""
+    """A polled source did not answer, or returned an invalid result."""
 
 
 class KeyReused(ActonceError):
-    """A key, or the name of a step, was used before: for a task with another payload, or for another step or effect."""
+    """A key or step name was already used for a task with a different payload, or for a different step or effect."""
 
 
 class MemoryInvalid(ActonceError):
-    """A name or a value cannot be remembered. The message says why."""
+    """A name or a value cannot be stored in memory. The message says why."""
 
 
 class MemoryFull(ActonceError):
-    """A limit of the memory would be passed, which the message names. Nothing was written."""
+    """The write would exceed a memory limit, which the message names. Nothing was written."""
 
 
 class NotSettled(ActonceError):
-    """This replica has not yet learnt enough from the others to act or to acknowledge."""
+    """This replica has not caught up with its peers enough to act or to acknowledge."""
 
 
 class NotAMember(ActonceError):
-    """This replica only follows: it takes in no tasks and no orders, and changes nothing."""
+    """This replica is a read-only follower: it accepts no tasks and no control commands."""
 
 
 class NoSuchTask(ActonceError):
@@ -100,18 +100,18 @@ class NoSuchTask(ActonceError):
 
 
 class NoSuchTarget(ActonceError):
-    """An order for a kind of task, or a replica, that nobody has heard of. The message lists those that there are."""
+    """A control command names an unknown task kind or replica. The message lists the known ones."""
 
 
 class Draining(ActonceError):
-    """New tasks are refused, because somebody ordered to drain the agent or this kind of task."""
+    """New tasks are refused because the agent, or this task kind, is being drained."""
 
 
 class NotConfirmed(ActonceError):
-    """An emergency stop that not every replica in play has confirmed: within the time limit, and then the order stands,
-    or before somebody ended it.
+    """An emergency stop was not confirmed by every replica in play.
 
-    `missing` has the names of those that have not; the message says why.
+    Either the time limit passed, in which case the stop stays in force, or the stop was lifted first. `missing` names
+    the replicas that have not confirmed; the message says why.
     """
 
     def __init__(self, reason: str, missing: tuple[str, ...]) -> None:
@@ -120,7 +120,7 @@ class NotConfirmed(ActonceError):
 
 
 class WrongState(ActonceError):
-    """An order that makes no sense for the state of its task or target. The message says which state that is."""
+    """A control command is not valid in the current state of its task or target. The message names that state."""
 
 
 class TaskFailed(ActonceError):
@@ -128,31 +128,31 @@ class TaskFailed(ActonceError):
 
 
 class StepsChanged(ActonceError):
-    """What is remembered of a task's steps does not fit its handler: other code, or one that is not deterministic."""
+    """A task's recorded steps do not match its handler: the code changed, or it is not deterministic."""
 
 
 class EffectFailed(ActonceError):
-    """An effect did not happen and will not be tried again: refused for good, or out of retries."""
+    """An effect did not happen and will not be retried: it was refused permanently, or ran out of retries."""
 
 
 class QuotaError(ActonceError):
-    """A quota gave no right to go ahead. Nothing is reserved."""
+    """A quota granted no permit. Nothing is reserved."""
 
 
 class QuotaBusy(QuotaError):
-    """Nothing is free at this moment, and the caller said `nowait`."""
+    """No permit is free right now, and the caller passed `nowait`."""
 
 
 class QuotaTimeout(QuotaError):
-    """Nothing came free within the caller's `timeout`. The message says what was in the way."""
+    """No permit became free within the caller's `timeout`. The message gives the reason for the wait."""
 
 
 class GateClosed(ActonceError):
-    """An effect may not leave now: another replica has the task, or contact with the others is stale."""
+    """An effect may not be sent now: another replica owns the task, or contact with the peers is stale."""
 
 
 class RosterRefused(ActonceError):
-    """The roster of voters cannot be changed like that, or not now."""
+    """This change to the roster of voters is invalid, or not possible right now."""
 
 
 class SinkError(ActonceError):
@@ -160,10 +160,10 @@ class SinkError(ActonceError):
 
 
 class SinkRefused(SinkError):
-    """The effect was surely not done.
+    """The effect was certainly not performed.
 
-    `retry_after_s` is how long the sink asked us to wait, where it did; `permanent` says that the same request
-    can never succeed.
+    `retry_after_s` is the delay that the sink asked for, if any. `permanent` means that the same request can never
+    succeed.
     """
 
     def __init__(self, reason: str, retry_after_s: float | None = None, permanent: bool = False) -> None:
@@ -174,7 +174,7 @@ class SinkRefused(SinkError):
 
 
 class SinkUnknown(SinkError):
-    """The effect may have been done, or may still be done: nobody here can know. This is what a *doubt* is."""
+    """The effect is in doubt: it may have been performed, or may still be, and the sink cannot tell."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
@@ -182,11 +182,11 @@ class SinkUnknown(SinkError):
 
 
 class MessageInvalid(ActonceError):
-    """Bytes from a peer are no message of this protocol."""
+    """Bytes from a peer are not a valid protocol message."""
 
 
 class ReplicaFailed(ActonceError):
-    """The replica stopped on an error of its own. What it acknowledged is on disk; it acknowledges nothing more."""
+    """The replica stopped on an internal error. What it acknowledged is on disk; it acknowledges nothing more."""
 
 
 class JournalError(ActonceError):
@@ -210,7 +210,7 @@ class JournalTooOld(JournalError):
 
 
 class JournalDamaged(JournalError):
-    """The content of the journal is not what was once written. Names the first bad row, and says what to do."""
+    """The journal's content differs from what was written. The message names the first bad row and the remedy."""
 
     def __init__(self, message: str, what: str) -> None:
         super().__init__(message)
@@ -223,7 +223,7 @@ class JournalUnreadable(JournalError):
 
 
 class ExportRefused(JournalError):
-    """A file to import is no export, is damaged, or is of another agent or version. Nothing changed."""
+    """The file to import is not an export, is damaged, or is from another agent or version. Nothing changed."""
 
 
 class JournalFailed(JournalError):
@@ -231,12 +231,12 @@ class JournalFailed(JournalError):
 
 
 def printable(text: str) -> str:
-    """Without the halves of characters that some errors contain, which can be neither stored nor printed."""
+    """Replace lone surrogates, which some error messages contain and which can be neither stored nor printed."""
     return text.encode("utf-8", "replace").decode()
 
 
 def told(error: BaseException) -> str:
-    """What kind of error it is, and its message: asking for that may fail, too."""
+    """Return an error's type and message, even if its `__str__` raises."""
     try:
         return printable(f"{type(error).__name__}: {error}")
     except Exception as other:

@@ -1,7 +1,7 @@
-"""What a replica keeps on its own disk: an append-only log of rows, and what is read back from it at the next start.
+"""The journal protocol: a replica's append-only log of rows on disk, and the state recovered from it at startup.
 
-The contract only; `actonce.storage.sqlite.journal` is the one on SQLite. The order of things is what matters here: an
-entry is on disk before it is gossiped, so a replica acts on its `durable` callback, never on the return of `append`.
+`actonce.storage.sqlite.journal` implements it. Ordering is essential: an entry is on disk before it is gossiped, so a
+replica acts on the `durable` callback, never on the return of `append`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ TEXT = "text"
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """`kind` is one of UPDATE, VIEW and TEXT; `data` is opaque here."""
+    """One journal row. `kind` is UPDATE, VIEW or TEXT; `data` is opaque here."""
 
     kind: str
     data: bytes
@@ -33,25 +33,28 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """What an opened journal held."""
+    """The state read from a journal when it is opened."""
 
     journal_id: str
     """Made when the journal was created: two journals never share one, whatever name their replicas have."""
     incarnation: int
-    """Grows with each opening of this journal; on disk before anybody learns of it. At least the unix time in
-    milliseconds, so that neither a journal made in place of a lost one nor an older copy repeats an incarnation that
-    others remember."""
+    """Increases each time the journal is opened, and is on disk before any peer learns of it. It is at least the Unix
+    time in milliseconds, so that neither a replacement for a lost journal nor an older copy repeats an incarnation that
+    peers remember.
+    """
     updates: tuple[bytes, ...]
     """In order of appending."""
     view: bytes | None
     new: bool
-    """Nobody has acted on it yet: it was just made, or imported, or its replica ended before it had settled or heard
-    anything of others."""
+    """No replica has acted on this journal yet: it was just created or imported, or its replica stopped before it
+    caught up or heard from a peer.
+    """
     damage: str = ""
-    """What was lost, for people, when this journal was made in place of a damaged one and has no view yet. Then `view`
-    is None and `new` False: only others can say what was forgotten."""
+    """A description of what was lost, if this journal replaces a damaged one and has no view yet. Then `view` is None
+    and `new` is False: only peers can tell what is missing.
+    """
     replaces: str = ""
-    """Id of the journal that this one was made in place of, under its lock; "" where there is none, or nobody knows."""
+    """Id of the journal that this one replaced, under its lock; "" if there is none or it is unknown."""
     texts: tuple[bytes, ...] = ()
     """Updates of the texts' document, in order of appending."""
 
@@ -71,12 +74,13 @@ class Journal(Protocol):
         ...
 
     def snapshot(self, update: bytes, durable: Callable[[], None], beside: Sequence[Row] = ()) -> None:
-        """Queue an update that stands for all that were appended before, and, with the rows `beside` it, takes the
-        place of all rows but the last view: all or nothing."""
+        """Queue a snapshot that covers all earlier updates. Together with the rows in `beside`, it atomically replaces
+        every row except the last view.
+        """
         ...
 
     def close(self) -> None:
-        """Write what is queued, report it durable, let go of the files. Blocks. A second call does nothing."""
+        """Write the queued rows, report them durable and release the files. Blocks. A second call does nothing."""
         ...
 
 

@@ -1,4 +1,4 @@
-"""What a provider's HTTP answer says about its limits. Pure.
+"""Parsing of the rate-limit headers in a provider's HTTP response. Pure.
 
 `Retry-After` is RFC 9110, 10.2.3: seconds, or a date. `RateLimit` is the draft of the IETF (draft-ietf-httpapi-
 ratelimit-headers): `r=0;t=30`; before that it was three headers. The large model providers send
@@ -15,26 +15,29 @@ from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 
 COOL_S_MAX = 3600.0
-"""A longer pause that a provider, or a peer, asks for is asked for again by the next refusal."""
+"""Cap on a backoff that a provider or peer asks for. If it needs longer, its next refusal asks again."""
 
-FORBIDDEN, TOO_MANY, UNAVAILABLE, OVERLOADED = 403, 429, 503, 529
+FORBIDDEN = 403
+TOO_MANY = 429
+UNAVAILABLE = 503
+OVERLOADED = 529
 PAUSES = (FORBIDDEN, TOO_MANY, UNAVAILABLE, OVERLOADED)
 UNBILLED = frozenset({401, 402, 404, *PAUSES})
-"""Whoever answers so has not begun. Of other errors, as 400 for what a filter found, some providers bill a part."""
+"""Statuses that mean the provider did no work. Some providers bill part of others, such as a content filter's 400."""
 _PART = re.compile(r"(\d{1,20}(?:\.\d{1,20})?)(ms|s|m|h)")  # without bounds a long header takes minutes
 _UNIT_S = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
 @dataclass(frozen=True, slots=True)
 class LimitNotice:
-    """`for_s`: how long to send nothing; `refused`: a call was refused, so that an adaptive limit goes down."""
+    """A rate-limit signal. `for_s` is the time to back off; `refused` means that an adaptive limit should go down."""
 
     for_s: float
     refused: bool
 
 
 def read_complaint(status: int, headers: Mapping[str, str], wall_s: float) -> LimitNotice | None:
-    """None when the answer complains of nothing. Header names in any case."""
+    """Return the response's rate-limit signal, or None if it has none. Header names may be in any case."""
     found = {name.lower(): value.strip() for name, value in headers.items()}
     refused = status == TOO_MANY
     waits = [_retry_after(found, wall_s), reset_s(found)] if status in PAUSES else []
@@ -51,7 +54,8 @@ def _retry_after(headers: Mapping[str, str], wall_s: float) -> float | None:
     text = headers.get("retry-after", "")
     if not text or _seconds(text) is not None:
         return _seconds(text)
-    until, now = http_date(text), http_date(headers.get("date", ""))
+    until = http_date(text)
+    now = http_date(headers.get("date", ""))
     if until is None:
         return None
     return max(0.0, until.timestamp() - (wall_s if now is None else now.timestamp()))  # our clock may be wrong
@@ -66,12 +70,15 @@ def http_date(value: str) -> datetime | None:
 
 
 def reset_s(headers: Mapping[str, str]) -> float | None:
-    """Seconds until a limit that is used up begins anew, where that is said as a moment: a unix time, as by GitHub, or
-    ISO 8601, as by Mastodon, neither with `Retry-After`. It counts from the answer's own `Date`. Names in lower case.
+    """Seconds until an exhausted limit resets, where the reset is given as a point in time.
+
+    GitHub sends a Unix time and Mastodon ISO 8601, both without `Retry-After`. The delay counts from the response's own
+    `Date`. Header names must be in lower case.
     """
     if headers.get("x-ratelimit-remaining", "").strip() != "0":
         return None
-    text, now = headers.get("x-ratelimit-reset", "").strip(), http_date(headers.get("date", ""))
+    text = headers.get("x-ratelimit-reset", "").strip()
+    now = http_date(headers.get("date", ""))
     try:
         is_unix = re.fullmatch(r"[0-9]{10}(\.[0-9]+)?", text)
         until = datetime.fromtimestamp(float(text), UTC) if is_unix else datetime.fromisoformat(text)

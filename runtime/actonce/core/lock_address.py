@@ -1,8 +1,8 @@
 """URLs of lock services: `nats://host:4222/bucket`, `etcd://host:2379/prefix`, with `+tls` after the scheme for TLS.
 
-Several hosts may be given, with commas between them: after a request that failed the next one is asked. Credentials
-stand before an `@` (which everybody sees who lists the processes of the host), or in the environment as
-ACTONCE_LOCK_USER and ACTONCE_LOCK_PASSWORD; for NATS a user without a password is a token.
+Several hosts may be given, separated by commas; after a failed request the next one is tried. Credentials go before an
+`@` (where anyone who lists the host's processes can see them), or in the environment as ACTONCE_LOCK_USER and
+ACTONCE_LOCK_PASSWORD. For NATS, a user without a password is a token.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""What the registers of a lock service hold, and what follows from it. Pure: no clock, no I/O.
+"""The records stored in a lock service's registers, and their transitions. Pure: no clock, no I/O.
 
-A *session* register, one a replica, says that the replica lives: its holder writes it again and again. A *task*
-register says under which session a task is held, and what its next holder has to know. They are JSON, for people who
-look.
+Each replica has a *session* register, which it rewrites regularly to show that it is alive. A *task* register names the
+session that holds the task, and what the next holder must know. Records are JSON, so that operators can read them.
 """
 
 from __future__ import annotations
@@ -37,12 +36,12 @@ class SessionRecord:
     beat: int
     """Counts the renewals: each is another value."""
     ended: bool = False
-    """For good. A session that was ended is never renewed."""
+    """Final: a session that has ended is never renewed."""
 
 
 @dataclass(frozen=True, slots=True)
 class TaskRecord:
-    """Who holds a task."""
+    """The holder of a task."""
 
     task: str
     state: TaskHeld
@@ -58,12 +57,13 @@ class TaskRecord:
     since_ms: int
     """Unix time at which anybody held it first: no effect of the task is older, as far as clocks are right."""
     readers: tuple[str, ...]
-    """Incarnations that have read every intent of every holder so far: `name:incarnation`. A holder lets no effect
-    leave before all of them have read its intent. For anybody else "no intent" does not mean "not posted"."""
+    """Incarnations that have read every intent of every holder so far, as `name:incarnation`. A holder sends no effect
+    before all of them have read its intent. For any other replica, "no intent" does not mean "not posted".
+    """
     doubtful: bool
-    """Some holder took over without being a reader: from then on nobody knows all intents."""
+    """A holder took over without being a reader, so no replica is known to have all intents."""
     done_ms: int = 0
-    """Unix time at which it was said to be done."""
+    """Unix time at which the task was marked done."""
 
 
 def session_key(agent: str, replica: str) -> str:
@@ -136,20 +136,30 @@ def taken(
     in_play: Iterable[Member],
     now_ms: int,
 ) -> TaskRecord:
-    """The record of a new holder, who must know that nobody else can act on the task any more.
+    """Build the record for a new holder, which must know that no other replica can still act on the task.
 
-    Nobody has held it before: whoever is in play will have read all. Otherwise only who knew all until now goes on to
-    know all; and if the new holder is none of them, nobody does.
+    For a task that was never held, every member in play becomes a reader. Otherwise only existing readers stay readers;
+    if the new holder is not one of them, there are none.
     """
-    start: tuple[str, TaskHeld, str, str, int, int, int]
-    start = (task, "held", session.session, session.journal, session.ttl_ms, epoch, 0)
     present = {reader(member) for member in in_play} | {reader(me)}
+    record = TaskRecord(
+        task=task,
+        state="held",
+        session=session.session,
+        journal=session.journal,
+        ttl_ms=session.ttl_ms,
+        epoch=epoch,
+        token=0,
+        since_ms=now_ms,
+        readers=_sorted(present),
+        doubtful=False,
+    )
     if before is None or before.state == "void":
-        return TaskRecord(*start, now_ms, _sorted(present), doubtful=False)
+        return record
     knows_all = reader(me) in before.readers or before.journal == session.journal
     doubtful = before.doubtful or not knows_all
     readers = set() if doubtful else (set(before.readers) & present) | {reader(me)}
-    return TaskRecord(*start, before.since_ms, _sorted(readers), doubtful)
+    return replace(record, since_ms=before.since_ms, readers=_sorted(readers), doubtful=doubtful)
 
 
 def amended(record: TaskRecord, revision: int, **changes: Any) -> TaskRecord:

@@ -1,22 +1,21 @@
-"""What a lock service has to be able to do for us, and how it may fail. The smallest part that all of them share.
+"""The lock service protocol and its errors: the smallest interface that all supported services share.
 
-A *register* is a key with bytes and a revision. There are two verbs: read it, and write it if its revision is still
-the one that was seen. Everything else (leases, tokens, takeover) is made of these two in `guards/lock_session.py` and
-`guards/fenced.py`, alike for every service: nothing depends on how a service expires keys, on its clock, or on what it
-does with leases when it restarts. (It is how Gray and Cheriton's leases, SOSP 1989, are kept over a register: whoever
-wants to end a lease waits its length on the own clock, and writes only if it was not renewed meanwhile.)
+A *register* is a key with a value and a revision. There are two operations: read, and compare-and-set on the revision.
+Leases, fencing tokens and takeover are built from these in `guards/lock_session.py` and `guards/fenced.py`, the same
+way for every service. Nothing depends on how a service expires keys, on its clock, or on what it does with leases when
+it restarts. (These are Gray and Cheriton's leases, SOSP 1989, over a register: to end a lease, a replica waits for its
+duration on its own clock, and writes only if it was not renewed meanwhile.)
 
-Asked of a service, and tested by `contract_suite`:
+Required of a service, and tested by `contract_suite`:
+- Of two writes that expect the same revision, at most one succeeds. An acknowledged write survives a kill and restart
+  of the service, so in-memory storage is not enough.
+- A register's revision increases with each write, even after the register was removed as too old.
+- Each call ends within `REQUEST_S`, with a result or with `LockUnreachable`.
+- A read sees every write acknowledged before it. A stale value would make an active session look expired, and its tasks
+  would be taken over. This rules out follower reads and eventually consistent reads.
 
-- of two writes that expect one revision, at most one happens, and a write that is answered stays, also if the service
-  is killed and started again (storage in memory is not enough);
-- the revision of a register grows with each write, also after it was removed as too old;
-- each call ends, with an answer or with `LockUnreachable`, within `REQUEST_S`;
-- a read finds every write that was answered before: by an older value, a session that acts would seem to be over, and
-  its tasks would be taken from it. (So no reads of followers, nor "eventually consistent" ones.)
-
-Not asked: that keys are ever removed, though each adapter asks its service to forget what was not written for
-`RETENTION_S`.
+Not required: that keys are ever removed, although each adapter asks its service to expire keys that were not written
+for `RETENTION_S`.
 """
 
 from __future__ import annotations
@@ -37,11 +36,11 @@ RETENTION_S_MIN = 3_600.0
 
 
 class LockError(ActonceError):
-    """A lock service did not do what it was asked."""
+    """A request to a lock service failed."""
 
 
 class LockConflict(LockError):
-    """Surely not written: the register has another revision than was expected."""
+    """The write certainly did not happen: the register's revision is not the expected one."""
 
     def __init__(self, key: str) -> None:
         super().__init__(f"{key} was written by somebody else meanwhile")
@@ -52,12 +51,12 @@ class LockUnreachable(LockError):
 
 
 class LockRefused(LockError):
-    """Surely not done, and will not be until somebody changes the service or its URL: the message says what."""
+    """The request certainly failed, and will keep failing until the service or its URL changes. See the message."""
 
 
 @dataclass(frozen=True, slots=True)
 class Register:
-    """What was read."""
+    """The value and revision read from a register."""
 
     value: bytes
     revision: int
@@ -65,16 +64,16 @@ class Register:
 
 
 class LockService(Protocol):
-    """One lock service as one process reaches it. All calls on one event loop; they may overlap."""
+    """A client of one lock service. All calls run on one event loop and may overlap."""
 
     where: str
-    """For people: the URL without credentials."""
+    """The URL without credentials, for messages."""
 
     async def get(self, key: str) -> Register | None:
         """The register, or None where there is none.
 
         Raises:
-            LockUnreachable, LockRefused: see there.
+            LockUnreachable, LockRefused: the read failed.
         """
         ...
 
@@ -82,10 +81,10 @@ class LockService(Protocol):
         """Write `value` if the register's revision is `expected` (0: if there is none). Returns its new revision.
 
         Raises:
-            LockConflict, LockUnreachable, LockRefused: see there.
+            LockConflict, LockUnreachable, LockRefused: the write failed, or its result is unknown.
         """
         ...
 
     async def aclose(self) -> None:
-        """Let go of connections. No call follows."""
+        """Close the connections. No call follows."""
         ...

@@ -35,5 +35,5 @@ def parse_duration_s(text: str | float) -> float:
 
 
 def trim_secret(secret: bytes) -> bytes:
-    """What counts of a file with a secret: not the line break that `openssl rand -hex` or an editor ends it with."""
+    """Strip the trailing line break that `openssl rand -hex` or an editor leaves in a secret file."""
     return secret.rstrip(b"\r\n")

@@ -1,7 +1,7 @@
-"""Who may do a task: rendezvous ownership over the views in play. Pure functions, no state, no clock.
+"""Task ownership: rendezvous hashing over the views in play. Pure functions, no state, no clock.
 
-A *view* is the set of replicas that one replica holds to be live. Replicas never agree on views by vote; instead
-each one acts only where nobody whose view is in play could act too:
+A *view* is the set of replicas that one replica considers live. Replicas never vote on views; instead each one acts
+only where no replica whose view is in play could also act:
 
 1. *In play* is the closure of my view under "and the views its members announced", lingering members included.
 2. I own a task if I rank first for it among all that are in play. The first of a set is the first of each of its
@@ -12,7 +12,8 @@ each one acts only where nobody whose view is in play could act too:
 Why no two act (A ranks before B for a task, both alive and reachable by the rules above): B acts only when A is in
 no view in play for B, so B has not heard A for suspicion + grace, or A is certainly dead. A acts only on a promise
 of B that is younger than the contact window, which is shorter; and B's promise names A. The two cannot overlap,
-and what A did before, B has read (the flush in 3) or the mesh was cut. See Thaler & Ravishankar 1998 for the rank.
+and what A did before, B has read (the flush in 3) or the mesh was partitioned. The rank is from Thaler &
+Ravishankar 1998.
 
 Not promised here: anything about a partition that outlasts suspicion + grace. There each side has an owner.
 """
@@ -40,7 +41,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """Whom one replica holds to be live. Any change is a new view with a higher number (a Lamport counter)."""
+    """The replicas that one replica considers live. Any change is a new view with a higher Lamport number."""
 
     number: int
     members: frozenset[Member]
@@ -48,7 +49,7 @@ class View:
     """Removed for silence less than a grace ago: they no longer have to answer, but still own their tasks."""
 
     def has_those_of(self, other: View) -> bool:
-        """Whether it puts the same ones in play."""
+        """Whether both views have the same members and the same lingering members."""
         return self.members == other.members and self.lingering == other.lingering
 
 
@@ -102,11 +103,11 @@ def _order(placement: Placement, task: str, member: Member) -> tuple[Preference,
 
 
 def next_epoch(view: View, known: int) -> int:
-    """The epoch of a new claim: above every known claim, and above those of earlier views, known or not.
+    """The epoch of a new claim: above every known claim, and above all claims of earlier views, known or not.
 
-    The second part is for a replica that slept with a claim still unsent: the others have moved to later views, so
-    its claim, made under an old one, cannot win when it wakes. Nor may it have the epoch of its successor's, which is
-    the fence that sinks see. So the number of the view alone is not enough: a task that was handed back has a higher
-    epoch than that, and from there both would count on by one.
+    The second condition covers a replica that was suspended with a claim still unsent. Its peers have moved to later
+    views, so the claim, made under an old view, cannot win when it wakes. The claim also must not share its successor's
+    epoch, which is the fencing token that sinks see. The view number alone is therefore not enough: a task that was
+    handed back has a higher epoch than that, and both replicas would count on by one from there.
     """
     return max(view.number * CLAIMS_OF_A_VIEW, known + 1)

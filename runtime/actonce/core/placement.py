@@ -1,11 +1,11 @@
-"""Who is preferred for a kind of task: all in turn, one for everything, the receiver, or a region. Pure functions.
+"""Placement: which replica is preferred for a task kind (spread, primary, local or region). Pure functions.
 
-A placement orders the members of a set, by what they announce of themselves; the first of them owns the task. So the
-owner under a larger set is the owner under each subset that holds it, which is all that `ownership` needs: a placement
-changes who acts, never how many.
+A placement orders a set of members by the traits they announce, and the first one owns the task. The owner under a set
+is therefore the owner under each subset that contains it, which is all that `ownership` needs: a placement changes
+which replica acts, never how many.
 
-Every replica should declare the same placement for a kind. While they differ (a rolling upgrade), a replica takes such
-a task only if it comes first by every placement that a member announced; the others' tasks of that kind wait.
+Every replica should declare the same placement for a kind. While they differ, as in a rolling upgrade, a replica takes
+a task only if it ranks first under every announced placement; the other tasks of that kind wait.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ PRIORITY_MAX = 1000
 
 @dataclass(frozen=True, slots=True)
 class Traits:
-    """What a replica says of itself, fixed for an incarnation. Part of every view that holds it."""
+    """A replica's placement attributes. They are fixed for an incarnation and part of every view that includes it."""
 
     weight: int = 1
     """Share of `spread` tasks: one with weight 2 takes twice as many as one with weight 1."""
     priority: int = 0
-    """For `primary`: the highest one takes all."""
+    """For `primary` placement: the replica with the highest priority takes all tasks."""
     region: str = ""
-    """For `region`."""
+    """The replica's region, for `region` placement."""
 
     def __post_init__(self) -> None:
         if not 1 <= self.weight <= WEIGHT_MAX:
@@ -45,7 +45,7 @@ NO_TRAITS = Traits()
 
 
 class Way(Enum):
-    """How the members are ordered."""
+    """The strategy by which members are ordered."""
 
     SPREAD = "spread"
     """Weighted rendezvous hashing (Thaler & Ravishankar 1998): each task has its own order."""
@@ -104,7 +104,7 @@ def preference(placement: Placement, task: str, name: str, traits: Traits) -> Pr
 
 
 def stands_in(placement: Placement, mine: Preference, other: Preference) -> bool:
-    """Whether we take a task only in place of that other one, and so leave it some time to come back."""
+    """Whether this replica is only a stand-in for the other one, and so gives it time to come back."""
     if placement.way is Way.PRIMARY:
         return other > mine
     return other[0] > mine[0]

@@ -1,13 +1,13 @@
-"""Every duration and limit of a replica, each with its unit and the formula it enters.
+"""The timeouts and limits of a replica.
 
-The timing follows one inequality, checked when a `Settings` is made:
+The timing must satisfy one inequality, which is checked when a `Settings` is created:
 
     contact_window_s  <  suspicion_s + grace_s
 
-A replica acts only while every member in play answered a heartbeat that it *sent* less than `contact_window_s`
-ago. A member is given up for dead only after `suspicion_s + grace_s` without a word from it. So whoever was given
-up has stopped acting before anybody else starts. Clocks need a bounded *rate*, never the right time: the two
-sides of the inequality are measured on two machines, and `clock_rate_error_max` is the slack between them.
+A replica acts only while every member in play has answered a heartbeat that it *sent* less than `contact_window_s` ago.
+A member is declared dead only after `suspicion_s + grace_s` of silence. So a replica that is declared dead has stopped
+acting before another one takes over. Clocks need a bounded *rate*, never the right time: the two sides of the
+inequality are measured on two machines, and `clock_rate_error_max` is the slack between them.
 """
 
 import math
@@ -16,57 +16,58 @@ from dataclasses import dataclass, fields
 from actonce.core.errors import ConfigError
 
 CONTACT_WINDOW_S_MAX = 3600.0
-"""A replica with a longer one could never be given up: its peers refuse it."""
+"""The longest contact window. Peers refuse a replica with a longer one, since they could never declare it dead."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """How fast a replica talks, suspects and gives up. The defaults are the `lan` preset."""
+    """Heartbeat, failure detection, retry and retention settings of a replica. The defaults are the `lan` preset."""
 
     heartbeat_s: float = 0.1
-    """Between two heartbeats to a peer. Contact needs a round trip, so `contact_window_s` holds many of them."""
+    """Interval between heartbeats to a peer. Contact needs a round trip, so `contact_window_s` spans many of them."""
 
     tick_s: float = 0.05
-    """Between two looks at the clock. Silence is counted in ticks: see `Membership.tick`."""
+    """Interval between engine ticks. Silence is counted in ticks: see `Membership.tick`."""
 
     contact_window_s: float = 1.0
-    """How old an answered heartbeat may be, dated by when it was *sent*, for us to act on it."""
+    """Maximum age of an answered heartbeat, counted from when it was *sent*, for the replica to act on it."""
 
     suspicion_s: float = 1.0
-    """Silence after which a member leaves the view; it still counts as in play for the grace."""
+    """Silence after which a member is removed from the view. It stays in play for the grace period."""
 
     grace_s: float = 0.6
-    """How long a member that left the view by silence can still stop others from taking its tasks."""
+    """How long a member that was removed for silence still keeps other replicas from taking its tasks."""
 
     clock_rate_error_max: float = 0.05
-    """The largest difference in rate between two replicas' clocks that the inequality above allows for."""
+    """The largest difference in rate between two replicas' clocks that the timing inequality allows for."""
 
     reentry_round_trips: int = 3
     """Fresh round trips before a replica that was removed for silence is a member again."""
 
     start_alone_after_s: float = 30.0
-    """A restarted replica that cannot sync with those of its last view acts alone after this long, and says so."""
+    """A restarted replica that cannot sync with the members of its last view acts alone after this long, and warns."""
 
     pulse_s: float = 1.0
-    """Between two words on links of followers, which carry heartbeats of nobody: see
-    `mesh/followers/dissemination.py`."""
+    """Interval between keepalive messages on follower links, which carry no heartbeats."""
 
     ask_again_s: float = 0.3
-    """Between two anti-entropy requests to one peer, and how long it may lag before it is asked."""
+    """Interval between anti-entropy requests to one peer, and how long a peer may lag before it is asked."""
 
     retention_s: float = 7 * 86_400.0
-    """How long an outcome is remembered at least, and its key with it, where the kind of task does not say. A task
-    submitted again within that time is the same task; after it, and `forget_after_s`, it is a new one."""
+    """Minimum time for which a task's outcome and key are kept, unless its kind sets a retention. A task submitted
+    again within this time is the same task; after it, plus `forget_after_s`, it is a new one.
+    """
 
     forget_after_s: float = 2 * 86_400.0
-    """How long a replica may be away and bring what it alone was asked for. After that it is reported as late. What is
-    done is kept for so much longer than its retention, and up to twice that."""
+    """How long a replica may be away and still deliver tasks that were submitted only to it. After that it is reported
+    as late. Finished tasks are kept this much longer than their retention, and up to twice that.
+    """
 
     slots: int = 32
-    """Handlers that run at once on this replica."""
+    """Number of handlers that run at once on this replica."""
 
     submit_timeout_s: float = 10.0
-    """How long `submit` waits for a disk and one live peer before it reports that the task is not safe."""
+    """How long `submit` waits for the disk and one live peer before it reports that the task is not safely stored."""
 
     drain_s: float = 30.0
     """How long a leaving replica waits for its running handlers."""
@@ -75,10 +76,10 @@ class Settings:
     """Base of the exponential backoff between attempts of a task or an effect, with full jitter."""
 
     retry_wait_max_s: float = 30.0
-    """Cap of that backoff."""
+    """Upper limit of the retry backoff."""
 
     quota_clock_error: float = 0.001
-    """How much faster than the provider's our clock may run: each window of a quota is stretched by this."""
+    """How much faster than the provider's clock the local clock may run. Each quota window is stretched by this."""
 
     effect_attempts_max: int = 5
     """Attempts of one effect inside one attempt of its handler, before the handler sees `EffectFailed`."""
@@ -128,8 +129,10 @@ WAN = Settings(heartbeat_s=0.3, contact_window_s=3.0, suspicion_s=3.0, grace_s=2
 LAPTOP = Settings(heartbeat_s=0.25, contact_window_s=2.0, suspicion_s=4.0, grace_s=2.0, start_alone_after_s=15.0)
 
 PRESETS = {"lan": LAN, "wan": WAN, "laptop": LAPTOP}
-"""lan: one site, failover by silence in two seconds. wan: round trips up to a second, failover in six. laptop: machines
-that sleep, come and go: suspicion is slow, and one that wakes up alone waits half as long for the others."""
+"""lan: one site, failover by silence in two seconds. wan: round trips of up to a second, failover in six. laptop:
+machines that sleep, join and leave; suspicion is slow, and a replica that wakes up alone waits half as long for its
+peers.
+"""
 
 PAYLOAD_BYTES_MAX = 131_072
 """A task's payload, its result and the body of an effect, as canonical msgpack."""

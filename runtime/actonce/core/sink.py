@@ -14,21 +14,21 @@ Gate = Callable[[], None]
 
 
 class Sink(Protocol):
-    """Does effects, and can perhaps be asked about them."""
+    """Performs effects on an external service and, if it can, looks them up by key."""
 
     dedupe_window_s: float
-    """How long it refuses a repeated key: 0 never, `math.inf` always."""
+    """How long the service rejects a repeated key: 0 for never, `math.inf` for always."""
     publish_timeout_s: float
-    """After this long no request of a replica that died can still arrive, or be under way: an "absent" found earlier
-    proves nothing, and no key is repeated earlier."""
+    """After this long, no request from a dead replica can still be in flight or in progress. A lookup that finds
+    nothing before then proves nothing, and no key is resent before then.
+    """
     can_lookup: bool
 
     async def publish(self, body: Any, key: str, fence: int, gate: Gate) -> Any:
-        """Do the effect; returns its receipt, JSON-like: anything else is remembered as None.
+        """Perform the effect and return its JSON-like receipt. Any other return value is recorded as None.
 
-        `gate` is to be called at the last moment before anything leaves, on this event loop, once for each try. What
-        it raises (GateClosed) passes through, and nothing may have been done then. `fence` is
-        that of `Context.fence`.
+        Call `gate` on this event loop at the last moment before anything is sent, once per try. If it raises
+        `GateClosed`, let that propagate and perform nothing. `fence` is the fencing token, as in `Context.fence`.
 
         Raises:
             SinkRefused, SinkUnknown: anything else that is raised counts as SinkUnknown.
@@ -36,26 +36,29 @@ class Sink(Protocol):
         ...
 
     async def lookup(self, key: str) -> Any:
-        """The receipt of an effect that was done, None when it was not. Only where `can_lookup`.
+        """Return the receipt of an effect that was performed, or None if it was not. Called only if `can_lookup`.
 
-        Raises SinkUnknown when that cannot be told now.
+        Raises SinkUnknown if that cannot be determined now.
         """
         ...
 
     async def aclose(self) -> None:
-        """Let go of connections. Called when the last replica of this program that uses the sink has ended, on its
-        event loop; all sinks together have five seconds, and an error is only reported. No publish or lookup follows,
-        unless such a replica is started again.
+        """Close the connections.
+
+        Called on its event loop when the last replica in this process that uses the sink has stopped. All sinks
+        together have five seconds, and an error is only reported. No publish or lookup follows, unless such a replica
+        is started again.
         """
         ...
 
 
 @runtime_checkable
 class Stamping(Protocol):
-    """A sink whose effects hold the time at which they were first posted: it becomes part of the recorded body, so that
-    whoever sends it again sends the same.
+    """A sink whose effects include the time of their first post.
+
+    The time becomes part of the recorded body, so that a resend from any replica is identical.
     """
 
     def stamped(self, body: Any, wall_s: float) -> Any:
-        """The body, complete. Anything that cannot be completed comes back as it is, to be refused by `publish`."""
+        """Return the body with its timestamp. Return an invalid body unchanged, for `publish` to refuse."""
         ...

@@ -1,4 +1,4 @@
-"""One question from any task of the user's loop to the engine, and its answer."""
+"""The thread bridge: calls from a task on the handler loop to the engine thread, and their replies."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from actonce.core.errors import ActonceError, ReplicaFailed
 from actonce.core.world import HandlerRunner, World
 
 Answer = TypeVar("Answer")
-ELSEWHERE = (
+WRONG_LOOP = (
     "this is another event loop than the replica's, as asyncio.run() or a run_sync() makes one: from there, "
     "call it by asyncio.run_coroutine_threadsafe(..., loop)"
 )
@@ -29,15 +29,15 @@ async def ask(
     An `ActonceError` that `call` raises is raised here. When the caller is cancelled, the answer is dropped.
 
     Args:
-        unanswered: holds this question while it is open; whoever sets an exception there ends the waiting.
+        unanswered: holds the call's future while it is pending; setting an exception on it ends the wait.
         limit_s: how long to wait. If somebody blocks the loop for longer, an answer that came meanwhile counts.
 
     Raises:
         TimeoutError: no answer within `limit_s`.
     """
     loop = asyncio.get_running_loop()
-    if loop is not runner.loop:  # which the answer would not wake
-        raise ReplicaFailed(ELSEWHERE)
+    if loop is not runner.loop:  # the reply would not wake that loop
+        raise ReplicaFailed(WRONG_LOOP)
     answered: asyncio.Future[Answer] = loop.create_future()
 
     def arrive(answer: Answer) -> None:
@@ -55,7 +55,7 @@ async def ask(
             runner.post(partial(refuse, error))
 
     timer = None
-    if limit_s is not None:  # a turn later than it is due: who blocked the loop may have kept the answer from us
+    if limit_s is not None:  # one turn late, because a blocked loop may have delayed the reply
         timer = loop.call_later(limit_s, lambda: loop.call_soon(refuse, TimeoutError()))
     if unanswered is not None:
         unanswered.add(answered)
@@ -74,7 +74,9 @@ async def ask_unless(
     unanswered: set[asyncio.Future[Any]] | None = None,
     limit_s: float | None = None,
 ) -> Answer:
-    """As `ask`, for what may take for ever: if the caller is cancelled, what `call` returned runs on the engine."""
+    """Like `ask`, for unbounded waits: if the caller is cancelled, the function that `call` returned runs on the
+    engine.
+    """
     stops: list[Callable[[], None]] = []
 
     def stop() -> None:
@@ -84,7 +86,7 @@ async def ask_unless(
     try:
         return await ask(runner, lambda reply: stops.append(call(reply)), unanswered, limit_s)
     except BaseException:
-        runner.engine(stop)  # after the question, which may be on its way still
+        runner.engine(stop)  # runs after the call, which may still be queued
         raise
 
 

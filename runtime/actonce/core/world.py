@@ -1,7 +1,7 @@
-"""The one seam between a replica and everything outside it.
+"""The interface between a replica and everything outside it.
 
-Clock, randomness, ids, timers, disk, network and the place where handlers run come in as one `World`. The engine
-asks nothing else of the machine, so that the same engine runs on real processes and in virtual time from a seed.
+Clock, randomness, ids, timers, disk, network and the handler runner come in as one `World`. The engine uses nothing
+else of the machine, so the same engine runs in real processes and in seeded virtual time.
 Everything here is called on the engine's thread unless it says otherwise.
 """
 
@@ -19,7 +19,7 @@ from actonce_transports import Transport
 
 
 def nothing(*_: object) -> None:
-    """What to call when nobody waits for the reply."""
+    """A callback that ignores its reply."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,44 +43,43 @@ RunAsync = Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any]
 
 
 class HandlerRunner(Protocol):
-    """Where handlers and sinks run. They may block for minutes: the engine never waits for them."""
+    """Runs handlers and sinks on the handler loop. They may block for minutes: the engine never waits for them."""
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
-        """The event loop over there."""
+        """The handler loop."""
         ...
 
     def start(self, job: Callable[[], Coroutine[Any, Any, None]]) -> Cancel:
-        """Run `job` over there. Engine side. Cancelling raises the backend's cancellation inside it."""
+        """Run `job` on the handler loop. Engine thread. Cancelling raises the backend's cancellation inside it."""
         ...
 
     async def plain(self, work: Callable[[RunAsync], Any]) -> Any:
-        """Run `work` in a thread, where it may block, and return what it returns. Over there.
+        """Run blocking `work` in a thread and return its result. Called on the handler loop.
 
-        `work` gets a function that runs an async function over there, blocks, and returns its result. A cancelled
-        caller leaves the thread alone: it cannot be stopped.
+        `work` gets a function that runs an async function on the handler loop, blocks, and returns its result. If the
+        caller is cancelled the thread keeps running, since it cannot be stopped.
         """
         ...
 
     def post(self, call: Callable[[], None]) -> None:
-        """Run `call` over there soon. Engine side."""
+        """Schedule `call` on the handler loop. Engine thread."""
         ...
 
     def engine(self, call: Callable[[], None]) -> None:
-        """Run `call` on the engine soon, in order. From over there; from any thread."""
+        """Schedule `call` on the engine thread, in order. Safe from any thread."""
         ...
 
 
 class Locks(Protocol):
-    """The lock service, where one is declared, seen from the engine: see `actonce.core.lock_service` for what it
-    promises.
+    """The engine's callback interface to the lock service. `actonce.core.lock_service` lists the guarantees.
 
     Each call replies once, on the engine, never from within the call, with the result or the error.
     """
 
     @property
     def where(self) -> str:
-        """For people: its URL without credentials."""
+        """The URL without credentials, for messages."""
         ...
 
     def get(self, key: str, reply: Callable[[Register | LockError | None], None]) -> None:
@@ -93,7 +92,7 @@ class Locks(Protocol):
 
 
 class World(Protocol):
-    """All that a replica may use of the outside."""
+    """The clock, randomness, disk, network and handler runner that a replica may use."""
 
     @property
     def rng(self) -> random.Random: ...
@@ -118,7 +117,7 @@ class World(Protocol):
         ...
 
     def wall(self) -> float:
-        """Unix seconds. For stamps and for people; nothing may depend on it being right. Any thread."""
+        """Unix seconds, for timestamps and display; nothing may depend on it being right. Any thread."""
         ...
 
     def new_id(self) -> str:

@@ -1,11 +1,11 @@
-"""What the user writes: an agent, its handlers and its sinks. Declarations only; nothing runs here."""
+"""The `Agent` class, on which users declare handlers, sinks and quotas. Declarations only; nothing runs here."""
 
 from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal, TypedDict, TypeVar
 
 from actonce.core.errors import ConfigError
 from actonce.core.lock_address import parse_lock_url
@@ -13,24 +13,34 @@ from actonce.core.lock_service import LockService
 from actonce.core.naming import check_name, parse_duration_s
 from actonce.core.placement import SPREAD, Placement, Way
 from actonce.core.sink import Sink
-from actonce.model.merges import Merge, Merging
+from actonce.model.merges import Merge, MergeDeclarations
 from actonce.model.quotas import CALENDAR, REQUESTS, QuotaSpec, make_quota
-from actonce.model.reclaim import RECLAIM, reclaim_rights
-from actonce.model.schedule import Missed, Overlap, Rhythm, Schedule, check_rules, read_cron, read_every
-from actonce.model.sources import Poll, Source, Sourcing, Webhook
+from actonce.model.reclaim import RECLAIM, reclaim_permits
+from actonce.model.schedule import Missed, Overlap, Recurrence, Schedule, check_rules, read_cron, read_every
+from actonce.model.sources import Poll, Source, SourceDeclarations, Webhook
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 OnDoubt = Literal["resend", "skip", "ask"]
 OnChanged = Literal["fail", "restart", "keep"]
 GuardName = Literal["available", "majority", "fenced"]
 GUARDS: tuple[GuardName, ...] = ("available", "majority", "fenced")
-Options = tuple[int, str | float | None, OnDoubt, OnChanged, str, str | float | None, GuardName]
-"""What tasks and schedules have in common: see `Agent.task`."""
 
 LEASE_S_MIN = 3.0
-"""Shorter leases of a lock service would need many renewals, and fall to a short pause."""
+"""The shortest lock service lease. A shorter one would need many renewals, and expire in a brief pause."""
 
 REGION_STAND_IN_S = 10.0
+
+
+class TaskOptions(TypedDict):
+    """The options that tasks and schedules share: see `Agent.task`."""
+
+    retries: int
+    timeout: str | float | None
+    on_doubt: OnDoubt
+    on_changed: OnChanged
+    placement: str
+    stand_in_after: str | float | None
+    guard: GuardName
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,22 +54,22 @@ class TaskSpec:
     timeout_s: float | None
     """Of one attempt."""
     on_doubt: OnDoubt
-    """When an effect may or may not have happened and its sink cannot be asked: see `Agent.task`."""
+    """The policy for an in-doubt effect whose sink has no lookup: see `Agent.task`."""
     guard: GuardName = "available"
-    """What a claim needs before it is acted under: see `Agent.task`."""
+    """The condition that a claim must meet before the replica acts on it: see `Agent.task`."""
     placement: Placement = SPREAD
     stand_in_after_s: float = 0.0
     """How long a replica that is not the first choice waits before it takes such tasks over."""
     example: object = None
     """A payload to simulate with."""
     on_changed: OnChanged = "fail"
-    """When remembered steps do not fit the handler: see `Agent.task`."""
+    """The policy for recorded steps that do not match the handler: see `Agent.task`."""
     poll: Poll | None = None
-    """Its one task never ends: whoever has it polls this source."""
+    """Set for a poll. The kind has a single task that never ends, and its owner polls this source."""
     merge: Merge | None = None
-    """Its tasks merge conflicts in memory."""
+    """Set for a merge. The kind's tasks resolve conflicts in memory."""
     retention_s: float | None = None
-    """How long its outcomes are remembered; None for what the settings say."""
+    """How long its outcomes are kept; None for `Settings.retention_s`."""
 
     @property
     def is_async(self) -> bool:
@@ -68,7 +78,15 @@ class TaskSpec:
         return any(map(inspect.iscoroutinefunction, (handler, type(handler).__call__)))
 
 
-_RECLAIM_SPEC = TaskSpec(RECLAIM, reclaim_rights, 1_000, None, "skip", guard="majority", on_changed="keep")
+_RECLAIM_SPEC = TaskSpec(
+    kind=RECLAIM,
+    handler=reclaim_permits,
+    retries=1_000,
+    timeout_s=None,
+    on_doubt="skip",
+    guard="majority",
+    on_changed="keep",
+)
 
 
 def _check_handler(kind: str, handler: Callable[..., Any]) -> None:
@@ -85,12 +103,12 @@ def _check_handler(kind: str, handler: Callable[..., Any]) -> None:
     except TypeError as error:
         raise ConfigError(f"{handler!r} cannot handle {kind!r}: called with ctx and payload: {error}") from None
     except (ValueError, NameError, AttributeError):
-        pass  # of a builtin, which does not tell; or Python 3.14 looks for what only type checkers import
+        pass  # a builtin without a signature, or Python 3.14 evaluates a name that only type checkers import
 
 
 @dataclass(slots=True)
-class Agent(Sourcing, Merging):
-    """One identity, run by any number of replicas. Every replica should run the same declarations."""
+class Agent(SourceDeclarations, MergeDeclarations):
+    """The declarations of one agent, which any number of replicas run. Every replica should run the same ones."""
 
     name: str
     tasks: dict[str, TaskSpec] = field(default_factory=dict)
@@ -102,7 +120,7 @@ class Agent(Sourcing, Merging):
     merges: dict[str, Merge] = field(default_factory=dict)
     quotas: dict[str, QuotaSpec] = field(default_factory=dict)
     locks: str | LockService | None = field(default=None, repr=False)
-    """The lock service of fenced kinds, as a URL or ready-made: see `lock`."""
+    """The lock service for fenced kinds, as a URL or an instance: see `lock`."""
 
     def __post_init__(self) -> None:
         check_name("an agent", self.name)
@@ -124,37 +142,48 @@ class Agent(Sourcing, Merging):
         """Register the decorated function as the handler of `kind`.
 
         The handler is called with a `Context` and the payload; what it returns is the task's result. It may be
-        async, or a plain function, which runs in a worker thread and gets a `SyncContext`.
+        async, or a sync function, which runs in a worker thread and gets a `SyncContext`.
 
         Args:
             retries: attempts after the first, counted over all replicas.
-            timeout: of one attempt: seconds, or text such as "90s", "2m", "1h"; None for no limit.
-            on_doubt: an effect was under way when its replica stopped, and nobody knows whether it happened. A sink
-                that can look up a key is always asked. Otherwise "resend" sends it again if the sink still refuses
-                repeated keys (its `dedupe_window_s`), and skips it if not; "skip" never sends again; "ask" does as
-                "resend", but where that would skip it, the handler waits until a person has looked and said what
-                to do (`actonce doubts`). Either way it is listed as a doubt.
-            on_changed: the handler runs again, and the names and order of its steps are not those that are remembered,
-                as after an update of its code. "fail" gives the task up, and its outcome says which step; "restart"
-                forgets its steps and runs all of them again (effects that were made are still not made again);
-                "keep" uses whatever is remembered under a name, wherever it stands now.
-            placement: who takes the tasks: "spread" over all replicas; "primary", the replica with the highest
-                --priority takes all, the others stand by; "local", whoever received it, so that the same key submitted
-                on two replicas is two tasks; "region=NAME", replicas started with --region NAME first.
-            stand_in_after: how long others wait, after the replica or the region of a "primary", "local" or "region"
-                kind is gone, before they take its tasks: on top of the time that it takes to notice. Default: 0, and
-                "10s" for regions.
+            timeout: limit for one attempt: seconds, or text such as "90s", "2m", "1h"; None for no limit.
+            on_doubt: what to do with an in-doubt effect: one that was in flight when its replica stopped, so that it
+                may or may not have happened. A sink that can look up a key is always asked. Otherwise "resend" sends it
+                again if the sink still rejects repeated keys (its `dedupe_window_s`), and skips it if not; "skip" never
+                sends again; "ask" is like "resend", but instead of skipping, the handler waits until an operator
+                resolves the effect (`actonce doubts`). In every case the effect is listed as in doubt.
+            on_changed: what to do if the handler runs again and the names or order of its steps differ from the
+                recorded ones, as after a code update. "fail" fails the task, and its outcome names the step; "restart"
+                discards the recorded steps and runs all of them again (effects already performed are still not
+                repeated); "keep" uses the result recorded under each name, wherever that step now comes.
+            placement: which replica takes the tasks. "spread": all replicas share them. "primary": the replica with the
+                highest --priority takes all, and the others stand by. "local": the replica that received the task, so
+                the same key submitted on two replicas is two tasks. "region=NAME": replicas started with --region NAME
+                come first.
+            stand_in_after: how long other replicas wait before they take over a "primary", "local" or "region" kind
+                whose replica or region is gone, in addition to the time to detect that. Default: 0, and "10s" for
+                regions.
             example: a payload that `actonce simulate` submits.
             guard: what happens in a partition that outlasts the takeover grace. "available": each side acts, once.
-                "majority": only a side that holds a majority of the roster acts (`actonce roster`); the other waits.
-                "fenced": only a side that the lock service gave the task to acts (`Agent.lock`); the other waits.
-            retention: how long the outcome of a task is remembered, and its key, as "1h" or "30d"; 7 days by default.
-                Whoever submits the key again within that time gets that outcome; later it is a new task.
+                "majority": only a side with a majority of the roster acts (`actonce roster`); the other waits.
+                "fenced": only the side to which the lock service gave the task acts (`Agent.lock`); the other waits.
+            retention: how long a task's outcome and key are kept, such as "1h" or "30d"; 7 days by default. Submitting
+                the key again within that time returns that outcome; later it creates a new task.
         """
         check_name("a kind of task", kind)
-        options = (retries, timeout, on_doubt, on_changed, placement, stand_in_after, guard)
         retention_s = None if retention is None else parse_duration_s(retention)
-        return self._task(kind, *options, example=example, retention_s=retention_s)
+        return self._task(
+            kind=kind,
+            retries=retries,
+            timeout=timeout,
+            on_doubt=on_doubt,
+            on_changed=on_changed,
+            placement=placement,
+            stand_in_after=stand_in_after,
+            guard=guard,
+            example=example,
+            retention_s=retention_s,
+        )
 
     def _task(
         self,
@@ -168,7 +197,7 @@ class Agent(Sourcing, Merging):
         guard: GuardName,
         **more: Any,
     ) -> Callable[[Handler], Handler]:
-        """`more`: fields of `TaskSpec`, as they are."""
+        """Check the options and return the registering decorator. `more` holds further fields of `TaskSpec`."""
         if kind in self.tasks:
             raise ConfigError(f"two handlers for {kind!r}: {self.tasks[kind].handler.__name__} is already registered")
         if type(retries) is not int or retries < 0:
@@ -190,7 +219,16 @@ class Agent(Sourcing, Merging):
         def register(handler: Handler) -> Handler:
             _check_handler(kind, handler)
             self.tasks[kind] = TaskSpec(
-                *(kind, handler, retries, timeout_s, on_doubt, guard, placed, wait_s), on_changed=on_changed, **more
+                kind=kind,
+                handler=handler,
+                retries=retries,
+                timeout_s=timeout_s,
+                on_doubt=on_doubt,
+                guard=guard,
+                placement=placed,
+                stand_in_after_s=wait_s,
+                on_changed=on_changed,
+                **more,
             )
             return handler
 
@@ -212,24 +250,32 @@ class Agent(Sourcing, Merging):
         stand_in_after: str | float | None = None,
         guard: GuardName = "available",
     ) -> Callable[[Handler], Handler]:
-        """Run the decorated function at the times of a cron line, each of them once, whatever replicas there are.
+        """Run the decorated function once for each occurrence of a cron line, however many replicas there are.
 
-        The handler is called with a `Context` and ``{"slot": "2026-11-21T09:00:00Z"}``: the time that it stands for, in
-        UTC. Its task is called ``cron:{name}:{slot}``.
+        The handler is called with a `Context` and ``{"slot": "2026-11-21T09:00:00Z"}``, the scheduled time in UTC. The
+        task id is ``cron:{name}:{slot}``.
 
         Args:
             line: five fields, or six with the seconds first; or @hourly, @daily, @weekly, @monthly, @yearly.
-            name: of the schedule; that of the function by default. A new name is a new schedule.
-            tz: the zone whose local time the line speaks of.
-            missed: slots whose time passed while no replica was up, by more than a minute: "skip" them, do the newest
-                "once", or "all" of them, of which there are at most 100.
-            overlap: a slot comes while an earlier one is not over: "skip" it, "queue" it behind that one, or "allow"
-                both at once.
-            retries, timeout, on_doubt, on_changed, placement, stand_in_after, guard: as for `task`, but not "local":
-                nobody receives a slot.
+            name: the schedule's name; the function's name by default. A new name is a new schedule.
+            tz: the time zone in which the line is read.
+            missed: what to do with occurrences that passed, by more than a minute, while no replica was up: "skip"
+                them, run the newest "once", or run "all" of them, up to 100.
+            overlap: what to do with an occurrence while an earlier one is unfinished: "skip" it, "queue" it behind that
+                one, or "allow" both at once.
+            retries, timeout, on_doubt, on_changed, placement, stand_in_after, guard: as for `task`, except for "local"
+                placement, since no replica receives an occurrence.
         """
         check_rules(missed, overlap, placement)
-        options = (retries, timeout, on_doubt, on_changed, placement, stand_in_after, guard)
+        options = TaskOptions(
+            retries=retries,
+            timeout=timeout,
+            on_doubt=on_doubt,
+            on_changed=on_changed,
+            placement=placement,
+            stand_in_after=stand_in_after,
+            guard=guard,
+        )
         return self._schedule(read_cron(line, tz), name, missed, overlap, options)
 
     def every(
@@ -247,23 +293,31 @@ class Agent(Sourcing, Merging):
         stand_in_after: str | float | None = None,
         guard: GuardName = "available",
     ) -> Callable[[Handler], Handler]:
-        """As `cron`, every `period` (whole seconds, as 30 or "5m"), at its multiples since 1970."""
+        """Like `cron`, at every multiple of `period` since 1970. The period is whole seconds, such as 30 or "5m"."""
         check_rules(missed, overlap, placement)
-        options = (retries, timeout, on_doubt, on_changed, placement, stand_in_after, guard)
+        options = TaskOptions(
+            retries=retries,
+            timeout=timeout,
+            on_doubt=on_doubt,
+            on_changed=on_changed,
+            placement=placement,
+            stand_in_after=stand_in_after,
+            guard=guard,
+        )
         return self._schedule(read_every(parse_duration_s(period), period), name, missed, overlap, options)
 
     def _schedule(
         self,
-        rhythm: Rhythm,
+        rhythm: Recurrence,
         name: str | None,
         missed: Missed,
         overlap: Overlap,
-        options: Options,
+        options: TaskOptions,
     ) -> Callable[[Handler], Handler]:
         def register(handler: Handler) -> Handler:
             made = Schedule(name if name is not None else handler.__name__, rhythm, missed, overlap)
             check_name("a schedule", made.name)
-            self._task(made.kind, *options)(handler)
+            self._task(made.kind, **options)(handler)
             self.schedules[made.name] = made
             return handler
 
@@ -293,26 +347,27 @@ class Agent(Sourcing, Merging):
         reclaim: str | float | None = None,
         **units: int | tuple[int, str | float],
     ) -> QuotaSpec:
-        """Let all replicas together use no more than this, as `async with ctx.quota(name, ...)` in handlers.
+        """Declare a limit that all replicas share. Handlers use it as `async with ctx.quota(name, ...)`.
 
-        Rights are divided among the replicas and moved to where they are needed; none is ever made, so that no split,
-        crash or join lets the total exceed the limit. See `limits` for what renews them.
+        Permits are divided among the replicas and moved to where they are needed. None is ever created, so no
+        partition, crash or join lets the total exceed the limit. `actonce.model.quotas` describes how they renew.
 
         Args:
-            limit: requests; each `ctx.quota` takes one.
-            per: a duration ("1m", 0.5), in any interval of which the limit holds; or "day", "week", "month": budgets
-                that are renewed at midnight in `zone`, survive restarts, and raise alarms at 80 and 100 percent.
-            burst: so many requests at once at most, as from a token bucket of this size.
-            adaptive: halve the limit when the provider answers 429, and let a tenth of it come back in each window.
-            flight: how long a request whose answer never came may still arrive at the provider.
-            reclaim: a majority of the roster (`actonce roster`) takes the rights of a replica that it has not heard of
-                for so long. The price: a replica out of touch with a majority for so long uses none, so that the side
-                of a minority stops; and a call must leave within `flight` of getting its turn. None: rights of a
-                dead replica wait for its return, and every side keeps what it holds.
+            limit: the number of requests; each `ctx.quota` takes one.
+            per: a duration ("1m", 0.5), where the limit holds in every interval of that length; or "day", "week" or
+                "month" for a budget that renews at midnight in `zone`, survives restarts, and raises alarms at 80 and
+                100 percent.
+            burst: the most requests at once, as from a token bucket of this size.
+            adaptive: halve the limit when the provider answers 429, and restore a tenth of it in each window.
+            flight: how long an unanswered request may still take to reach the provider.
+            reclaim: a majority of the roster (`actonce roster`) reclaims the permits of a replica that has been silent
+                for this long. In return, a replica that is out of contact with a majority for this long uses no
+                permits, so the minority side stops; and a call must be sent within `flight` of getting its permit.
+                None: a dead replica's permits wait for its return, and every side keeps what it holds.
             units: further limits, all acquired together: tokens=90_000, or cents=(5_000, "day").
 
         Raises:
-            ConfigError: not a limit, no such window.
+            ConfigError: a limit or a window is invalid.
         """
         check_name("a quota", name)
         if name in self.quotas:
@@ -337,7 +392,7 @@ class Agent(Sourcing, Merging):
         return spec
 
     def lock(self, service: str | LockService) -> None:
-        """Declare the lock service that decides about fenced kinds, the same for all replicas.
+        """Declare the lock service for fenced kinds. It must be the same for all replicas.
 
         Args:
             service: a URL, `nats://host:4222/bucket` or `etcd://host:2379/prefix` (see `actonce.core.lock_address` for
@@ -349,19 +404,23 @@ class Agent(Sourcing, Merging):
 
     @property
     def is_fenced(self) -> bool:
-        """Whether a lock service is needed."""
+        """Whether any task kind is fenced, so that a lock service is needed."""
         return any(spec.guard == "fenced" for spec in self.tasks.values())
 
     @property
     def lease_s(self) -> float:
-        """How long a lease at the lock service lasts. The gate needs more of it left than a publish may take, and a
-        third of it may be used up when it is renewed."""
+        """The duration of a lease at the lock service.
+
+        The gate needs more of it left than a publish may take, and a third of it may have passed at each renewal.
+        """
         return max(LEASE_S_MIN, 2 * max((sink.publish_timeout_s for sink in self.sinks.values()), default=0.0))
 
     def check(self) -> None:
-        """
+        """Check the declarations against each other.
+
+
         Raises:
-            ConfigError: the declarations do not go together.
+            ConfigError: they are inconsistent.
         """
         self._check_sources()
         if self.is_fenced and self.locks is None:

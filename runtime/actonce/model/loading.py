@@ -1,4 +1,4 @@
-"""From `MODULE:AGENT` or `path/file.py:AGENT` on the command line to the agent, with a sentence for all that fails."""
+"""Loads the agent named by `MODULE:AGENT` or `path/file.py:AGENT`, with a one-sentence error for each failure."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def load_agent(target: str, copy: str = "") -> Agent:
     """Import what `target` names. The current folder, or the file's, is looked in first, as by `python`.
 
     Args:
-        copy: run a file anew, under a name that ends with this: then it has state of its own, as in another process.
+        copy: import the file again under a name with this suffix, so that it has its own state, as in another process.
 
     Raises:
         ConfigError: there is no such module, file or agent, or importing it failed; the message says which and where.
@@ -43,7 +43,7 @@ def _agents_of(module: ModuleType) -> str:
 def _import_module(name: str) -> ModuleType:
     if not all(part.isidentifier() for part in name.split(".")):
         raise ConfigError(f"{name!r} is not the name of a module; a file is written with its .py")
-    _look_in(Path.cwd())
+    _add_to_path(Path.cwd())
     try:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:
@@ -59,7 +59,7 @@ def _import_module(name: str) -> ModuleType:
 def _import_file(path: Path, copy: str) -> ModuleType:
     if not path.is_file():
         raise ConfigError(f"there is no file {path}")
-    _look_in(path.resolve().parent)
+    _add_to_path(path.resolve().parent)
     name = path.stem + copy
     spec = importlib.util.spec_from_file_location(name, path)
     assert spec is not None
@@ -74,7 +74,7 @@ def _import_file(path: Path, copy: str) -> ModuleType:
     return module
 
 
-def _look_in(folder: Path) -> None:
+def _add_to_path(folder: Path) -> None:
     if str(folder) not in sys.path:
         sys.path.insert(0, str(folder))
 
@@ -82,13 +82,13 @@ def _look_in(folder: Path) -> None:
 def _failed(where: str, error: BaseException) -> ConfigError:
     if isinstance(error, SyntaxError):
         return ConfigError(f"{error.filename or where}, line {error.lineno}: {error.msg}")
-    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if _is_theirs(frame.filename)]
+    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if _is_user_code(frame.filename)]
     place = f"{frames[-1].filename}, line {frames[-1].lineno}" if frames else where
     what = str(error) if isinstance(error, ActonceError) else f"{type(error).__name__}: {error}"
     return ConfigError(f"{place}: {' '.join(what.split())}")
 
 
-def _is_theirs(filename: str) -> bool:
-    """Neither ours, nor generated, nor the import system's: a line that the user can do something about."""
+def _is_user_code(filename: str) -> bool:
+    """Whether this is user code: not Actonce's, not generated, and not the import system's."""
     ours = str(Path(__file__).resolve().parent.parent) + os.sep
     return not filename.startswith(("<", ours)) and filename != importlib.__file__

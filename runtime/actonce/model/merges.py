@@ -1,4 +1,4 @@
-"""Functions that merge what was written at the same time, as the user declares them. Declarations only."""
+"""Declarations of merge functions, which resolve concurrent writes to memory."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ class Merge:
 
     @property
     def kind(self) -> str:
-        """Of its tasks, one for each conflict."""
+        """The kind of its tasks, one for each conflict."""
         return f"merge:{self.name}"
 
     def takes(self, name: str) -> bool:
-        """Whether it is for what is remembered under this name."""
+        """Whether the merge applies to this name in memory."""
         return fnmatchcase(name, self.pattern)
 
 
-class Merging:
+class MergeDeclarations:
     """The part of an `Agent` that declares merges."""
 
     __slots__ = ()
@@ -55,19 +55,19 @@ class Merging:
     ) -> Callable[[Function], Function]:
         """Call the decorated `merge(ctx, conflict)` once for each conflict in registers whose name fits `pattern`.
 
-        A conflict are two or more different values, of a register or of a field of a map, whose writers had not seen
-        each other: see `Conflict`. What the function returns replaces the values that it was shown, and no other: what
-        was written meanwhile stays beside it, as the next conflict. It may be async, or a plain function, which runs in
-        a worker thread. It is a task like any other, named after the place and the writes in conflict: one replica
-        claims it, a survivor runs it again, and what it returns counts once, with the task's outcome.
+        A conflict is two or more different values of a register, or of a map field, whose writers had not seen each
+        other's writes: see `Conflict`. The function's result replaces only the values that it was given; a value
+        written meanwhile stays beside it, as the next conflict. The function may be async, or sync and run in a worker
+        thread. Each merge is an ordinary task, named after the location and the conflicting writes: one replica claims
+        it, a survivor runs it again, and its result is applied once, with the task's outcome.
 
-        Not guaranteed: that it runs once where the replicas are cut off from each other for longer than the takeover
-        grace, or have read different parts of the writes: then two merged values are a conflict of their own, which is
-        merged in turn. So let it be commutative: what it returns should depend on the values, not on their order.
+        Not guaranteed: that it runs only once if replicas are partitioned for longer than the takeover grace, or have
+        read different subsets of the writes. The two merged values are then a new conflict, which is merged in turn. So
+        make the function commutative: its result should depend on the values, not on their order.
 
         Args:
-            pattern: such as "mood" or "profile/*", as in `fnmatch`; of several that fit, the first that was declared.
-            name: of the merge, "merge:NAME" being the kind of its tasks; that of the function by default.
+            pattern: an `fnmatch` pattern such as "mood" or "profile/*". If several match, the first declared applies.
+            name: the merge's name; the function's name by default. Its tasks have the kind "merge:NAME".
             retries, timeout, placement, stand_in_after, guard: as for `task`, but not "local". When the last attempt
                 fails, the conflict stays as it is, and the task is listed by `actonce dead list`.
         """
@@ -84,8 +84,17 @@ class Merging:
                 if named == other.name or pattern == other.pattern:
                     what = f"merge {named!r}" if named == other.name else f"a merge of {pattern!r}"
                     raise ConfigError(f"{what} is declared twice: give one of them another name and pattern")
-            options = (retries, timeout, "skip", "keep", placement, stand_in_after, guard)
-            self._task(made.kind, *options, merge=made)(function)
+            self._task(
+                kind=made.kind,
+                retries=retries,
+                timeout=timeout,
+                on_doubt="skip",
+                on_changed="keep",
+                placement=placement,
+                stand_in_after=stand_in_after,
+                guard=guard,
+                merge=made,
+            )(function)
             self.merges[named] = made
             return function
 

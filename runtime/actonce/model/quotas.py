@@ -1,9 +1,9 @@
-"""Declared limits: what `Agent.quota` takes, checked, as one `Resource` for each unit. Pure.
+"""Quota declarations: the arguments of `Agent.quota`, checked and turned into one `Resource` per unit. Pure.
 
-A resource renews its rights in one of two ways. *Sliding*: a right that was used comes back one window after the
-response, counted on its holder's own clock; then no interval of that length, wherever it begins, sees more uses than
-there are rights, so that it is safe with a provider that counts in sliding windows, in fixed ones, or with a bucket of
-that size. *Calendar*: all rights come back at the next midnight (Monday, first of the month) of a time zone.
+A resource renews its permits in one of two ways. *Sliding*: a used permit comes back one window after the response, on
+its holder's own clock. No interval of that length then sees more uses than there are permits, which is safe whether the
+provider counts in sliding windows, in fixed windows, or with a bucket of that size. *Calendar*: all permits come back
+at the next midnight (Monday, first of the month) of a time zone.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ BURST = ".burst"
 """Ends the name of the second resource that a burst limit stands for."""
 
 LIMIT_MAX = 2**40
-"""A gift tells of all that its giver ever gave to that holder, and no count may pass `COUNT_MAX`, 2**53-1."""
+"""A transfer records the running total from its giver to its receiver, and no count may pass `COUNT_MAX`, 2**53-1."""
 
 SHARE_WRITE_S = 10.0
-"""Rights are reserved in blocks so large that a busy replica reserves about one in this time."""
+"""Permits are reserved in blocks large enough that a busy replica reserves about one block in this time."""
 BLOCKS_MAX = 100
-"""... and no smaller than this part of the limit, which is what a crash may cost of a budget."""
+"""A block is at least the limit divided by this number, which is what a crash may cost of a budget."""
 
 MARGIN_S = 0.001
-"""Added to each window, for what rounds."""
+"""Added to each window to cover rounding."""
 
 ALARMS = (80, 100)
 """Percent of a calendar budget at which an alarm is raised."""
@@ -51,7 +51,7 @@ class Resource:
 
     @property
     def block(self) -> int:
-        """How many rights are reserved at once: all of them for short windows, some for long ones."""
+        """How many permits are reserved at once: all of them for short windows, some for long ones."""
         smallest = -(-self.limit // BLOCKS_MAX)
         if self.calendar:
             return smallest
@@ -71,10 +71,10 @@ class Resource:
                 return local.year * 12 + local.month - 1
 
     def free_at(self, used_by: float, clock_error: float, period: int, ends_at: float) -> float:
-        """When a right is free again whose use ends at `used_by` at the latest: a time on the same clock.
+        """When a permit whose use ends by `used_by` is free again, on the same clock.
 
-        For a calendar resource a period, `period` being the one that ends at `ends_at`: whoever has not heard yet that
-        the next one began may have used the right in that one already.
+        For a calendar resource the result is a period, where `period` is the one that ends at `ends_at`. A replica that
+        has not yet learned that the next period began may already have used the permit in it.
         """
         if self.calendar:
             return period + (2.0 if used_by >= ends_at else 1.0)
@@ -84,7 +84,8 @@ class Resource:
         """Unix time at which the calendar unit of `wall_s` ends."""
         zone = ZoneInfo(self.zone)
         day = datetime.fromtimestamp(wall_s, zone).replace(hour=0, minute=0, second=0, microsecond=0)
-        period, now = self.period(wall_s), day
+        period = self.period(wall_s)
+        now = day
         while self.period(now.timestamp()) == period:
             now = (now + timedelta(days=1)).replace(hour=0)
         return now.timestamp()
@@ -97,11 +98,11 @@ class QuotaSpec:
     name: str
     resources: tuple[Resource, ...]
     adaptive: bool = False
-    """Whether the limits are lowered when the provider complains."""
+    """Whether the limits are lowered when the provider answers 429."""
     flight_s: float = 10.0
     """How long a request whose answer never came may still arrive at the provider."""
     reclaim_s: float | None = None
-    """The lease of rights: a majority takes those of a replica that it has not heard of for so long. None: never."""
+    """The lease on permits: a majority reclaims those of a replica that is silent for this long. None: never."""
 
     @property
     def units(self) -> dict[str, int]:
@@ -110,7 +111,7 @@ class QuotaSpec:
 
     @property
     def window_s(self) -> float:
-        """The shortest window: how fast things move here. That of a burst limit is made up, and says nothing of it."""
+        """The shortest window, which sets the pace of the quota. A burst limit's window is synthetic and is ignored."""
         return min(one.window_s for one in self.resources if not one.unit.endswith(BURST))
 
     def amounts(self, asked: Mapping[str, int]) -> tuple[int, ...]:

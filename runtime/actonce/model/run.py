@@ -1,8 +1,8 @@
-"""A task that runs here, and the gate that its effects must pass.
+"""A running task attempt, and the gate that its effects must pass.
 
-These two records are shared between the engine and the hands. The engine writes them, but for what a handler is doing
-and what it wrote to memory; the hands read single attributes (atomic in CPython, and a stale read is as old as the
-instruction before it).
+The engine thread and the handler loop share these two records. The engine writes them, except for a handler's current
+activity and its memory writes. The handler loop reads single attributes, which is atomic in CPython; a stale read is no
+older than the previous instruction.
 """
 
 from __future__ import annotations
@@ -31,26 +31,26 @@ class Run:
     claimed_at: float
     """When, on our clock, the claim was made. Whoever had the task before had stopped acting by then."""
     fence: int = 0
-    """What its effects show to sinks; the epoch, unless the guard has numbers of its own."""
+    """The fencing token that sinks see: the epoch, unless the guard has its own tokens."""
     until: float = math.inf
     """On our clock: until when the guard of its kind lets effects leave."""
     last_attempt: int = 1
     """The attempt after which a failure is the outcome."""
     reopened: bool = False
-    """Somebody ordered that it be tried again."""
+    """An operator asked for a retry."""
     revoked: bool = False
-    """Somebody else has the task: no further effect may leave."""
+    """Another replica has the task: no further effect may be sent."""
     job: Cancel | None = None
     doing: set[str] = field(default_factory=set)
-    """Its steps and posts that are under way. The hands write it; the engine only looks how many there are."""
+    """Its steps and posts in progress. The handler loop writes the set; the engine reads only its size."""
     backoff_until: float = -math.inf
-    """On our clock: until when a sink for which it waits asked to be left alone. Written as `doing`."""
+    """On our clock: the end of the backoff that a sink it waits for asked for. Written by the handler loop."""
     writes: list[Write] = field(default_factory=list)
-    """What its handler wrote to memory: it counts if the attempt succeeds. Until then only the hands touch it."""
+    """Its handler's memory writes, applied if the attempt succeeds. Until then only the handler loop touches them."""
 
 
 class Gate:
-    """Whether an effect may leave this moment. Engine writes, any thread asks."""
+    """Decides whether an effect may be sent right now. The engine writes it; any thread may read it."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
@@ -59,20 +59,20 @@ class Gate:
         self.shut = False
         """The replica has stopped acting for good."""
         self.halted = False
-        """Ordered to stop at once: see `tasks/control.py`."""
+        """An emergency stop is in force: see `tasks/control.py`."""
         self.halted_kinds: frozenset[str] = frozenset()
         """The same for these kinds of task."""
         self._passing: dict[object, Run] = {}
 
     def is_open(self, run: Run) -> bool:
-        """Whether the claim still wins, contact is fresh, and nobody ordered to stop at once."""
+        """Whether the claim still wins, contact is fresh, and no emergency stop applies."""
         ordered = self.halted or run.spec.kind in self.halted_kinds
         return not run.revoked and not self.shut and not ordered and self._now() < min(self.until, run.until)
 
     def enter(self, effect: object, run: Run) -> None:
-        """An effect is about to leave; it is under way until `arrived`.
+        """Register an effect that is about to be sent; it is in flight until `arrived`.
 
-        It is counted before it is checked. So whoever shuts the gate and counts then has counted all that passed.
+        It is counted before it is checked, so a caller that shuts the gate and then counts sees all that passed.
 
         Raises:
             GateClosed: the effect must not leave.
@@ -81,7 +81,7 @@ class Gate:
         self.check(run)
 
     def arrived(self, effect: object) -> None:
-        """Nothing of it leaves any more: the sink has answered, or was given up."""
+        """End an effect's flight: the sink has answered, or the request was abandoned."""
         self._passing.pop(effect, None)
 
     def passing(self) -> list[Run]:

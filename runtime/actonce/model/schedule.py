@@ -1,4 +1,4 @@
-"""When a schedule is due: its slots, as whole unix seconds. Pure.
+"""The occurrences of a schedule ("slots" in the API), as whole Unix seconds. Pure.
 
 A cron line is read by `cronsim`, in the local time of a zone. Over a change of the clocks it follows Debian's cron: a
 line with fixed hours fires once for each local time, also for one that comes twice, and for one that never comes at the
@@ -34,15 +34,15 @@ LINE_CHARS_MAX = 200
 YEAR_S = 366 * 86_400
 
 
-class Rhythm(Protocol):
-    """The slots of a schedule."""
+class Recurrence(Protocol):
+    """The rule that gives a schedule's occurrences."""
 
     def slots(self, after: int) -> Iterator[int]:
         """All slots later than `after`, in order, without end."""
         ...
 
     def describe(self) -> str:
-        """For people. Another text stands for other slots."""
+        """A readable description. Different descriptions mean different occurrences."""
         ...
 
 
@@ -54,7 +54,7 @@ class Cron:
     zone: ZoneInfo
 
     def slots(self, after: int) -> Iterator[int]:
-        """See `Rhythm`."""
+        """See `Recurrence`."""
         begin = datetime.fromtimestamp(after - 60, UTC).astimezone(self.zone)
         seconds = sorted(CronSim(self.line, begin).seconds)
         # Minute by minute, also where there are seconds: `cronsim` follows Debian's cron with five fields only.
@@ -65,34 +65,34 @@ class Cron:
                     yield slot
 
     def describe(self) -> str:
-        """See `Rhythm`."""
+        """See `Recurrence`."""
         return f"{self.line} ({self.zone.key})"
 
 
 @dataclass(frozen=True, slots=True)
 class Every:
-    """Every so many seconds, counted from 1970."""
+    """A fixed period in seconds, counted from 1970."""
 
     period_s: int
 
     def slots(self, after: int) -> Iterator[int]:
-        """See `Rhythm`."""
+        """See `Recurrence`."""
         slot = after - after % self.period_s
         while True:
             slot += self.period_s
             yield slot
 
     def describe(self) -> str:
-        """See `Rhythm`."""
+        """See `Recurrence`."""
         return f"every {self.period_s} s"
 
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """A schedule of an agent; its slots are tasks of kind `kind`."""
+    """A schedule of an agent. Its occurrences are tasks of kind `kind`."""
 
     name: str
-    rhythm: Rhythm
+    rhythm: Recurrence
     missed: Missed
     overlap: Overlap
 

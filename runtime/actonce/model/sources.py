@@ -1,4 +1,4 @@
-"""Where work comes from, as the user declares it: listeners, polls, webhooks. Declarations only; nothing runs here."""
+"""Declarations of task sources: listeners, polls and webhooks. Nothing runs here."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ PATH_CHARS_MAX = 100
 POLLER = "poll:"
 """Begins the kind, and the id, of each task that polls."""
 ATTEMPTS = 2**40
-"""Of the task that polls: it never fails for good."""
+"""Retries of a polling task: in effect it never fails permanently."""
 
 
 def check_path(path: str) -> None:
@@ -40,19 +40,19 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class Poll:
-    """A function that one replica at a time calls again and again with the cursor that it returned last."""
+    """A function that one replica at a time calls repeatedly, with the cursor that it last returned."""
 
     name: str
     function: Callable[..., Any]
     kind: str
-    """Of the tasks that items become, where they do not say."""
+    """The default task kind of its items."""
     period_s: float
     timeout_s: float
     """Of one call."""
 
     @property
     def task(self) -> str:
-        """The task that never ends: whoever has its claim, polls. Also the name of its kind."""
+        """The id and kind of the endless task whose owner polls."""
         return POLLER + self.name
 
 
@@ -67,26 +67,26 @@ class Webhook:
 
 
 class Item(NamedTuple):
-    """Something that a poll found: a task to be. A tuple of its parts serves as well."""
+    """An item found by a poll, which becomes a task. A plain tuple of the same fields works too."""
 
     key: str
-    """The id that the outside gave it: equal kind and key are one task, however often they are found."""
+    """The item's external id. Items with equal kind and key are one task, however often they are found."""
     payload: Any
     """JSON-like."""
     kind: str | None = None
 
 
 class Polled(NamedTuple):
-    """What a poll returns. A tuple of its parts serves as well."""
+    """The result of a poll. A plain tuple of the same fields works too."""
 
     items: Sequence[Item | tuple[str, Any] | tuple[str, Any, str | None]]
     cursor: Any
-    """Where the next call goes on. Opaque; always of the same type. None only as long as there is none."""
+    """Where the next call continues. Opaque, and always of the same type. None only until there is a first cursor."""
     more: bool = False
-    """Call again at once: there is more where this came from."""
+    """More items are available: call again at once."""
 
 
-class Sourcing:
+class SourceDeclarations:
     """The part of an `Agent` that declares sources."""
 
     __slots__ = ()
@@ -105,11 +105,10 @@ class Sourcing:
     def source(self, *, name: str | None = None) -> Callable[[Function], Function]: ...
 
     def source(self, listen: Any = None, *, name: str | None = None) -> Any:
-        """Run the decorated `async def listen(ctx)` on every replica; it submits what it hears: `ctx.submit(...)`.
+        """Run the decorated `async def listen(ctx)` on every replica. It submits messages with `ctx.submit(...)`.
 
-        As `@agent.source`, or `@agent.source(name="room")`; the name is that of the function by default. Each replica
-        hears each message, and equal keys are one task. See `SourceContext`; `features/sources/listeners.py` restarts
-        it.
+        Use it as `@agent.source` or `@agent.source(name="room")`; the name defaults to the function's. Every replica
+        receives every message, and equal keys are one task. A listener that fails is restarted. See `SourceContext`.
         """
 
         def register(listen: Function) -> Function:
@@ -135,25 +134,35 @@ class Sourcing:
     ) -> Callable[[Function], Function]:
         """Call the decorated `poll(ctx, cursor)` every `period`, on one replica at a time; the others stand by.
 
-        It returns `(items, cursor)`: see `Polled`. Items become tasks; once these are on disk and read by every replica
-        in play, the cursor is remembered, and with that the next call begins, on whichever replica. The first call gets
-        None. One that raises, or returns what cannot be stored, changes nothing: it is repeated with a growing pause.
+        It returns `(items, cursor)`: see `Polled`. Items become tasks. Once those are on disk and read by every replica
+        in play, the cursor is stored, and the next call, on any replica, starts from it. The first call gets None. A
+        call that raises, or returns something that cannot be stored, changes nothing and is retried with backoff.
 
         Args:
-            kind: of the tasks that items become, where they do not say; "local" placement is not for them.
-            name: of the source; that of the function by default. A new name begins without a cursor.
-            timeout: of one call.
+            kind: the task kind of items that name none. It cannot have "local" placement.
+            name: the source's name; the function's name by default. A new name starts without a cursor.
+            timeout: limit for one call.
             placement, stand_in_after, guard: which replica polls: as for `task`, but not "local". With "majority", the
                 minority side of a partition does not poll.
         """
         if placement == "local":
             raise ConfigError("placement='local': nobody receives a poll; use 'spread' or 'primary'")
-        period_s, timeout_s = parse_duration_s(period), parse_duration_s(timeout)
+        period_s = parse_duration_s(period)
+        timeout_s = parse_duration_s(timeout)
 
         def register(function: Function) -> Function:
             made = Poll(self._name_source(function, name), function, kind, period_s, timeout_s)
-            options = (ATTEMPTS, None, "resend", "keep", placement, stand_in_after, guard)
-            self._task(made.task, *options, poll=made)(function)
+            self._task(
+                kind=made.task,
+                retries=ATTEMPTS,
+                timeout=None,
+                on_doubt="resend",
+                on_changed="keep",
+                placement=placement,
+                stand_in_after=stand_in_after,
+                guard=guard,
+                poll=made,
+            )(function)
             self.polls[made.name] = made
             return function
 

@@ -12,7 +12,7 @@ Context = tuple[tuple[str, int], ...]
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """Write `value` (packed; empty: take away) to a place, over what was `seen` there. A new item has no `member`."""
+    """Write packed `value` (empty to delete) over the writes `seen` at that location. A new item has no `member`."""
 
     shape: str
     name: str

@@ -1,1 +1,1 @@
-"""Where effects go, and the tests that each sink has to pass."""
+"""The built-in sinks, and the contract tests that every sink must pass."""

@@ -1,13 +1,13 @@
-"""The contract of sinks, as tests that every sink must pass. Also for sinks of third parties:
+"""Contract tests that every sink must pass, including third-party sinks:
 
     class TestMine(SinkContract):
         @pytest.fixture
         def bench(self) -> Iterator[SinkBench]:
             yield MyBench()
 
-A `SinkBench` runs a service and does to it what a test needs. What a sink declares, it must keep: if it says that it
-can be asked, it is asked; if it says that it refuses repeated keys, they are repeated. pytest is imported here and in
-the contract of lock services, and nowhere else in the package.
+A `SinkBench` runs a service and injects the faults that a test needs. A sink is held to what it declares: lookups are
+tested if it has them, and repeated keys if it deduplicates. Only this module and the lock service contract import
+pytest.
 """
 
 from __future__ import annotations
@@ -32,35 +32,35 @@ KEYS = (
 
 
 class SinkBench(Protocol):
-    """One service behind sinks, fresh, on this machine."""
+    """A fresh local instance of the service behind a sink."""
 
     def body(self, number: int) -> Json:
-        """Something that the service takes; another one for each number."""
+        """Return a body that the service accepts, different for each number."""
         ...
 
     def run(self, test: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """In a fresh event loop, with the service running."""
+        """Run `test` in a fresh event loop, with the service running."""
         ...
 
     def sink(self, timeout_s: float = 10.0) -> Sink:
-        """As another process reaches the service; it gives up after so long."""
+        """Return a new sink for the service, as another process would have, with this timeout."""
         ...
 
     def done(self) -> Sequence[tuple[str, Json]]:
-        """(what tells effects apart, body) of all that was carried out so far, each time that it was."""
+        """Return (identifier, body) for every effect performed so far, duplicates included."""
         ...
 
     def hang(self) -> None:
-        """From now on the service takes requests and answers none."""
+        """Make the service accept requests and never answer them."""
         ...
 
     def stop(self) -> None:
-        """From now on nobody is there."""
+        """Stop the service, so that connections fail."""
         ...
 
 
 class SinkContract:
-    """Subclass it as `Test...` and give it a fixture `bench`."""
+    """The sink contract tests. Subclass it as `Test...` and provide a `bench` fixture."""
 
     @pytest.fixture
     def bench(self) -> SinkBench:
@@ -132,13 +132,14 @@ class SinkContract:
         bench.run(test)
 
     def test_a_repeated_key_is_refused_if_that_is_declared(self, bench: SinkBench) -> None:
-        """By whomever, also at once; and each gets the same receipt."""
+        """This holds across sinks and for concurrent sends, and each sender gets the same receipt."""
 
         async def test() -> None:
             async with _Using(bench) as first, _Using(bench) as second:
                 if not first.dedupe_window_s:
                     return
-                body, receipts = _stamped(first, bench.body(0)), list[Json]()
+                body = _stamped(first, bench.body(0))
+                receipts = list[Json]()
 
                 async def publish(sink: Sink) -> None:
                     for _ in range(2):
@@ -168,7 +169,7 @@ class SinkContract:
         bench.run(test)
 
     def test_no_answer_is_no_refusal(self, bench: SinkBench) -> None:
-        """Within the declared time; and nothing is made up."""
+        """A timeout raises SinkUnknown within the declared time."""
 
         async def test() -> None:
             async with _Using(bench, timeout_s=0.3) as sink:
@@ -204,7 +205,7 @@ class SinkContract:
 
 
 class _Using:
-    """A sink that is closed in the end; twice, which must do no harm."""
+    """Provides a sink and closes it twice at the end, which must be harmless."""
 
     def __init__(self, bench: SinkBench, timeout_s: float = 10.0) -> None:
         self._sink = bench.sink(timeout_s)

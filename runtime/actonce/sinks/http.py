@@ -1,11 +1,11 @@
-"""Effects as HTTP requests, each with the same `Idempotency-Key` however often and by whomever it is sent.
+"""The HTTP sink. An effect has the same `Idempotency-Key` however often, and from whichever replica, it is sent.
 
 The header is that of draft-ietf-httpapi-idempotency-key-header-07; `Actonce-Fence` carries the fence of the task (the
 epoch of the claim, or the token of a lock service), so that a sink which remembers the highest it saw can refuse an
 older one.
 
-What decides between "surely not done" and "perhaps done" is whether the body had begun to leave: a server cannot act
-on a request whose body it never got, and a JSON body is never empty.
+A failed request is certainly not performed if its body had not started to be sent, and in doubt otherwise: a server
+cannot act on a request whose body it never got, and a JSON body is never empty.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from actonce.sinks.http_stream import GateTransport
 from actonce_crdt import CrdtError, Json, pack_value
 
 RECEIPT_BYTES_MAX = 40_000
-"""Of an answer. A longer one is cut, and kept as text. Stored, it may take three times as much: `PAYLOAD_BYTES_MAX`."""
+"""A longer response is truncated and kept as text. Stored, it may take three times as much: `PAYLOAD_BYTES_MAX`."""
 
 RETRY_AFTER_S_MAX = 86_400.0
 """A sink that asks for a longer wait is asked again after this one."""
@@ -45,15 +45,16 @@ class HttpSink:
     """POSTs each effect as JSON to one URL.
 
     Args:
-        url: where effects go.
-        lookup_url: where the receipt of a key can be asked for, as `https://a.example/posts?key={key}`: 200 means done,
-            and its body is the receipt; 404, or an empty list, means not done. Without one a doubt cannot be looked up.
-            Keys have slashes: as a part of the path they would not be found by many web frameworks, whose 404 then
-            makes a double.
-        headers: sent with each request, as an `Authorization`.
-        timeout_s: of one whole publish or lookup, connecting included.
-        dedupe_window_s: how long the other side refuses a repeated key; 0 never, `math.inf` always.
-        quote_key: send the key as a structured field, `"key"` with its quotes, as the draft says; False sends it bare.
+        url: the URL to post to.
+        lookup_url: a URL that returns the receipt for a key, such as `https://a.example/posts?key={key}`. 200 means
+            performed, and the body is the receipt; 404 or an empty list means not performed. Without it, an in-doubt
+            effect cannot be looked up. Put the key in the query: keys contain slashes, so many web frameworks would
+            answer 404 for one in the path, which causes a duplicate.
+        headers: sent with each request, such as `Authorization`.
+        timeout_s: limit for one whole publish or lookup, including the connection.
+        dedupe_window_s: how long the server rejects a repeated key: 0 for never, `math.inf` for always.
+        quote_key: send the key as a structured field, `"key"` with its quotes, as the IETF draft says; False sends it
+            bare.
 
     Characters of a key that the header cannot carry, and `%`, are percent-encoded; lookups ask for the same form.
     """
@@ -68,7 +69,8 @@ class HttpSink:
         dedupe_window_s: float = 0.0,
         quote_key: bool = True,
     ) -> None:
-        self._url, self.url = checked_url(url), place(url)
+        self._url = checked_url(url)
+        self.url = origin(url)
         if lookup_url is not None and "{key}" not in lookup_url:
             raise ConfigError(f"lookup_url {lookup_url!r} has no {{key}} in it")
         self.lookup_url = None if lookup_url is None else checked_url(lookup_url)
@@ -83,16 +85,16 @@ class HttpSink:
         self._client: httpx.AsyncClient | None = None
 
     async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
-        """Send `body`; the answer of a 2xx is the receipt: its JSON, or its text where it is none. Never None.
+        """Send `body`. The receipt is the JSON of a 2xx response, or its text if it is not JSON; never None.
 
-        `gate` runs when the connection stands, before the first byte, and again just before the body, without which no
-        server can act. What it raises passes through.
+        `gate` runs once connected, before the first byte, and again just before the body, without which no server can
+        act. Whatever it raises propagates.
 
         Raises:
-            SinkRefused: surely not done. Permanent for a 3xx or 4xx, but for 408, 425, 429, and a 403 that says when to
-                come again.
-            SinkUnknown: perhaps done: 302 and 303 (the answer is elsewhere), 409 (the key is being worked on), 5xx, an
-                answer cut short, or none.
+            SinkRefused: certainly not performed. Permanent for a 3xx or 4xx, except 408, 425, 429, and a 403 that says
+                when to retry.
+            SinkUnknown: perhaps performed: 302 and 303 (the result is elsewhere), 409 (the key is in progress), 5xx, a
+                truncated response, or none.
         """
         try:
             content = json.dumps(body, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
@@ -101,17 +103,17 @@ class HttpSink:
         headers = {
             **self._headers,
             "Content-Type": "application/json",
-            "Idempotency-Key": f'"{escaped(self._wire_key(key))}"' if self._quote_key else self._wire_key(key),
+            "Idempotency-Key": f'"{escape_key(self._wire_key(key))}"' if self._quote_key else self._wire_key(key),
             "Actonce-Fence": str(fence),
         }
-        sending = Sending(gate)
+        sending = SendTracker(gate)
         try:
             with anyio.fail_after(self.publish_timeout_s):
                 status, answered, answer = await self._send(sending, headers, content)
         except (httpx.TransportError, TimeoutError) as error:
-            reason = f"POST {self.url}: {described(error)}"
+            reason = f"POST {self.url}: {describe_error(error)}"
             raise SinkUnknown(reason) if sending.body_began else SinkRefused(reason) from None
-        return judged(f"POST {self.url}", status, answered, answer)
+        return interpret_response(f"POST {self.url}", status, answered, answer)
 
     async def lookup(self, key: str) -> Json | None:
         """The receipt of the first request with this key, or None when the sink never had one.
@@ -124,27 +126,28 @@ class HttpSink:
         try:
             with anyio.fail_after(self.publish_timeout_s):
                 async with self._one_client().stream("GET", url, headers=self._headers) as response:
-                    answer = await limited(response)
+                    answer = await read_limited(response)
         except (httpx.TransportError, TimeoutError) as error:
-            raise SinkUnknown(f"GET {place(url)}: {described(error)}") from None
+            raise SinkUnknown(f"GET {origin(url)}: {describe_error(error)}") from None
         if response.status_code == httpx.codes.NOT_FOUND:
             return None
         if response.status_code != httpx.codes.OK:
-            raise SinkUnknown(f"GET {place(url)}: {response.status_code} {response.reason_phrase}")
+            raise SinkUnknown(f"GET {origin(url)}: {response.status_code} {response.reason_phrase}")
         found = receipt_of(answer)
         return None if found == [] else found  # a search answers 200, whatever it found
 
     async def aclose(self) -> None:
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             await client.aclose()
 
-    async def _send(self, sending: Sending, headers: dict[str, str], content: bytes) -> Answer:
+    async def _send(self, sending: SendTracker, headers: dict[str, str], content: bytes) -> Answer:
         async def attempt(client: httpx.AsyncClient) -> Answer:
             extensions = {"trace": sending.trace}
             request = client.stream("POST", self._url, headers=headers, content=content, extensions=extensions)
             async with request as response:
-                return response.status_code, response.headers, await limited(response)
+                return response.status_code, response.headers, await read_limited(response)
 
         return await sending.sent(self._one_client(), self._new_client, attempt)
 
@@ -162,7 +165,7 @@ class HttpSink:
         return httpx.AsyncClient(timeout=self.publish_timeout_s, transport=transport, event_hooks={"request": [mask]})
 
 
-class Sending:
+class SendTracker:
     """Follows one publish through httpx's trace hook (https://www.encode.io/httpcore/extensions/#trace)."""
 
     def __init__(self, gate: Callable[[], None]) -> None:
@@ -181,7 +184,7 @@ class Sending:
             self.reused = True
             return await attempt(kept)
         except httpx.TransportError:
-            # A kept connection may have died unseen. A second try is no double if at most headers can have left.
+            # A pooled connection may have died unnoticed. A retry is no duplicate if at most headers were sent.
             if self.body_began or not self.reused:
                 raise
         self.reused = True
@@ -196,7 +199,7 @@ class Sending:
             self.body_began = event == BODY_BEGINS
 
 
-def judged(what: str, status: int, headers: Mapping[str, str], answer: bytes) -> Json:
+def interpret_response(what: str, status: int, headers: Mapping[str, str], answer: bytes) -> Json:
     """The receipt, or the error that the status stands for (RFC 9110, RFC 6585, RFC 8470, the draft's section 2.7)."""
     if 200 <= status < 300:
         return receipt_of(answer)
@@ -210,16 +213,17 @@ def judged(what: str, status: int, headers: Mapping[str, str], answer: bytes) ->
 
 
 def retry_after(headers: Mapping[str, str]) -> float | None:
-    """Seconds. A date counts from the answer's own `Date`, so that no clock of ours is asked."""
+    """The delay in seconds. A date counts from the response's own `Date`, so the local clock is not used."""
     value = headers.get("Retry-After", "").strip()
     if re.fullmatch(r"[0-9]+(\.[0-9]+)?", value):  # some send parts of seconds
         return min(float(value), RETRY_AFTER_S_MAX)
-    until, now = http_date(value), http_date(headers.get("Date", ""))
+    until = http_date(value)
+    now = http_date(headers.get("Date", ""))
     wait_s = (until - now).total_seconds() if until is not None and now is not None else reset_s(headers)
     return None if wait_s is None else min(max(wait_s, 0.0), RETRY_AFTER_S_MAX)
 
 
-async def limited(response: httpx.Response) -> bytes:
+async def read_limited(response: httpx.Response) -> bytes:
     """At most one byte more than RECEIPT_BYTES_MAX of the answer."""
     answer = bytearray()
     async for chunk in response.aiter_raw(RECEIPT_BYTES_MAX):
@@ -242,11 +246,11 @@ def receipt_of(answer: bytes) -> Json:
     return text if receipt is None else receipt
 
 
-def described(error: Exception) -> str:
+def describe_error(error: Exception) -> str:
     return f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
 
 
-def escaped(key: str) -> str:
+def escape_key(key: str) -> str:
     """The inside of a string of RFC 9651, section 4.1.6."""
     return key.replace("\\", "\\\\").replace('"', '\\"')
 
@@ -261,13 +265,13 @@ def checked_url(url: str) -> str:
     return url
 
 
-def place(url: str) -> str:
-    """For people, without the rest: where a chat service gives out URLs to post to, their path is the secret."""
+def origin(url: str) -> str:
+    """The scheme and host only, for messages: the path of a chat service's webhook URL is a secret."""
     parsed = httpx.URL(url)
     return f"{parsed.scheme}://{parsed.netloc.decode()}"
 
 
 async def mask(request: httpx.Request) -> None:
-    """httpx logs the URL of each request, and programs that log all that there is are common: see `place`."""
+    """Hide the path from httpx's request log, which many programs enable: see `origin`."""
     request.extensions.setdefault("target", request.url.raw_path)
-    request.url = httpx.URL(place(str(request.url)))
+    request.url = httpx.URL(origin(str(request.url)))

@@ -22,7 +22,7 @@ import httpcore
 import httpx
 
 CONNECTIONS_MAX = 100
-KEPT_S = 1.0
+KEEPALIVE_S = 1.0
 """Less than servers keep an idle connection: many do for 5 s, some for 2 s."""
 READ_AHEAD_BYTES = 65_536
 NEXT_ADDRESS_S = 0.25
@@ -33,15 +33,15 @@ class GateTransport(httpx.AsyncBaseTransport):
     """An httpx transport; connects directly, without proxies.
 
     Args:
-        keeps: connections for further requests. A server may end one just when the next request is on its way, of which
-            nobody knows then whether it was done: False where that cannot be settled.
+        keeps: reuse connections. A server may close one just as the next request is sent, which leaves that request in
+            doubt. Pass False if the sink cannot resolve that.
     """
 
     def __init__(self, *, keeps: bool = True) -> None:
         self._pool = httpcore.AsyncConnectionPool(
             max_connections=CONNECTIONS_MAX,
             max_keepalive_connections=None if keeps else 0,
-            keepalive_expiry=KEPT_S,
+            keepalive_expiry=KEEPALIVE_S,
             network_backend=_Backend(),
         )
 
@@ -71,7 +71,7 @@ class GateTransport(httpx.AsyncBaseTransport):
 
 
 class _Body(httpx.AsyncByteStream):
-    """The body of an answer."""
+    """The body of a response."""
 
     def __init__(self, response: httpcore.Response) -> None:
         self._response = response
@@ -104,7 +104,8 @@ class _Stream(httpcore.AsyncNetworkStream):
     """One connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._reader, self._writer = reader, writer
+        self._reader = reader
+        self._writer = writer
 
     async def read(self, max_bytes: int, timeout: float | None = None) -> bytes:
         with _network_errors(httpcore.ReadTimeout, httpcore.ReadError):

@@ -1,7 +1,7 @@
-"""Effects as Nostr events (NIP-01): signed, and named by the hash of their content.
+"""The Nostr sink (NIP-01). Effects are signed events, identified by the hash of their content.
 
-Whoever sends an effect again sends the same event, byte for byte but for the signature: its time is recorded with the
-intent (`stamped`), its tags hold a digest of the effect's key. So a relay refuses it as a duplicate, for ever, and
+A resend from any replica is the same event, byte for byte except for the signature: its time is recorded with the
+intent (`stamped`), and its tags hold a digest of the effect's key. So a relay always rejects it as a duplicate, and
 readers see one event whichever relays it came through.
 """
 
@@ -26,21 +26,22 @@ from actonce_crdt import Json
 ANSWER_BYTES_MAX = 65_536
 CLOSE_S = 1.0
 """For the end of a connection whose answer has come."""
-FOR_A_WHILE = ("rate-limited", "error")
-"""Prefixes of a relay's "no" that time may change."""
+TEMPORARY_PREFIXES = ("rate-limited", "error")
+"""Prefixes of a relay's rejections that are temporary."""
 _CONTROL = re.compile(r"[\x00-\x07\x0b\x0e-\x1f]")
 _KEY_DIGEST_BYTES = 16
 
 
 class NostrSink:
-    """Sends each effect as one event to one relay; several relays are a `Failover(..., one_store=True)`, for an event
-    is the same at all of them.
+    """Sends each effect as one event to one relay.
+
+    For several relays use `Failover(..., one_store=True)`, since an event is the same on all of them.
 
     Args:
-        relay: its address, ws:// or wss://.
-        secret_key: of the agent, 64 hex digits. The same on all replicas.
-        kind: of events whose body does not say; 1 is a short note.
-        timeout_s: of one whole publish, connecting included.
+        relay: the relay's address, ws:// or wss://.
+        secret_key: the agent's key, as 64 hex digits. The same on all replicas.
+        kind: the default event kind; 1 is a short note.
+        timeout_s: limit for one whole publish, including the connection.
 
     A body is a text, or `{"content": text, "kind": number, "tags": [[text, ...], ...], "created_at": unix seconds}` of
     which only the content is needed. Each publish takes a connection of its own. Needs `actonce[nostr]`.
@@ -60,7 +61,9 @@ class NostrSink:
             raise ConfigError(f"{relay!r} is not the address of a relay: {error}") from None
         if not re.fullmatch("[0-9a-fA-F]{64}", secret_key):
             raise ConfigError("the secret key of a NostrSink is 64 hex digits (an nsec must be decoded first)")
-        self.url, self.publish_timeout_s, self._kind = relay, timeout_s, kind
+        self.url = relay
+        self.publish_timeout_s = timeout_s
+        self._kind = kind
         try:
             self._secret = PrivateKey(bytes.fromhex(secret_key))
         except ValueError:
@@ -73,13 +76,13 @@ class NostrSink:
         return {"created_at": int(wall_s), **made} if isinstance(made, dict) else made
 
     async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
-        """Send it; the receipt is `{"id": ..., "relay": ...}`, also if the relay had the event already.
+        """Send the event. The receipt is `{"id": ..., "relay": ...}`, even if the relay already had it.
 
-        `gate` runs when the connection stands, right before the event leaves.
+        `gate` runs once connected, right before the event is sent.
 
         Raises:
-            SinkRefused: not taken. Permanent, but for a relay that is not there, is busy or broken.
-            SinkUnknown: the event had left, and no answer of the relay came.
+            SinkRefused: not accepted. Permanent unless the relay is unreachable, rate-limited or failing.
+            SinkUnknown: the event was sent, and the relay did not answer.
         """
         event = self.event(body, key)
         sent = False
@@ -100,11 +103,11 @@ class NostrSink:
             raise SinkUnknown(reason) if sent else SinkRefused(reason) from None
         prefix = why.partition(":")[0].strip()
         if not accepted and prefix != "duplicate":
-            raise SinkRefused(f"{self.url}: {why[:200]}", permanent=prefix not in FOR_A_WHILE)
+            raise SinkRefused(f"{self.url}: {why[:200]}", permanent=prefix not in TEMPORARY_PREFIXES)
         return {"id": event["id"], "relay": self.url}
 
     async def lookup(self, key: str) -> Json | None:
-        """It cannot be asked by key; it need not be, as it refuses what it has."""
+        """Always raises SinkUnknown. A relay has no lookup by key, and needs none, since it rejects duplicates."""
         raise SinkUnknown(f"{self.url} cannot be asked for an effect by its key")
 
     async def aclose(self) -> None:
@@ -114,7 +117,7 @@ class NostrSink:
         """The signed event.
 
         Raises:
-            SinkRefused: for good; the body is none that an event can be made of.
+            SinkRefused: permanent; the body is not a valid event.
         """
         content, kind, tags, at = self._parts(body)
         digest = hashlib.blake2b(key.encode(errors="surrogatepass"), digest_size=_KEY_DIGEST_BYTES).hexdigest()

@@ -24,13 +24,14 @@ T = TypeVar("T")
 
 
 class CallableSink:
-    """Calls `fn(body, key)`, a coroutine function, or a plain one in a worker thread; what it returns is the receipt,
-    JSON-like, such as the id of a message.
+    """Performs each effect by calling `fn(body, key)`, an async function or a sync one run in a worker thread.
 
-    `lookup(key)`, if there is one, likewise; it returns None, or False, for "not done". An exception of `fn` other than
-    `SinkRefused` counts as `SinkUnknown`: it may have been raised after the act, which by default is not repeated. So
-    does running for longer than `publish_timeout_s`; a plain function cannot be stopped, and goes on in its
-    thread then.
+    Its JSON-like result, such as a message id, is the receipt. The optional `lookup(key)` is called the same way, and
+    returns None or False for "not performed".
+
+    Any exception from `fn` other than `SinkRefused` counts as `SinkUnknown`, because it may have been raised after the
+    effect happened; by default the effect is then not repeated. So does running longer than `publish_timeout_s`. A sync
+    function cannot be stopped, and keeps running in its thread.
     """
 
     def __init__(
@@ -43,7 +44,7 @@ class CallableSink:
     ) -> None:
         """
         Raises:
-            ConfigError: it can never be called: each effect would be a doubt, and missing.
+            ConfigError: a function has the wrong signature, which would leave every effect in doubt and unperformed.
         """
         check_call(fn, "body", "key")
         if lookup is not None:
@@ -55,18 +56,18 @@ class CallableSink:
         self._lookup = lookup
 
     async def publish(self, body: Json, key: str, fence: int, gate: Gate) -> Json:
-        return await self._called(partial(self._fn, body, key), gate)
+        return await self._call(partial(self._fn, body, key), gate)
 
     async def lookup(self, key: str) -> Json | None:
         if self._lookup is None:
             raise SinkUnknown("this sink cannot be asked")
-        found = await self._called(partial(self._lookup, key), no_gate)
+        found = await self._call(partial(self._lookup, key), no_gate)
         return None if found is False else found
 
     async def aclose(self) -> None:
         pass
 
-    async def _called(self, call: Callable[[], Any], gate: Gate) -> Json:
+    async def _call(self, call: Callable[[], Any], gate: Gate) -> Json:
         try:
             with anyio.fail_after(self.publish_timeout_s) as scope:
                 if inspect.iscoroutinefunction(call):
@@ -85,11 +86,11 @@ class CallableSink:
 
 
 class FileSink:
-    """Appends each effect to a file, as one line of JSON `{"key", "fence", "body"}`, synced to the disk; a key once.
+    """Appends each effect to a file as one JSON line, `{"key", "fence", "body"}`, synced to disk, once per key.
 
-    Replicas on one host may share the file, on a local disk: it is locked while a line is written. A line that a crash
-    tore is no effect; the next one begins on a line of its own. The keys of the file are kept in memory: some 150 bytes
-    each.
+    Replicas on one host may share the file on a local disk: it is locked while a line is written. A line torn by a
+    crash does not count as an effect, and the next one starts on a new line. The file's keys are kept in memory, at
+    about 150 bytes each.
     """
 
     dedupe_window_s = math.inf
@@ -107,15 +108,15 @@ class FileSink:
             line = json.dumps({"key": key, "fence": fence, "body": body}, allow_nan=False).encode() + b"\n"
         except (TypeError, ValueError) as error:
             raise SinkRefused(f"the body cannot be written as JSON: {error}", permanent=True) from None
-        return await self._in_time(gate, partial(self._append, key, line))
+        return await self._run_with_timeout(gate, partial(self._append, key, line))
 
     async def lookup(self, key: str) -> Json | None:
-        return await self._in_time(no_gate, partial(self._find, key))
+        return await self._run_with_timeout(no_gate, partial(self._find, key))
 
     async def aclose(self) -> None:
         pass
 
-    async def _in_time(self, gate: Gate, call: Callable[[], T]) -> T:
+    async def _run_with_timeout(self, gate: Gate, call: Callable[[], T]) -> T:
         try:
             with anyio.fail_after(self.publish_timeout_s):
                 return await in_worker(gate, call)
@@ -136,7 +137,8 @@ class FileSink:
                 return {"offset": known}
             offset = os.fstat(file).st_size
             if offset and os.pread(file, 1, offset - 1) != b"\n":  # the torn line of a process that died
-                line, offset = b"\n" + line, offset + 1
+                line = b"\n" + line
+                offset = offset + 1
             written = os.write(file, line)
             os.fsync(file)
         except OSError as error:
@@ -166,7 +168,9 @@ class FileSink:
         """Read what was appended since, line by line; all of it, if it is another file now. The lock is held."""
         found = os.fstat(file)
         if (found.st_dev, found.st_ino) != self._inode or found.st_size < self._read_to:
-            self._offsets, self._read_to, self._inode = {}, 0, (found.st_dev, found.st_ino)
+            self._offsets = {}
+            self._read_to = 0
+            self._inode = (found.st_dev, found.st_ino)
         with os.fdopen(file, "rb", closefd=False) as lines:
             lines.seek(self._read_to)
             for line in lines:
@@ -196,7 +200,7 @@ def check_call(fn: Callable[..., Any], *names: str) -> None:
     except TypeError as error:
         raise ConfigError(f"{fn!r} cannot be a sink's: called with {' and '.join(names)}: {error}") from None
     except (ValueError, NameError, AttributeError):
-        pass  # of a builtin, which does not tell; or Python 3.14 looks for what only type checkers import
+        pass  # a builtin without a signature, or Python 3.14 evaluates a name that only type checkers import
 
 
 async def in_worker(gate: Gate, call: Callable[[], T]) -> T:
@@ -207,9 +211,9 @@ async def in_worker(gate: Gate, call: Callable[[], T]) -> T:
         anyio.from_thread.run_sync(gate)
         return call()
 
-    # None of the threads of the program, which may all wait for what this belongs to.
+    # Use a separate limiter: the program's own threads may all be waiting for this effect.
     return await anyio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1))
 
 
 def no_gate() -> None:
-    """For what changes nothing."""
+    """The gate for read-only calls, which always passes."""

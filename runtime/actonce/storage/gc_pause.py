@@ -1,4 +1,4 @@
-"""Keeps Python's garbage collector from running while much is taken in at once.
+"""Pauses Python's garbage collector during a large load.
 
 Python looks at its young containers whenever there are 700 more of them, and at all of them whenever these have grown
 by a quarter. A large difference, or a journal, becomes hundreds of thousands of containers, none of which is garbage

@@ -1,13 +1,14 @@
-"""What of a journal may be believed, and what a replica starts from when not all of it may. Pure.
+"""Decides which rows of a journal are intact, and what a replica starts from if some are not. Pure.
 
-A journal whose last rows were still on their way to the disk when its process ended has lost nothing: nobody was told
-of them. Anything else that is missing was *durable*: others may have acted on it, and we may have promised what we do
-not remember. Then the replica does not go on with that journal. It takes what is readable into a new one, with a new
-id (so that a voter that forgot its grants is another voter, and a holder of rights that forgot what it spent another
-holder) and without a view (so that it settles on the word of a replica that remembers, never on its own).
+A journal whose last rows had not reached the disk when its process ended has lost nothing, since they were never
+acknowledged. Any other missing row was *durable*: peers may have acted on it, and the replica may have made promises
+that it no longer knows of. The replica then abandons that journal and copies the readable rows into a new one. The new
+journal has a new id, so that a voter that lost its grants is a different voter, and a permit holder that lost its
+spending is a different holder. It has no view, so that the replica catches up from a peer that has the data, never on
+its own.
 
-Not promised: that everything is found. The checksums have no key, and a disk that was rolled back as a whole, with its
-mark, is a consistent journal; what others know of us shows that (`Ledger.forgotten`).
+Not promised: that all damage is found. The checksums have no key, and a disk that was rolled back as a whole, with its
+high-water mark, is a consistent journal. Only the peers' knowledge of this replica reveals that (`Ledger.forgotten`).
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ NAMED_MAX = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
-    """A row as it lies on the disk; `sum` is the checksum that stands beside it."""
+class StoredRow:
+    """A row as read from disk, with its stored checksum `sum`."""
 
     seq: int
     row: Row
@@ -37,24 +38,24 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """`rows` are those that are as they were written, in order. `lost` says what is not, or is empty."""
+    """The intact `rows` of a journal, in order. `lost` describes the others, or is empty."""
 
     rows: tuple[Row, ...]
     lost: str
 
 
-def is_sound(found: Found) -> bool:
+def is_intact(found: StoredRow) -> bool:
     """Whether a row is as it was written, in the place where it was written."""
     return found.sum == checksum(found.seq, found.row.kind, found.row.data)
 
 
-def judge(image: Sequence[Found], durable: int) -> Verdict:
-    """What of these rows, in order, may be believed; rows up to `durable` are known to have been on the disk.
+def verify_rows(image: Sequence[StoredRow], durable: int) -> Verdict:
+    """Find the intact rows and the lost ones. Rows up to `durable` are known to have been on disk.
 
     Args:
-        durable: the largest seq that the head of the journal, or its mark, vouches for.
+        durable: the largest seq recorded in the journal's head or its high-water mark.
     """
-    sound = [found for found in image if is_sound(found)]
+    sound = [found for found in image if is_intact(found)]
     last = max([durable, *(found.seq for found in image)], default=0)
     replaced = max((found.seq for found in sound if found.row.kind == SNAPSHOT), default=1)
     there = Ranges.of([(2, replaced), *((found.seq, found.seq + 1) for found in sound)])
@@ -74,12 +75,13 @@ def name_rows(missing: Ranges) -> str:
     return f"row{'' if text.isdigit() else 's'} {text}"
 
 
-def believable(updates: Iterable[bytes]) -> list[bytes]:
-    """Those updates, in order, that a document takes one after the other.
+def applicable_updates(updates: Iterable[bytes]) -> list[bytes]:
+    """The updates that a document accepts when they are applied in order.
 
-    What builds on a lost row does not; if others have it, it comes back from them.
+    An update that depends on a lost row is dropped; if peers have it, it comes back from them.
     """
-    document, taken = Document("recovery", 1), []
+    document = Document("recovery", 1)
+    taken = []
     for update in updates:
         try:
             document.integrate(update)
@@ -103,14 +105,15 @@ def only_own(updates: Iterable[bytes], replica: str) -> bool:
 def salvaged(rows: Iterable[Row]) -> list[Row]:
     """The rows with which a new journal begins, in place of one that holds only these: updates, and no view."""
     rows = list(rows)
-    updates = believable(row.data for row in rows if row.kind in (UPDATE, SNAPSHOT))
-    texts = believable_texts(row.data for row in rows if row.kind == TEXT)
+    updates = applicable_updates(row.data for row in rows if row.kind in (UPDATE, SNAPSHOT))
+    texts = applicable_texts(row.data for row in rows if row.kind == TEXT)
     return [*(Row(UPDATE, update) for update in updates), *(Row(TEXT, text) for text in texts)]
 
 
-def believable_texts(rows: Iterable[bytes]) -> list[bytes]:
-    """As `believable`, of the texts' document."""
-    document, taken = TextDocument(1), []
+def applicable_texts(rows: Iterable[bytes]) -> list[bytes]:
+    """As `applicable_updates`, of the texts' document."""
+    document = TextDocument(1)
+    taken = []
     for row in rows:
         try:
             document.take(document.parse(row))

@@ -111,17 +111,17 @@ async def test_what_cannot_be_closed_is_reported_and_nothing_else(
 async def test_a_disk_that_is_slow_at_the_end_is_no_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """All is written when the journal is closed, after the goodbye."""
     slow, leaving = threading.Event(), threading.Event()
-    vouch, stop = Store.vouch, WebsocketTransport.stop
+    record_durable, stop = Store.record_durable, WebsocketTransport.stop
 
     def wait(self: Store) -> None:
         assert not slow.is_set() or leaving.wait(WAIT_S)
-        vouch(self)
+        record_durable(self)
 
     async def leave(self: WebsocketTransport) -> None:
         leaving.set()
         await stop(self)
 
-    monkeypatch.setattr(Store, "vouch", wait)
+    monkeypatch.setattr(Store, "record_durable", wait)
     monkeypatch.setattr(WebsocketTransport, "stop", leave)
     settings = dataclasses.replace(LAN, drain_s=0.05)
     async with Replica(agent_of(), name="a", data=tmp_path, listen="127.0.0.1:0", new=True, settings=settings) as one:

@@ -221,7 +221,7 @@ def test_an_older_format_is_refused_and_not_taken_for_damage(tmp_path: Path) -> 
 
 def test_a_disk_that_damages_again_and_again_is_said_to_fail(tmp_path: Path) -> None:
     Opened(tmp_path)
-    for number in range(quarantine.ASIDE_MAX):
+    for number in range(quarantine.QUARANTINED_MAX):
         (tmp_path / "mark").write_bytes(b"?")
         assert f"damaged-{number + 1}" in Opened(tmp_path, rejoin=True).recovered.damage
     (tmp_path / "mark").write_bytes(b"?")
@@ -300,7 +300,7 @@ def test_copies_of_processes_that_were_killed_do_not_add_up(tmp_path: Path) -> N
     killed(tmp_path, 6)
     (tmp_path / "mark").write_bytes(b"?")
     (tmp_path / "salvage-1234").mkdir()
-    for _ in range(quarantine.ASIDE_MAX + 1):
+    for _ in range(quarantine.QUARANTINED_MAX + 1):
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(quarantine, "write_draft", kill)
             with pytest.raises(Killed):

@@ -15,7 +15,7 @@ import httpx
 
 from actonce.core.errors import ActonceError, ConfigError
 from actonce.core.limit_headers import http_date
-from actonce.sinks.http import RETRY_AFTER_S_MAX, Sending, checked_url, described, retry_after
+from actonce.sinks.http import RETRY_AFTER_S_MAX, SendTracker, checked_url, describe_error, retry_after
 from actonce.sinks.http_stream import GateTransport
 
 API = "/_matrix/client/v3"
@@ -82,13 +82,13 @@ class Homeserver:
         return await self._asked("POST", path, timeout_s, json=body)
 
     async def put(self, path: str, content: bytes, gate: Callable[[], None], timeout_s: float) -> dict[str, Any]:
-        """As `get`. `gate` runs before the first byte, and again just before the body: see `Sending`.
+        """As `get`. `gate` runs before the first byte, and again just before the body: see `SendTracker`.
 
         Raises:
             NotSent: no byte of the body can have left.
             MatrixError: as `get`; the request may have been acted upon.
         """
-        what, sending = f"{self.url}: PUT {unquote(path.rpartition('/')[0])}", Sending(gate)
+        what, sending = f"{self.url}: PUT {unquote(path.rpartition('/')[0])}", SendTracker(gate)
         headers = {**self._headers, "Content-Type": "application/json"}
         request = {"headers": headers, "content": content, "extensions": {"trace": sending.trace}}
 
@@ -99,7 +99,7 @@ class Homeserver:
             with anyio.fail_after(timeout_s):
                 return await sending.sent(self._one_client(), new_client, attempt)
         except (httpx.TransportError, TimeoutError) as error:
-            reason = f"{what}: {described(error)}"
+            reason = f"{what}: {describe_error(error)}"
             raise MatrixError(reason) if sending.body_began else NotSent(reason) from None
 
     async def user(self, timeout_s: float) -> str:
@@ -121,7 +121,7 @@ class Homeserver:
             with anyio.fail_after(timeout_s):
                 return await self._request(self._one_client(), what, method, path, headers=self._headers, **request)
         except (httpx.TransportError, TimeoutError) as error:
-            raise MatrixError(f"{what}: {described(error)}") from None
+            raise MatrixError(f"{what}: {describe_error(error)}") from None
 
     async def _request(
         self, client: httpx.AsyncClient, what: str, method: str, path: str, **request: Any

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from actonce.core.journal import TEXT, UPDATE, VIEW, Recovered, Row
 from actonce.lab.sim.process import Process
-from actonce.storage.recovery import SNAPSHOT, Found, judge, only_own, salvaged
+from actonce.storage.recovery import SNAPSHOT, StoredRow, only_own, salvaged, verify_rows
 
 
 @dataclass(slots=True)
@@ -25,7 +25,7 @@ class Disk:
     sync_s: tuple[float, float] = (0.0002, 0.002)
     mark: int = 0
     """Rows that surely reached the disk, as the mark beside a real journal says."""
-    image: tuple[list[Found], int] | None = None
+    image: tuple[list[StoredRow], int] | None = None
     """What a damage left: rows, sound or not, and the number of the last one by the head. Read at the next opening."""
     damage: str = ""
     replaced: str = ""
@@ -56,7 +56,7 @@ class Disk:
     def _recover(self, name: str) -> None:
         """As the real journal when it finds a damage, and there are others to rejoin."""
         image, head = self.image if self.image is not None else ([], 0)
-        verdict = judge(image, max(head, self.mark))
+        verdict = verify_rows(image, max(head, self.mark))
         self.rows, self.image = list(verdict.rows), None
         if verdict.lost:
             self.rows = salvaged(verdict.rows)

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from actonce.core.journal import UPDATE, Row, checksum
 from actonce.lab.sim.disk import Disk
-from actonce.storage.recovery import Found, is_sound, salvaged
+from actonce.storage.recovery import StoredRow, is_intact, salvaged
 from actonce_crdt import Document, EntryInvalid, decode
 
 WAYS = ("tail", "torn", "flip", "cut", "gone")
@@ -38,7 +38,7 @@ class Damage:
 
 def damage(disk: Disk, rng: random.Random, way: str) -> bool:
     """Damage the disk of a process that is dead. Whether a row that was durable is gone or changed."""
-    image = [Found(seq, row, checksum(seq, row.kind, row.data)) for seq, row in enumerate(disk.rows, 1)]
+    image = [StoredRow(seq, row, checksum(seq, row.kind, row.data)) for seq, row in enumerate(disk.rows, 1)]
     head = len(image)
     if way == "tail":
         del image[max(0, head - rng.randint(1, TAIL_MAX)) :]
@@ -59,21 +59,21 @@ def damage(disk: Disk, rng: random.Random, way: str) -> bool:
     return len(image) < max(disk.mark, head)
 
 
-def _torn(found: Found, rng: random.Random) -> Found:
+def _torn(found: StoredRow, rng: random.Random) -> StoredRow:
     data = found.row.data
-    return Found(found.seq, Row(found.row.kind, data[: rng.randrange(len(data))] if data else data), found.sum)
+    return StoredRow(found.seq, Row(found.row.kind, data[: rng.randrange(len(data))] if data else data), found.sum)
 
 
-def _flipped(found: Found, rng: random.Random) -> Found:
+def _flipped(found: StoredRow, rng: random.Random) -> StoredRow:
     data = bytearray(found.row.data)
     if data:
         data[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
-    return Found(found.seq, Row(found.row.kind, bytes(data)), found.sum)
+    return StoredRow(found.seq, Row(found.row.kind, bytes(data)), found.sum)
 
 
 def lost_for_all(victim: Disk, before: list[Row], others: Iterable[Disk]) -> set[str]:
     """Keys of entries that were on this disk alone, and are not readable there any more."""
-    left = [found.row for found in victim.image[0] if is_sound(found)] if victim.image is not None else victim.rows
+    left = [found.row for found in victim.image[0] if is_intact(found)] if victim.image is not None else victim.rows
     elsewhere = [other.rows[: other.synced] for other in others if other is not victim]
     return keys_only_in(before, [make_document(rows) for rows in (left, *elsewhere)])
 

@@ -1,13 +1,13 @@
-"""A journal as one file: to keep as a backup, to move to other disks, to start a mesh anew from. Lines of text:
+"""Export and import of a journal as one file, for backups, moves to other disks and new meshes. The file is text:
 
     {"actonce export": 1, "agent": ..., "replica": ..., "journal": ..., "digest": ..., "entries": ..., "made_at": ...}
     base64 of an update                   as many as there are
     "text " and base64                    an update of the texts' document, as many as there are
     {"updates": ..., "texts": ..., "sum": ...}          BLAKE2b-128 of all lines before, as hex
 
-It holds what all replicas share, the document, and nothing of what one replica remembers for itself: an import is a
-new journal with a new id and no view. So a backup that is restored is never an old memory that is trusted, and any
-replica's file will do for all of them.
+An export holds the replicated document and none of a replica's local state. An import is a new journal with a new id
+and no view. So a restored backup is never trusted as a replica's own history, and any replica's export serves for all
+of them.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ TEXT_LINE = b"text "
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """What the file says of itself."""
+    """The metadata of an export file."""
 
     agent: str
     replica: str
@@ -129,14 +129,22 @@ def write_export(file: Path, identity: dict[str, Any], updates: Sequence[bytes],
         make_texts(texts)
     except CrdtError as error:
         raise JournalUnreadable(f"the journal holds an update that is not valid: {error}") from None
-    names = identity["agent"], identity["replica"], identity["id"]
-    made = Export(*names, document.digest.hex(), document.entry_count, len(updates), len(texts), time.time())
+    made = Export(
+        agent=identity["agent"],
+        replica=identity["replica"],
+        journal=identity["id"],
+        digest=document.digest.hex(),
+        entries=document.entry_count,
+        updates=len(updates),
+        texts=len(texts),
+        made_at=time.time(),
+    )
     draft = file.with_name(file.name + ".new")
     try:
         if os.path.lexists(file):
             raise ConfigError(f"{file} is there already: name another file, nothing is overwritten")
         draft.unlink(missing_ok=True)
-        draft.touch(0o600, exist_ok=False)  # payloads and memory are nobody else's, nor is a link of theirs followed
+        draft.touch(0o600, exist_ok=False)  # payloads and memory are private; never follow a symlink
         with draft.open("wb") as out:
             out.writelines(_lines(made, updates, texts))
             out.flush()
@@ -203,10 +211,12 @@ def _read_text(line: bytes) -> bytes:
 
 
 def renewed(updates: Sequence[bytes]) -> tuple[bytes, ...]:
-    """The same entries in the same logs, as if one process had written each log: no client id of the past is kept. Nor
-    is what says that something was taken out of memory: that is there for those who come back with an old copy of it.
+    """The same entries in the same logs, as if one process had written each log, so that no old client id is kept.
+
+    Memory tombstones are dropped too: they are needed only for replicas that return with an old copy.
     """
-    entries, state = list(make_document(updates).entries()), State()
+    entries = list(make_document(updates).entries())
+    state = State()
     for entry in entries:
         with suppress(EntryInvalid):  # one that nobody can read is kept
             state.add(entry.id, decode(entry.data))
@@ -221,8 +231,9 @@ def renewed(updates: Sequence[bytes]) -> tuple[bytes, ...]:
 
 
 def renewed_texts(rows: Sequence[bytes]) -> tuple[bytes, ...]:
-    """The same texts, as if one process had just written them: nothing is kept of how they came about. Its id follows
-    from them: where several replicas are renewed, and then meet, no text is there twice.
+    """The same texts without their history, as if one process had just written them.
+
+    The client id is derived from the content, so that no text is duplicated when several renewed replicas meet.
     """
     old = make_texts(rows)
     texts = [(name, text) for name in old.names if (text := old.read(name).text)]
@@ -244,7 +255,8 @@ def import_journal(folder: Path, file: Path, *, agent: str, replica: str, renew:
     """
     made, updates, texts = read_export(file)
     if renew:
-        updates, texts = renewed(updates), renewed_texts(texts)
+        updates = renewed(updates)
+        texts = renewed_texts(texts)
         document = make_document(updates)
         made = replace(made, digest=document.digest.hex(), entries=document.entry_count)
     if made.agent != agent:

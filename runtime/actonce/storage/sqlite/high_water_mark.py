@@ -1,9 +1,9 @@
-"""How far a journal surely reached the disk, written beside it: so that a lost end is missed.
+"""The high-water mark: a file beside the journal with its last durable seq, which reveals a lost tail.
 
-SQLite replays its write-ahead log up to the first frame that is not whole and forgets the rest without a word, which is
-right for a torn end (nobody was told of it) and wrong for an end that somebody cut off. So after each commit, when its
-rows *are* on disk, the last seq is written into this file, without waiting for the disk. What it says was durable, so a
-journal that ends before it has lost rows. After a loss of power it may say too little, never too much.
+SQLite replays its write-ahead log up to the first incomplete frame and silently drops the rest. That is right for a
+torn write, which was never acknowledged, and wrong for a truncated log. So after each commit, when its rows *are* on
+disk, the last seq is written to this file, without an fsync. That seq was durable, so a journal that ends before it has
+lost rows. After a power loss the mark may be too low, never too high.
 
 One line: seq, id of the journal, checksum of both.
 """
@@ -21,15 +21,15 @@ BYTES_MAX = 200
 
 
 @dataclass(frozen=True, slots=True)
-class Marked:
-    """What a mark says. An unreadable one says nothing: seq 0, and no id."""
+class MarkValue:
+    """The content of a high-water mark. An unreadable one has seq 0 and no id."""
 
     seq: int
     journal: str
 
 
 class HighWaterMark:
-    """The open mark of an open journal. OSError passes through."""
+    """The open high-water mark of an open journal. OSError passes through."""
 
     def __init__(self, folder: Path, journal: str) -> None:
         self._journal = journal
@@ -57,7 +57,7 @@ def make_mark(folder: Path, journal: str, seq: int) -> None:
     sync_folder(folder)
 
 
-def read_mark(folder: Path) -> Marked | None:
+def read_mark(folder: Path) -> MarkValue | None:
     """What the mark of this folder says; None when there is none. One on a bad sector is unreadable; any other OSError
     passes through."""
     try:
@@ -71,10 +71,10 @@ def read_mark(folder: Path) -> Marked | None:
         line = b""
     seq, journal, *_ = [*line.split(b" "), b"", b""]
     if seq.isdigit() and len(seq) == len(str(2**63)) and journal.isascii():
-        marked = Marked(int(seq), journal.decode())
+        marked = MarkValue(int(seq), journal.decode())
         if line == _line(marked.seq, marked.journal):
             return marked
-    return Marked(0, "")
+    return MarkValue(0, "")
 
 
 def sync_folder(folder: Path) -> None:

@@ -1,7 +1,7 @@
 """The journal on disk: SQLite in a thread of its own, with group commit.
 
 All that was appended while one commit ran goes into the next, so the cost of an fsync is shared under load and nobody
-waits when there is none. `actonce.core.journal` is the contract, `journal_store` the file.
+waits when there is none. `actonce.core.journal` is the contract, and `store.py` the file format.
 """
 
 from __future__ import annotations
@@ -35,18 +35,18 @@ Durable = Callable[[], None]
 _locks = set[int]()
 
 
-def _let_go() -> None:
-    """In a forked child, as of a process pool: it would hold on to the journal when its parent is killed."""
+def _close_inherited_locks() -> None:
+    """Close the locks in a forked child, such as a pool worker, or it would hold them after its parent dies."""
     while _locks:  # once: a child of the child may have something else under that number
         os.close(_locks.pop())
 
 
-os.register_at_fork(after_in_child=_let_go)
+os.register_at_fork(after_in_child=_close_inherited_locks)
 
 
 @dataclass(frozen=True, slots=True)
-class Whole:
-    """What takes the place of all rows: see `Journal.snapshot`."""
+class PendingSnapshot:
+    """A queued snapshot, which replaces all rows: see `Journal.snapshot`."""
 
     update: bytes
     beside: tuple[Row, ...]
@@ -61,7 +61,7 @@ class SqliteJournal:
         _locks.add(lock)
         self._post = post
         self._on_error = on_error
-        self._queue = SimpleQueue[tuple[Sequence[Row] | Whole, Durable] | None]()
+        self._queue = SimpleQueue[tuple[Sequence[Row] | PendingSnapshot, Durable] | None]()
         self._thread = threading.Thread(name="actonce-journal", daemon=True, target=self._run)
         self._opened = SimpleQueue[Recovered | BaseException]()
         self._names = ("", "")
@@ -69,7 +69,8 @@ class SqliteJournal:
         self._closed = False
 
     def open(self, agent: str, replica: str, rejoin: bool) -> Recovered:
-        self._names, self._rejoin = (agent, replica), rejoin
+        self._names = (agent, replica)
+        self._rejoin = rejoin
         self._thread.start()
         recovered = self._opened.get()
         if isinstance(recovered, BaseException):
@@ -81,7 +82,7 @@ class SqliteJournal:
         self._queue.put((rows, durable))
 
     def snapshot(self, update: bytes, durable: Durable, beside: Sequence[Row] = ()) -> None:
-        self._queue.put((Whole(update, tuple(beside)), durable))
+        self._queue.put((PendingSnapshot(update, tuple(beside)), durable))
 
     def close(self) -> None:
         if self._closed:
@@ -105,7 +106,7 @@ class SqliteJournal:
         try:
             self._write(store)
         except Exception as error:  # whatever it was: the engine must learn that nothing is durable any more
-            self._tell(partial(self._on_error, failed(self._folder, error)))
+            self._notify(partial(self._on_error, failed(self._folder, error)))
             while self._queue.get() is not None:
                 pass
         finally:
@@ -121,7 +122,7 @@ class SqliteJournal:
             item = self._queue.get()
             with contextlib.suppress(Empty):
                 while item is not None:
-                    if isinstance(item[0], Whole):
+                    if isinstance(item[0], PendingSnapshot):
                         store.append(rows)
                         store.snapshot(item[0].update, item[0].beside)
                         rows = []
@@ -134,11 +135,11 @@ class SqliteJournal:
             if rows:
                 store.append(rows)
             if durables:
-                store.vouch()
-                self._tell(partial(call_each, durables))
+                store.record_durable()
+                self._notify(partial(call_each, durables))
 
-    def _tell(self, call: Callable[[], None]) -> None:
-        with contextlib.suppress(RuntimeError):  # the engine's loop is gone: nobody is left to be told
+    def _notify(self, call: Callable[[], None]) -> None:
+        with contextlib.suppress(RuntimeError):  # the engine's loop is closed
             self._post(call)
 
 
@@ -162,8 +163,9 @@ def open_journal(
     raise RuntimeError once nobody listens. `on_error` is called there once, when a write fails: nothing is acknowledged
     after.
 
-    `rejoin`: there are others to ask. Then a damaged journal is set aside (see `aside.py`), and a new one, with another
-    id and what was readable, takes its place: `Recovered.damage` says so. Otherwise a damaged journal is refused.
+    `rejoin` means that there are peers to recover from. A damaged journal is then quarantined (see `quarantine.py`) and
+    replaced by a new one with another id and the readable rows; `Recovered.damage` reports this. Otherwise a damaged
+    journal is refused.
 
     The new incarnation number is on disk, in the main file, before this returns. One process at a time can hold a
     journal (`flock` on `<path>/lock`, let go by the kernel when the process ends, however it ends).
@@ -178,9 +180,9 @@ def open_journal(
 
 
 def take_lock(folder: Path) -> int:
-    """The descriptor that holds the lock. A child that is forked shares it: see `_let_go`."""
+    """The descriptor that holds the lock. A child that is forked shares it: see `_close_inherited_locks`."""
     try:
-        folder.mkdir(0o700, parents=True, exist_ok=True)  # payloads and memory are nobody else's
+        folder.mkdir(0o700, parents=True, exist_ok=True)  # payloads and memory are private
         lock = _open_lock(folder / LOCK_NAME)
     except OSError as error:
         raise JournalUnreadable(f"no journal can be kept in {folder}: {error.strerror}") from None
@@ -209,12 +211,12 @@ def open_store(folder: Path, agent: str, replica: str, rejoin: bool) -> tuple[St
     try:
         quarantine.finish(folder)
         try:
-            recovered, seq = look(folder, agent, replica)
+            recovered, seq = recover_or_create(folder, agent, replica)
         except JournalDamaged as error:
             if not rejoin:
                 raise
             quarantine.quarantine(folder, error.what, agent=agent, replica=replica)
-            recovered, seq = look(folder, agent, replica)
+            recovered, seq = recover_or_create(folder, agent, replica)
         now_ms = int(time.time() * 1000)  # above those of a journal that was lost, or was set back since
         recovered = replace(recovered, incarnation=max(recovered.incarnation + 1, now_ms))
         store = Store(path, seq, recovered.journal_id)
@@ -230,7 +232,7 @@ def open_store(folder: Path, agent: str, replica: str, rejoin: bool) -> tuple[St
     return store, recovered
 
 
-def look(folder: Path, agent: str, replica: str) -> tuple[Recovered, int]:
+def recover_or_create(folder: Path, agent: str, replica: str) -> tuple[Recovered, int]:
     """What the journal holds, and its last seq. Where there never was one, a new one is made; and only there."""
     path = folder / FILE_NAME
     if not os.path.lexists(path):

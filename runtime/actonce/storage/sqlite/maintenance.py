@@ -1,4 +1,4 @@
-"""Looking after the journal of a replica that does not run: check, repair, export, import. Backups of one that does.
+"""Journal maintenance: check, repair, export and import for a stopped replica, and backup for a running one.
 
 Each function takes the folder of a journal and returns facts as a JSON-like dictionary.
 """
@@ -16,9 +16,8 @@ from typing import Any
 from actonce.core.errors import ConfigError, JournalDamaged, JournalInUse, JournalUnreadable
 from actonce.core.journal import UPDATE, Recovered
 from actonce.core.naming import check_name
-from actonce.storage.sqlite import backup as transfer
-from actonce.storage.sqlite import high_water_mark
-from actonce.storage.sqlite import quarantine as aside
+from actonce.storage.sqlite import backup as backup_file
+from actonce.storage.sqlite import high_water_mark, quarantine
 from actonce.storage.sqlite import store as journal_store
 from actonce.storage.sqlite.backup import Export
 from actonce.storage.sqlite.journal import failed, take_lock
@@ -37,7 +36,7 @@ def held(folder: Path, *, new: bool = False) -> Iterator[None]:
         JournalInUse, JournalUnreadable
     """
     if not new:
-        _there(folder)
+        _require_journal(folder)
     try:
         lock = take_lock(folder)
     except JournalInUse:
@@ -63,7 +62,7 @@ def check(folder: Path) -> Facts:
 
 
 def _check(folder: Path) -> Facts:
-    aside.finish(folder)
+    quarantine.finish(folder)
     kept = sorted(str(path) for path in folder.glob("damaged-*"))
     path = folder / FILE_NAME
     files = [file for file in (path, log_of(path)) if file.exists()]
@@ -78,14 +77,14 @@ def _check(folder: Path) -> Facts:
     except JournalDamaged as error:
         return facts | {"damage": error.what, "lost": left.verdict.lost}
     try:
-        document = transfer.make_document(recovered.updates)
+        document = backup_file.make_document(recovered.updates)
     except CrdtError as error:
         return facts | {"damage": f"it holds an update that is not valid: {error}"}
     return facts | {"entries": document.entry_count, "digest": document.digest.hex()}
 
 
-def _there(folder: Path) -> None:
-    files = (FILE_NAME, log_of(Path(FILE_NAME)).name, high_water_mark.FILE_NAME, aside.REPLACING)
+def _require_journal(folder: Path) -> None:
+    files = (FILE_NAME, log_of(Path(FILE_NAME)).name, high_water_mark.FILE_NAME, quarantine.REPLACING)
     try:
         found = os.listdir(folder)
     except PermissionError as error:
@@ -109,11 +108,11 @@ def _read(folder: Path, names: dict[str, str]) -> Recovered:
 
 
 def repair(folder: Path, *, agent: str | None = None, replica: str | None = None, alone: bool = False) -> Facts:
-    """Put a new journal in the place of a damaged one; leave one alone that is whole, unless it waits and is `alone`.
+    """Replace a damaged journal. An intact one is replaced only with `alone`, and only if it waits for a peer.
 
     Args:
         agent, replica: names, where damage hides them.
-        alone: see `aside.set_aside`.
+        alone: see `quarantine.quarantine`.
 
     Raises:
         ConfigError: the names are hidden, and were not given.
@@ -121,7 +120,7 @@ def repair(folder: Path, *, agent: str | None = None, replica: str | None = None
     """
     with held(folder):
         found = _check(folder)
-        if alone and not found["damage"] and _waits(folder, found):
+        if alone and not found["damage"] and _waits_for_peer(folder, found):
             found["damage"] = "it waits for a replica that remembers"
         if not found["damage"]:
             return found
@@ -130,13 +129,18 @@ def repair(folder: Path, *, agent: str | None = None, replica: str | None = None
             raise ConfigError(f"damage hides whose journal {folder} is: say so with --agent NAME and --name NAME")
         for what, name in names.items():
             check_name(f"the {what}", name)
-        made = aside.quarantine(folder, found["damage"], **names, alone=alone)
+        made = quarantine.quarantine(folder, found["damage"], **names, alone=alone)
     facts = {"data": str(folder), "damage": made.damage, "lost": made.lost, **names, "journal": made.journal}
-    return facts | {"replaces": found["journal"], "updates": made.kept, "aside": str(made.aside), "alone": alone}
+    return facts | {
+        "replaces": found["journal"],
+        "updates": made.kept,
+        "aside": str(made.quarantine_path),
+        "alone": alone,
+    }
 
 
-def _waits(folder: Path, names: dict[str, str]) -> bool:
-    """Whether a replica on this journal acts only on the word of another one: after an earlier repair, for instance."""
+def _waits_for_peer(folder: Path, names: dict[str, str]) -> bool:
+    """Whether a replica on this journal must catch up with a peer before it acts, as after an earlier repair."""
     recovered = _read(folder, names)
     return recovered.view is None and not recovered.new
 
@@ -149,9 +153,9 @@ def export(folder: Path, file: Path) -> Facts:
         ConfigError: the file is there, or cannot be written.
     """
     with held(folder):
-        aside.finish(folder)
-        content = transfer.read_stopped(_file(folder))
-    return _facts(folder, file, transfer.write_export(file, *content))
+        quarantine.finish(folder)
+        content = backup_file.read_stopped(_file(folder))
+    return _facts(folder, file, backup_file.write_export(file, *content))
 
 
 def backup(folder: Path, file: Path) -> Facts:
@@ -159,7 +163,7 @@ def backup(folder: Path, file: Path) -> Facts:
     try:
         return export(folder, file)
     except JournalInUse:
-        return _facts(folder, file, transfer.write_export(file, *transfer.read_live(folder)))
+        return _facts(folder, file, backup_file.write_export(file, *backup_file.read_live(folder)))
 
 
 def import_(folder: Path, file: Path, *, agent: str, replica: str, renew: bool = False) -> Facts:
@@ -170,10 +174,10 @@ def import_(folder: Path, file: Path, *, agent: str, replica: str, renew: bool =
     """
     check_name("a replica", replica)
     check_name("an agent", agent)
-    transfer.read_export(file)  # before any folder is made
+    backup_file.read_export(file)  # before any folder is made
     with held(folder, new=True):
-        aside.finish(folder)  # of an import that was killed, too
-        made = transfer.import_journal(folder, file, agent=agent, replica=replica, renew=renew)
+        quarantine.finish(folder)  # of an import that was killed, too
+        made = backup_file.import_journal(folder, file, agent=agent, replica=replica, renew=renew)
     return _facts(folder, file, made) | {"replica": replica}
 
 

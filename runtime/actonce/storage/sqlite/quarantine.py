@@ -1,11 +1,11 @@
-"""Puts a new journal in the place of a damaged one, which is kept: no crash leaves a folder that starts empty.
+"""Quarantines a damaged journal and installs a new one. No crash leaves a folder that starts empty.
 
     damaged-1/           the files as they were found, for people
     journal.db.new       the new journal, whole and on disk before anything is replaced
     replacing            says that from here on the new one counts: a start that finds it finishes the replacement
 
-The new journal has an id of its own, begins with what was readable of the old one, and says in its first row what it
-came in place of ("after"). See `actonce.storage.recovery` for why.
+The new journal has its own id, starts with the readable rows of the old one, and names its predecessor in its first row
+("after"). See `actonce.storage.recovery` for why.
 """
 
 from __future__ import annotations
@@ -33,29 +33,29 @@ from actonce.storage.sqlite.store import CLOSED, FILE_NAME, FORMAT, SCHEMA, conn
 
 DRAFT = FILE_NAME + ".new"
 REPLACING = "replacing"
-ASIDE_MAX = 8
+QUARANTINED_MAX = 8
 """Damaged journals that are kept in one folder. A disk that damages more of them is to be replaced."""
 
 
 @dataclass(frozen=True, slots=True)
-class Repaired:
-    """What came of a repair. `lost` names rows of the old journal; `kept` counts updates of the document."""
+class RepairResult:
+    """The result of a repair. `lost` names rows of the old journal; `kept` counts updates of the document."""
 
     journal: str
     lost: str
     kept: int
-    aside: Path
+    quarantine_path: Path
     damage: str
     """All of it as one sentence."""
 
 
-def quarantine(folder: Path, why: str, *, agent: str, replica: str, alone: bool = False) -> Repaired:
+def quarantine(folder: Path, why: str, *, agent: str, replica: str, alone: bool = False) -> RepairResult:
     """Replace the damaged journal in `folder`, whose lock the caller holds.
 
     Args:
         why: what is damaged, for people.
-        alone: the user's word that there is no other replica, and that what is lost may be done again: then the next
-            start may be one with --new. Otherwise the replica waits for one that remembers.
+        alone: the user confirms that there is no other replica, and that lost work may be repeated; the next start may
+            then use --new. Otherwise the replica waits for a peer that has the data.
 
     Raises:
         JournalForeign: the journal is readably another replica's. Nothing changed.
@@ -69,12 +69,12 @@ def quarantine(folder: Path, why: str, *, agent: str, replica: str, alone: bool 
             f"the journal in {folder} is damaged, and belongs to replica {names[1]!r} of agent {names[0]!r}, "
             f"not to replica {replica!r} of agent {agent!r}"
         )
-    aside = _place_aside(folder)
+    quarantine_path = _quarantine_path(folder)
     rows = salvaged(left.verdict.rows)
     lost = left.verdict.lost or "no row that is known of"
     damage = (
         f"the journal was damaged ({why}): {lost} lost, {len(rows)} updates went into a new journal, the damaged one "
-        f"is kept in {aside}"
+        f"is kept in {quarantine_path}"
     )
     journal = secrets.token_hex(16)
     after = {"journal": left.journal, "damage": "" if alone else damage, "new": alone}
@@ -82,16 +82,16 @@ def quarantine(folder: Path, why: str, *, agent: str, replica: str, alone: bool 
     try:
         _copy_files(folder, copy)
         write_draft(folder, agent=agent, replica=replica, journal=journal, rows=[_opened(left), *rows], after=after)
-        copy.rename(aside)
+        copy.rename(quarantine_path)
         sync_folder(folder)
     except (sqlite3.Error, OSError):
-        for one in (copy, aside):
+        for one in (copy, quarantine_path):
             shutil.rmtree(one, ignore_errors=True)
         with suppress(OSError):
             (folder / DRAFT).unlink()
         raise
     install(folder)
-    return Repaired(journal, lost, len(rows), aside, damage)
+    return RepairResult(journal, lost, len(rows), quarantine_path, damage)
 
 
 def _opened(left: Salvage) -> Row:
@@ -99,14 +99,14 @@ def _opened(left: Salvage) -> Row:
     return Row("opened", str(max([int(time.time() * 1000), *before])).encode())
 
 
-def _place_aside(folder: Path) -> Path:
-    taken = [number for number in range(1, ASIDE_MAX + 1) if (folder / f"damaged-{number}").exists()]
-    if len(taken) == ASIDE_MAX:
+def _quarantine_path(folder: Path) -> Path:
+    taken = [number for number in range(1, QUARANTINED_MAX + 1) if (folder / f"damaged-{number}").exists()]
+    if len(taken) == QUARANTINED_MAX:
         raise JournalUnreadable(
-            f"{ASIDE_MAX} damaged journals are kept in {folder}, which is the limit: replace this disk if it goes on "
-            "damaging them, or remove those that nobody needs"
+            f"{QUARANTINED_MAX} damaged journals are kept in {folder}, which is the limit: replace this disk if it "
+            "goes on damaging them, or remove those that nobody needs"
         )
-    return folder / f"damaged-{next(number for number in range(1, ASIDE_MAX + 1) if number not in taken)}"
+    return folder / f"damaged-{next(number for number in range(1, QUARANTINED_MAX + 1) if number not in taken)}"
 
 
 def _copy_files(folder: Path, target: Path) -> None:
@@ -154,7 +154,8 @@ def install(folder: Path) -> None:
 
 def finish(folder: Path) -> None:
     """Finish a replacement that a crash interrupted. Does nothing when there is none."""
-    path, draft = folder / FILE_NAME, folder / DRAFT
+    path = folder / FILE_NAME
+    draft = folder / DRAFT
     if not (folder / REPLACING).exists():
         return
     if draft.exists():

@@ -1,4 +1,4 @@
-"""Reads what can be read of a damaged journal. Works on copies, since SQLite repairs and forgets as it reads."""
+"""Reads the intact rows of a damaged journal. Works on copies, since SQLite repairs and discards data as it reads."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from actonce.core.journal import Row, checksum
-from actonce.storage.recovery import Found, Verdict, is_sound, judge
+from actonce.storage.recovery import StoredRow, Verdict, is_intact, verify_rows
 from actonce.storage.sqlite.high_water_mark import read_mark
 from actonce.storage.sqlite.store import FILE_NAME, log_of
 
@@ -28,7 +28,7 @@ ROW_BYTES_MIN = 20
 
 @dataclass(frozen=True, slots=True)
 class Salvage:
-    """What is left of a journal. `identity` is what its first row says, or {}; `journal` its id, or "" if unknown."""
+    """The readable part of a journal. `identity` is its first row, or {}; `journal` is its id, or "" if unknown."""
 
     identity: dict[str, Any]
     journal: str
@@ -47,14 +47,14 @@ def salvage(folder: Path) -> Salvage:
     except OSError:  # the disk is full, or cannot be written
         image, head = _read_copy(folder, None)
     marked = read_mark(folder)
-    verdict = judge(image, max(head, marked.seq if marked is not None else 0))
+    verdict = verify_rows(image, max(head, marked.seq if marked is not None else 0))
     identity = {}
-    if image and image[0].seq == 1 and is_sound(image[0]) and image[0].row.kind == "journal":
+    if image and image[0].seq == 1 and is_intact(image[0]) and image[0].row.kind == "journal":
         identity = json.loads(image[0].row.data)
     return Salvage(identity, identity.get("id", marked.journal if marked is not None else ""), verdict)
 
 
-def _read_copy(folder: Path, room: Path | None) -> tuple[list[Found], int]:
+def _read_copy(folder: Path, room: Path | None) -> tuple[list[StoredRow], int]:
     """Copy the files to `room`, by default to where temporary files are, and read them there."""
     with tempfile.TemporaryDirectory(dir=room, prefix="salvage-") as name:
         copy = Path(name) / FILE_NAME
@@ -80,8 +80,8 @@ def copy_readable(source: Path, target: Path) -> None:
             copy.write(data)
 
 
-def read_image(path: Path) -> tuple[list[Found], int]:
-    """The rows that SQLite still finds, in order, and the seq in the head, 0 when it is not sound."""
+def read_image(path: Path) -> tuple[list[StoredRow], int]:
+    """The rows that SQLite still finds, in order, and the seq in the head, or 0 if the head is damaged."""
     if not path.is_file():
         return [], 0
     try:
@@ -100,15 +100,15 @@ def _head(db: sqlite3.Connection) -> int:
         return 0
 
 
-def _rows(db: sqlite3.Connection, head: int) -> Iterator[Found]:
+def _rows(db: sqlite3.Connection, head: int) -> Iterator[StoredRow]:
     """In order as long as that works; beyond a page that cannot be read, one by one. No more of them than the file has
     room for: where a snapshot took their place, the numbers of years may be missing."""
     last = 0
     try:
         for seq, kind, data, stated in db.execute("SELECT seq, kind, data, sum FROM rows ORDER BY seq"):
             if isinstance(seq, int) and seq > last and isinstance(kind, str) and isinstance(data, bytes):
-                found = Found(seq, Row(kind, data), stated)
-                if is_sound(found):  # else its number may be the damage
+                found = StoredRow(seq, Row(kind, data), stated)
+                if is_intact(found):  # else its number may be the damage
                     last = seq
                     yield found
         return
@@ -121,4 +121,4 @@ def _rows(db: sqlite3.Connection, head: int) -> Iterator[Found]:
         except UNREADABLE:
             continue
         if row is not None and isinstance(row[0], str) and isinstance(row[1], bytes):
-            yield Found(seq, Row(row[0], row[1]), row[2])
+            yield StoredRow(seq, Row(row[0], row[1]), row[2])

@@ -1,4 +1,4 @@
-"""The SQLite file of a journal: made whole, verified whole, then only appended to. One thread at a time; it blocks.
+"""The journal's SQLite file: created atomically, verified in full, then appended to. Blocking; one thread at a time.
 
     rows(seq, kind, data, sum)    seq counts from 1 without a gap; sum = checksum(seq, kind, data)
       row 1, "journal"            JSON: format, id, agent, replica. Its shape stays the same in all later formats
@@ -8,10 +8,9 @@
                                   replaced by the "view", the "update" and the "text" after it, in one transaction
     head(one, seq, state, sum)    the last seq, and "open" or "closed": a row that damage hides is missed
 
-Beside it lies the mark (`mark.py`), which tells an end that was cut off from one that never reached the disk.
-
-SQLite's own integrity check misses most flipped bits, the checksums miss what could hurt a later write (a free list
-that points at live pages), so both are asked. Read a journal with other tools only in a copy, or with
+The high-water mark beside it (`high_water_mark.py`) tells a truncated tail from one that never reached the disk.
+SQLite's own integrity check misses most flipped bits, and the checksums miss damage that could hurt a later write (a
+free list that points at live pages), so both are used. Read a journal with other tools only in a copy, or with
 `sqlite3 -readonly`: a tool that may write deletes the write-ahead log, and that is taken for damage.
 """
 
@@ -41,7 +40,8 @@ IN_WAL_MODE = b"\x02\x02"  # bytes 18 and 19 of the file
 NO_INDEX = {sqlite3.SQLITE_IOERR_SHMOPEN, sqlite3.SQLITE_IOERR_SHMSIZE, sqlite3.SQLITE_IOERR_SHMMAP}
 """To read a log SQLite makes a file beside it. A full disk that has no room for that is no damage."""
 
-OPEN, CLOSED = "open", "closed"
+OPEN = "open"
+CLOSED = "closed"
 OPENED = "opened"
 
 SCHEMA = """
@@ -58,15 +58,15 @@ class Store:
         self._seq = seq
         self._mark = HighWaterMark(path.parent, journal_id)
         self._db = connect(path)
-        self._whole = True
+        self._consistent = True
 
     def append(self, rows: Sequence[Row], state: str = OPEN) -> None:
         """Write `rows` in one transaction; they are on disk when this returns. After an error, only `close`."""
-        self._whole = False
+        self._consistent = False
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             self._insert(rows, state)
-        self._whole = True
+        self._consistent = True
 
     def _insert(self, rows: Sequence[Row], state: str) -> None:
         first = self._seq + 1
@@ -80,7 +80,7 @@ class Store:
     def snapshot(self, update: bytes, beside: Sequence[Row] = ()) -> None:
         """Let `update`, and the rows `beside` it, take the place of all that hold changes: in one transaction, on disk
         when this returns."""
-        self._whole = False
+        self._consistent = False
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             newest = "SELECT data FROM rows WHERE kind IN (?, ?) ORDER BY seq DESC LIMIT 1"
@@ -89,27 +89,27 @@ class Store:
             rows += [Row(VIEW, view[0])] if view is not None else []
             self._db.execute("DELETE FROM rows WHERE seq > 1")
             self._insert([*rows, Row(UPDATE, update), *beside], OPEN)
-        self._whole = True
+        self._consistent = True
 
-    def vouch(self) -> None:
-        """Say in the mark that all of it is on disk: before anybody else is told."""
+    def record_durable(self) -> None:
+        """Record in the high-water mark that all rows are on disk. Call this before acknowledging them."""
         self._mark.write(self._seq)
 
     def checkpoint(self) -> None:
         """Move all into the main file: what is in it by now outlives even the loss of the write-ahead log."""
         self._db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
-        self.vouch()
+        self.record_durable()
         self._mark.sync()
 
     def close(self) -> None:
         try:
-            if self._whole:
+            if self._consistent:
                 self.append((), CLOSED)
-                self.vouch()
+                self.record_durable()
         finally:
             self._db.close()
             self._mark.close()
-            if not self._whole:
+            if not self._consistent:
                 with suppress(OSError):  # SQLite removes a log that is in the file by now: it is empty then, not lost
                     log_of(self._path).touch()
 
@@ -167,7 +167,7 @@ def read(path: Path, *, agent: str, replica: str) -> tuple[Recovered, int]:
     check_mark(path, identity["id"], seq)
     views = [row.data for row in rows if row.kind == VIEW]
     updates = tuple(row.data for row in rows if row.kind == UPDATE)
-    after = identity.get("after", {})  # what this journal came in place of: see `aside.py`
+    after = identity.get("after", {})  # the journal that this one replaced: see `quarantine.py`
     damage = "" if views else after.get("damage", "")
     recovered = Recovered(
         journal_id=identity["id"],
@@ -217,7 +217,7 @@ def check_mark(path: Path, journal_id: str, seq: int) -> None:
 
 
 def check_files(path: Path) -> bool:
-    """What has to be seen before SQLite touches the files: it would repair, or forget, without a word.
+    """Check the files before SQLite opens them, since it would silently repair or discard data.
 
     Returns whether there is a write-ahead log.
     """

@@ -26,7 +26,8 @@ def wal_is_damaged(data: bytes) -> bool:
         return False
     magic, version, page_bytes, _, *salt_and_sum = HEADER.unpack_from(data)
     order = ">" if magic & 1 else "<"
-    salt, stated = salt_and_sum[:2], tuple(salt_and_sum[2:])
+    salt = salt_and_sum[:2]
+    stated = tuple(salt_and_sum[2:])
     sums = _checksum(order, data[: HEADER.size - 8], (0, 0))
     if magic & ~1 != MAGIC or version != VERSION or sums != stated or not _is_page_size(page_bytes):
         return True
