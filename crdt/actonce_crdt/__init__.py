@@ -1,14 +1,14 @@
-"""Pure data for several replicas of one agent: stamps, entries, joins, the tie-break, and the replicated document.
+"""Replicated data types for the replicas of one agent: stamps, entries, joins, the tie-break and the document.
 
-Nothing here reads a clock, makes a random number, or does I/O: time and ids come in as arguments. See README.md.
+The package is pure. It reads no clock, draws no random numbers and does no I/O: time and ids are arguments. See
+README.md.
 """
 
-from .cells import Cell, Tally
 from .chains import Entry
 from .compaction import Rules, is_forgotten, rewrite
-from .control import AGENT, ControlState, kind_target, replica_target
+from .control.entries import Shut, Switch
+from .control.state import AGENT, ControlState, kind_target, replica_target
 from .cursor import Cursor
-from .cuts import Cut, Floor
 from .document import Change, Document
 from .effect import EffectState, is_settled
 from .entries import (
@@ -58,17 +58,18 @@ from .fields import (
     VOTERS_MAX,
     name_is_valid,
 )
-from .horizon import Unfinished, next_floor
-from .memory import SHAPES, CellState, TallyState, parse_place, place
-from .quota import NOBODY, TAKEN, QuotaState
+from .horizon.entries import Cut, Floor
+from .horizon.state import Unfinished, next_floor
+from .indexes import EntryId
+from .memory.entries import Cell, Tally
+from .memory.state import SHAPES, CellState, TallyState, parse_place, place
+from .quota.entries import Cool, Gift, Lapse, Share
+from .quota.state import NOBODY, TAKEN, QuotaState
 from .rank import order, rank
-from .rights import Cool, Gift, Lapse, Share
 from .roster import RosterState
-from .shelves import EntryId
 from .stamps import HybridClock, stamp_wall_s
 from .state import State
 from .step import NO_BASE, ClaimId, lineage, step_key
-from .switch import Shut, Switch
 from .task import TaskState, claim_order
 from .text_updates import CLIENTS_MAX as TEXT_CLIENTS_MAX
 from .text_updates import TextDelta

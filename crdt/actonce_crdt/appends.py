@@ -1,10 +1,10 @@
-"""The update of one append, as it goes over a link of its author: without what the link says already.
+"""Short wire form of a single append, for a link from its author.
 
-Most updates append a few small entries to the chain of the replica that sends them. A third of their bytes says, twice,
-whose chain that is, and where it ends. This is no other format of updates: the receiver puts back the same bytes, and
-checks them as any others.
+Most updates append a few small entries to the sender's own chain. A third of their bytes repeat the client id and the
+chain's end, which the link already implies. This is not a second update format: the receiver restores the original
+bytes and validates them like any other update.
 
-    append = varint(clock) varint(n) (74 varint(size) bytes){n} removals
+append = varint(clock) varint(n) (74 varint(size) bytes){n} removals
 """
 
 from typing import Final
@@ -19,9 +19,9 @@ _VALUES: Final = b"\x88"
 
 
 def shorten(update: bytes, client: int) -> bytes | None:
-    """An update of our own without its client; None if it is not one append of this client, or its first.
+    """Strip the client id from a local update. Return None unless it is a single, non-first append by `client`.
 
-    Removals that come with it, as in a compaction, stay.
+    Removals that accompany the append, as in a compaction, are kept.
     """
     author = varint(client)
     head = _ONE + author
@@ -37,10 +37,10 @@ def shorten(update: bytes, client: int) -> bytes | None:
 
 
 def lengthen(append: bytes, client: int) -> bytes:
-    """The update that `shorten` made this of, for the same client. Of any other bytes an update that is none.
+    """Invert `shorten` for the same client. Bytes that `shorten` did not produce yield an invalid update.
 
     Raises:
-        UpdateInvalid: it does not even begin with a clock above 0.
+        UpdateInvalid: the bytes do not begin with a clock above 0.
     """
     cursor = Cursor(append)
     try:

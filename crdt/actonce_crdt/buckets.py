@@ -1,14 +1,14 @@
-"""Where two tables of chains differ, found in a few kilobytes however many chains there are. Pure.
+"""Bucketed fingerprints that locate the differences between two chain tables in a few kilobytes.
 
-A *row* is what is known of one chain: its next clock, and the length of its removed prefix. Chains are spread over
-`width` buckets by client id (ids are random). A bucket's fingerprint is the sum, modulo 2**64, of the BLAKE2b-64 hashes
-of its rows: it is kept while rows change, in any order (Bellare and Micciancio: "A new paradigm for collision-free
-hashing", 1997), and half the width is the sum of two halves. Equal tables have equal fingerprints; for buckets that
-differ, rows are compared. That is the one level of a hash tree that pays (Demers et al. 1987; Dynamo has more of them):
-the rows of a bucket are twice as long as its fingerprint times the number of its chains, which is some tens.
+A *row* describes one chain: its next clock and the length of its removed prefix. Chains are assigned to `width` buckets
+by client id (ids are random). A bucket's fingerprint is the sum, modulo 2**64, of the BLAKE2b-64 hashes of its rows. It
+can be updated incrementally in any order (Bellare and Micciancio: "A new paradigm for collision-free hashing", 1997),
+and the width is halved by adding the two halves. Equal tables have equal fingerprints; rows are compared only for
+buckets that differ. One level of a hash tree is all that pays here (Demers et al. 1987; Dynamo uses more): a row is
+twice the size of a fingerprint, and a bucket holds a few dozen rows.
 
-Not guaranteed: anything against somebody who picks client ids so that sums collide. By accident, two different buckets
-pass for equal once in 2**64 comparisons; the digest of the document, which is compared as well, shows it.
+Not guaranteed: resistance to client ids chosen so that sums collide. Two different buckets match by accident once in
+2**64 comparisons; the document digest, which is also compared, reveals that.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -56,16 +56,17 @@ def row_hash(client: int, row: Row) -> int:
 
 
 class Buckets:
-    """The fingerprints of one table that changes, and which clients are in which bucket.
+    """Incremental fingerprints of a chain table, and the clients in each bucket.
 
-    The table is two mappings that somebody else keeps: client -> next clock, and client -> removed prefix. `touch` is
-    called with a client *before* its row changes. Hashing is put off until somebody asks: it costs nothing to append.
+    The caller owns the table: two mappings, client -> next clock and client -> removed prefix. It must call `touch`
+    *before* a client's row changes. Hashing is deferred until `sums` is called, so appends stay cheap.
     """
 
     __slots__ = ("_clients", "_deleted", "_folded", "_known", "_stale", "_sums")
 
     def __init__(self, known: Mapping[int, int], deleted: Mapping[int, int]) -> None:
-        self._known, self._deleted = known, deleted
+        self._known = known
+        self._deleted = deleted
         self._sums = [0] * WIDTH_MAX
         self._folded = [0] * WIDTH_MIN  # the same at the width that was asked for last
         self._clients: list[list[int]] = [[] for _ in range(WIDTH_MAX)]
@@ -109,10 +110,10 @@ def _fold(sums: list[int], width: int) -> list[int]:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """All rows of a document at one moment. Shared: never changed by anybody."""
+    """An immutable snapshot of all rows of a document. Instances are shared."""
 
     version: int
-    """Of the document: what it changed later has a higher one."""
+    """The document's version at the time of the snapshot."""
     known: Mapping[int, int]
     deleted: Mapping[int, int]
 
@@ -123,18 +124,18 @@ class Table:
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """All that another document held at one moment: in some buckets what it says, in all others what `base` says."""
+    """A peer's complete table at one moment: `rows` for the buckets that differ, `base` for all others."""
 
     base: Table
-    """A table of ours, with whose fingerprints the other one compared its own."""
+    """The local table whose fingerprints the peer compared with its own."""
     width: int
     buckets: frozenset[int]
-    """Those in which its fingerprint was another."""
+    """The buckets whose fingerprints differed."""
     rows: Mapping[int, Row] = field(default_factory=dict)
-    """All rows of it in these."""
+    """All of the peer's rows in those buckets."""
 
     def row(self, client: int) -> Row:
-        """What it knew of a chain."""
+        """The peer's row for a chain."""
         if bucket_of(client, self.width) in self.buckets:
             return self.rows.get(client, UNKNOWN)
         return self.base.row(client)
@@ -181,7 +182,8 @@ def parse_rows(data: bytes, width: int, rows_max: int) -> tuple[frozenset[int], 
         StateVectorInvalid: a row outside the buckets, twice, out of order or impossible; more than `rows_max`. No count
             in the bytes makes it allocate anything ahead.
     """
-    bits, head = width // 8, width // 8 + _COUNT.size
+    bits = width // 8
+    head = width // 8 + _COUNT.size
     if len(data) < head:
         raise StateVectorInvalid("rows: cut off")
     named = f"{int.from_bytes(data[:bits], 'big'):b}"
@@ -198,5 +200,6 @@ def parse_rows(data: bytes, width: int, rows_max: int) -> tuple[frozenset[int], 
             raise StateVectorInvalid(f"rows: client {client} twice, out of order, in another bucket or no client")
         if not removed <= clock <= CLOCK_MAX or not clock:
             raise StateVectorInvalid(f"rows: {removed} of {clock} entries of client {client} removed")
-        rows[client], last = (clock, removed), client
+        rows[client] = (clock, removed)
+        last = client
     return buckets, rows

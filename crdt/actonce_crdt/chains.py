@@ -1,9 +1,9 @@
-"""What is known of each chain of the document, in plain Python: no library has to be asked to judge an update.
+"""Per-chain metadata in plain Python, so that updates can be validated without calling the CRDT library.
 
-A chain is what one process run wrote (see `updates`): its log, its next clock, its removed prefix, the hashes of its
-entries that are present. Most chains of an old document have none: their process ended long ago, and compaction took
-all that they held. Such a chain is *spent*. It is three numbers that have to be known for ever; everything here that is
-done often is done for the others only, of which there are about as many as replicas.
+A chain is what one process run wrote (see `updates`). Its metadata is its log, next clock, removed prefix and the
+hashes of its present entries. Most chains of an old document have no entries left, because their process ended and
+compaction removed them. Such a chain is *spent*: three values that must be kept for ever. Frequent operations visit
+only the live chains, of which there are about as many as replicas.
 """
 
 from collections import deque
@@ -14,18 +14,19 @@ from itertools import islice
 from msgspec import Struct
 
 from .buckets import Buckets, Table, width_for
-from .shelves import EntryId
+from .indexes import EntryId
 from .updates import Delta
 from .wire import varint
 
 DIGEST_BYTES = 16
-TAIL_ENTRIES, TAIL_ENTRY_BYTES = 256, 1024
-"""Of each live chain the last entries are kept here as well, if none of them is long: most differences are no more."""
+TAIL_ENTRIES = 256
+TAIL_ENTRY_BYTES = 1024
+"""The last entries of each live chain are cached here unless one is large. Most diffs need nothing older."""
 _DIGEST_MODULUS = 1 << 8 * DIGEST_BYTES
 
 
 class Entry(Struct, frozen=True, gc=False):
-    """One entry that is present."""
+    """An entry present in the document."""
 
     id: EntryId
     log: str
@@ -33,7 +34,7 @@ class Entry(Struct, frozen=True, gc=False):
 
 
 class Chains:
-    """The books of one document. They follow deltas that somebody else has checked."""
+    """Chain metadata of one document, updated from deltas that the caller has validated."""
 
     def __init__(self) -> None:
         self.known: dict[int, int] = {}  # client -> next clock
@@ -56,8 +57,9 @@ class Chains:
         return self.sum.to_bytes(DIGEST_BYTES, "big")
 
     def account(self, delta: Delta, added: list[Entry], removed: list[EntryId]) -> None:
-        """Follow a change, and say what came and what went."""
-        client, log = delta.client, delta.log
+        """Apply a delta, and append the affected entries to `added` and `removed`."""
+        client = delta.client
+        log = delta.log
         self.buckets.touch(client)
         hashes = self.hashes.get(client)
         gone = min(delta.removed, delta.start) - delta.removed_before  # what came and went in one update was never here
@@ -84,7 +86,7 @@ class Chains:
         self._changed[client] = self.version
 
     def _file(self, client: int, log: str, hashes: deque[int] | None, fresh: list[int]) -> None:
-        """Keep the hashes, and know the chain as spent or not."""
+        """Store the hashes and update whether the chain is live or spent."""
         live = self.live.setdefault(log, {})
         if hashes is not None:
             hashes.extend(fresh)
@@ -107,7 +109,8 @@ class Chains:
 
     def tail(self, client: int, clock: int) -> tuple[bytes, ...] | None:
         """The entries of a chain from this clock on, which are all present; None if the library has to be asked."""
-        kept, count = self._tails.get(client, ()), self.known[client] - clock
+        kept = self._tails.get(client, ())
+        count = self.known[client] - clock
         return tuple(islice(kept, len(kept) - count, None)) if len(kept) >= count else None
 
     def front(self, log: str, count: int) -> list[EntryId]:
@@ -145,7 +148,7 @@ class Chains:
         return self._table
 
     def warm(self) -> None:
-        """Do now what the first comparison and the first difference would have to do."""
+        """Precompute what the first comparison and the first diff need."""
         self.buckets.sums(width_for(len(self.known)))
         self.vector_but({})
 

@@ -1,40 +1,41 @@
-"""Which entries a log needs no more, and what has to be written before they go. Pure.
+"""Log compaction rules: which entries may be removed, and what must be rewritten first.
 
-A log is shortened from its front, by its replica or, when that is gone, by another. In one change (`Document.compact`)
+A log is truncated from its front, by its own replica or, once that is gone, by another. In one change
+(`Document.compact`) the compacting replica appends to its own log:
 
-- the joined state of every key that the removed entries supported is appended to the log of whoever does it, whoever
-  else supports it too; left out is only what a process that shortens its own log has written itself, later, already;
-- so is, of a task or an effect about which two claims have said something, what lost, for the retention: the evidence;
-  and each intent as long as its effect: whoever wrote it may have sent that, whatever others say of their own sending;
-- except the keys that are *forgotten*: over for their retention, measured at the floors; then the floors themselves
-  are appended in the same way;
-- at least one entry is appended (a `Cut` if nothing else). So whoever reads the removal has read all that its author
-  had written by then: an update that starts beyond what is known is refused, and a difference carries both.
+- the joined state of every key that the removed entries supported, even if other logs support it too. The only
+  exception is a record that a process compacting its own log has already written again later;
+- the evidence: the losing entries of a task or effect on which two claims wrote, for the retention period. Each intent
+  is kept as long as its effect, because its author may have sent it whatever others report;
+- nothing for *forgotten* keys, which have been finished for their retention period as measured against the floors
+  (compaction watermarks). The floors are then rewritten in the same way;
+- at least one entry (a `Cut` if nothing else). A reader of the removal has therefore read everything its author wrote
+  before it: an update that starts beyond the known clock is refused, and a diff carries both.
 
-Hence, for every set of entries that any replica can come to hold, however compactions cross:
+Two invariants follow for every set of entries a replica can hold, however compactions interleave:
 
-1. *A live value never changes.* An entry that was removed is below a copy that was written later, which is there, or
-   was removed in turn; the last copy of all cannot have been. (Hence "later": of two replicas that shorten each
-   other's logs, each counting on the copy in its own, both copies would go. And hence a removal says where the one
-   before it ended, and is a gap for whoever has not read that: its copies may be in a chain that is not read yet.)
-2. *Nothing becomes runnable again.* Forgotten is only what every floor that the remover had read says is over: asked
-   for at or below it, and not kept by it. Who reads the removal reads those floors, or others that cover them, and
-   what they do not let pass does not pass those either. So a `Task` entry of it that anybody may still bring is late.
+1. *A live value never changes.* A removed entry is subsumed by a later copy, which is present or was removed in turn;
+the last copy cannot have been removed. The copy must be *later*: if two replicas compacted each other's logs and each
+relied on the copy in its own, both copies would go. For the same reason a removal states where the previous one ended,
+and is a gap for a reader that missed that one, whose copies may be in a chain not yet read.
 
-A `Done` goes last, when no other log holds an entry that asked for the task; that is only so that what is over does
-not look late for a moment. Nor does what a failed task had done go earlier: it may yet be tried again. What became of
-an effect goes after every `Intent` of it: one that looks unsettled is never forgotten, nor is its task.
+2. *Nothing becomes runnable again.* A task is forgotten only if every floor the remover had read declares it finished:
+submitted at or below the floor, and not kept by it. A reader of the removal also reads those floors, or floors that
+cover them and reject at least the same tasks. Any `Task` entry for it that arrives afterwards is therefore late.
 
-What speaks of no task lives for ever: its joined state is as large as what it speaks of, not as its history.
+A `Done` is removed last, once no other log holds an entry that requested the task; this only prevents a finished task
+from briefly looking late. A failed task's progress is kept as long, because it may be retried. An effect's outcome is
+removed after all its `Intent` entries: an effect that looks unresolved is never forgotten, and neither is its task.
+
+Entries that belong to no task are kept for ever. Their joined state grows with their subject, not with their history.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import assert_never
 
-from .cells import Cell, Tally
+from .control.entries import Shut, Switch
 from .cursor import Cursor
-from .cuts import Cut, Floor
 from .effect import is_settled, lift
 from .entries import (
     Cancel,
@@ -58,11 +59,12 @@ from .entries import (
     Unknown,
     encode,
 )
-from .horizon import is_kept
-from .rights import Cool, Gift, Lapse, Share
-from .shelves import EntryId
+from .horizon.entries import Cut, Floor
+from .horizon.state import is_kept
+from .indexes import EntryId
+from .memory.entries import Cell, Tally
+from .quota.entries import Cool, Gift, Lapse, Share
 from .state import State
-from .switch import Shut, Switch
 
 _TASKS = TaskRecord.__args__
 _EFFECTS = EffectRecord.__args__
@@ -70,21 +72,21 @@ _EFFECTS = EffectRecord.__args__
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """When what is over may be forgotten."""
+    """Retention rules for finished tasks."""
 
     retention: Callable[[str], int]
-    """Task id -> for how long after its last entry it is remembered, as a difference of stamps."""
+    """Task id -> how long it is retained after its last entry, as a difference of stamps."""
     pinned: Callable[[str], bool]
-    """Whether something that is not over needs the outcome of this task."""
+    """Whether unfinished work needs the outcome of this task."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rewrite:
-    """What to append, in order, so that the entries may be removed."""
+    """The entries to append, in order, before a log prefix may be removed."""
 
     entries: tuple[bytes, ...]
     forgotten: tuple[str, ...]
-    """Tasks of which the last entries in this log go."""
+    """Tasks whose last entries in this log are removed."""
 
 
 def rewrite(
@@ -95,12 +97,12 @@ def rewrite(
     rules: Rules,
     cut: Cut,
 ) -> Rewrite:
-    """What has to be appended so that the entries `removed`, the front of a log, may go.
+    """Compute what must be appended so that `removed`, a prefix of a log, can be removed.
 
     Args:
         state: the fold of all entries present.
-        unread: of those, the ones that do not decode: they are kept as they are.
-        client: whose entries that stay need not be written again: our own, if the log is our own; None if it is not.
+        unread: the entries that do not decode; they are copied unchanged.
+        client: the client whose remaining entries need no rewrite: ours if the log is ours, else None.
         cut: appended if nothing else is.
     """
     gone = set(removed)
@@ -108,7 +110,7 @@ def rewrite(
     forgotten: dict[str, None] = {}
 
     def need(records: Iterable[Record], there: Mapping[EntryId, Record]) -> None:
-        """These, of one key, about which all this is there."""
+        """Schedule `records` of one key for rewriting; `there` holds all present entries of that key."""
         written = [known for one, known in there.items() if one[0] == client and one not in gone]
         for record in records:
             if record not in written:
@@ -191,7 +193,7 @@ def _task_is_forgotten(state: State, task: str, rules: Rules) -> bool:
     known = state.tasks.get(task)
     over = known is not None and known.done is not None and task not in state.late
     if not over and any(isinstance(one, Task) for one in entries.values()):
-        return False  # not over, or late: then a person decides
+        return False  # unfinished, or late: then an operator decides
     if not _is_old(state, task, entries.values(), rules):
         return False
     return all(is_settled(state.effects[key]) for key in state.effects_of(task))
@@ -216,7 +218,7 @@ def _left(there: Mapping[EntryId, Record], gone: set[EntryId]) -> Iterable[Recor
 
 
 def _settles(record: Record) -> bool:
-    """Whether an effect of which this is known is settled, whatever else is known."""
+    """Whether this entry alone resolves its effect."""
     return isinstance(record, _EFFECTS) and is_settled(lift(record))
 
 

@@ -1,16 +1,16 @@
-"""How far a polled source was read: the entry, and the join.
+"""The read position of a polled source: its entry and its ordering.
 
-Every claim on polling a source has a higher epoch than those before it, and counts its cursors on from the last one
-that it knew. So the largest (epoch, number) is the word of whoever polled last, however late an older one arrives.
+Each claim on a poll has a higher epoch than earlier ones and continues numbering from the last cursor it knew. The
+largest (epoch, number) therefore comes from the latest poller, however late an older cursor arrives.
 """
 
 from .facts import Blob, Count, Fact, Number
 
 
 class Cursor(Fact, frozen=True, tag="cursor"):
-    """Of the source named `key`, all up to `value` (`pack_value` of something opaque) has become tasks.
+    """Everything in source `key` up to `value` (`pack_value` of an opaque position) has been turned into tasks.
 
-    The author wrote it under its claim of `epoch`, as the `number`-th cursor of the source.
+    The author wrote it under its claim of `epoch`, as the source's `number`-th cursor.
     """
 
     epoch: Count
@@ -19,5 +19,5 @@ class Cursor(Fact, frozen=True, tag="cursor"):
 
 
 def cursor_order(cursor: Cursor) -> tuple[int | str, ...]:
-    """What is largest counts."""
+    """Sort key of cursors; the largest wins."""
     return (cursor.epoch, cursor.number, cursor.stamp, cursor.author)

@@ -1,7 +1,7 @@
-"""Which tasks and effects more than one claim has said something about: where to look for what a partition has doubled.
+"""Index of tasks and effects on which more than one claim wrote: the candidates for duplicates after a partition.
 
-Kept beside the joined states, which forget what lost. It names too much rather than too little (most disputes are plain
-takeovers), and costs a comparison for each entry of five kinds.
+It is kept beside the joined states, which discard losing entries. It over-approximates (most disputes are ordinary
+takeovers) and costs one comparison for each entry of five kinds.
 """
 
 from collections.abc import Mapping
@@ -9,25 +9,26 @@ from types import MappingProxyType
 
 from .effect import EffectState
 from .entries import Claim, Done, Doubt, Intent, Receipt, Record
-from .shelves import EntryId
+from .indexes import EntryId
 from .task import TaskState
 
 _NOTHING: Mapping[EntryId, Record] = {}
 
 
 class Disputes:
-    """Of one state."""
+    """The dispute index of one `State`."""
 
     __slots__ = ("_disputed", "_effects", "_tasks", "_unanswered", "disputed")
 
     def __init__(self, tasks: Mapping[str, TaskState], effects: Mapping[str, EffectState]) -> None:
-        self._tasks, self._effects = tasks, effects
+        self._tasks = tasks
+        self._effects = effects
         self._disputed: dict[str, int] = {}
         self._unanswered: set[str] = set()
         self.disputed: Mapping[str, int] = MappingProxyType(self._disputed)
-        """Task ids and effect keys about which more than one claim has said something, or which were in doubt.
+        """Task ids and effect keys on which more than one claim wrote, or which were in doubt.
 
-        The number changes when more is said. It may name keys of which the losing entries have been removed since.
+        The number changes with each further entry. Keys whose losing entries were since removed may remain.
         """
 
     @property
@@ -36,8 +37,9 @@ class Disputes:
         return sorted(self._unanswered)
 
     def before(self, record: Record, there: Mapping[str, Mapping[EntryId, Record]]) -> None:
-        """This entry is about to be added to those that are there, by key. A copy of one of them says nothing more."""
-        key, disputed = record.key, False
+        """Call before `record` is added to `there` (entries by key). Copies of present entries are ignored."""
+        key = record.key
+        disputed = False
         match record:
             case Claim():
                 task = self._tasks.get(key)
@@ -57,7 +59,7 @@ class Disputes:
             self._disputed[key] = self._disputed.get(key, 0) + 1
 
     def after(self, record: Record) -> None:
-        """This entry was added, or taken away. Only of an effect does one that was added change anything here."""
+        """Call after `record` was added or removed. Additions matter only for effects."""
         effect = self._effects.get(record.key)
         if effect is None and record.key not in self._tasks:
             self._disputed.pop(record.key, None)
@@ -68,7 +70,7 @@ class Disputes:
 
 
 def _differ(known: Done | Intent | Receipt | None, record: Done | Intent | Receipt) -> bool:
-    """Whether another claim said so, too."""
+    """Whether `known` was written under a different claim."""
     return known is not None and (known.author, known.epoch) != (record.author, record.epoch)
 
 

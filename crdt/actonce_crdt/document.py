@@ -1,12 +1,11 @@
-"""The replicated document: append-only logs, one for each replica, over pycrdt (Yjs).
+"""The replicated document: one append-only log per replica, on top of pycrdt (Yjs).
 
-Each log is a root array ``log/<replica>``. Only its replica appends to it; each process run of the replica is a new
-client id with a chain of its own (see `updates`). Entries are opaque bytes here.
+Each log is a root array ``log/<replica>`` to which only its replica appends. Each process run of the replica is a new
+client id with its own chain (see `updates`). Entries are opaque bytes here.
 
-What is needed to judge an update without asking the library is kept beside it, in plain Python (`chains`). Library and
-bookkeeping always agree; `entries` reads back from the library, so that the agreement can be checked at any time.
-
-Positions in an array are never used: which entries a removal means is said by client and clock.
+The metadata needed to validate an update is kept in plain Python (`chains`). It always agrees with the library;
+`entries` reads back from the library so that this can be checked. Array positions are never used: a removal identifies
+entries by client and clock.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -20,7 +19,7 @@ from .chains import Chains, Entry
 from .entries import ENTRY_BYTES_MAX
 from .errors import DocumentPoisoned, EntryInvalid, EntryTooLarge, UpdateInvalid
 from .fields import name_is_valid
-from .shelves import EntryId
+from .indexes import EntryId
 from .updates import (
     DEFAULT_LIMITS,
     EMPTY_UPDATE,
@@ -36,17 +35,16 @@ from .wire import CLIENT_MAX, CLOCK_MAX
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What a call changed. `update` carries exactly that, nothing the document held before: journal it, push it.
+    """The changes made by one call. `update` encodes exactly those, ready to be journaled and pushed to peers.
 
-    `update` is `EMPTY_UPDATE` when nothing changed. Entries that came and were removed in one update are in neither
-    list.
+    `update` is `EMPTY_UPDATE` when nothing changed. Entries added and removed by the same update are in neither list.
     """
 
     update: bytes
     added: tuple[Entry, ...]
     removed: tuple[EntryId, ...]
     advanced: tuple[int, ...] = ()
-    """Clients of which more is known now, sorted: also where all that is new was removed before it came here."""
+    """Clients whose clock advanced, sorted, even if all their new entries had already been removed."""
 
     def __bool__(self) -> bool:
         """Whether anything changed."""
@@ -139,7 +137,8 @@ class Document:
                 raise EntryInvalid("an entry is a byte string that is not empty")
             if len(data) > min(ENTRY_BYTES_MAX, self.limits.entry_bytes_max):
                 raise EntryTooLarge(f"entry of {len(data)} bytes: the limit is {self.limits.entry_bytes_max}")
-        start, removed = self.next_clock, self._chains.deleted.get(self.client_id, 0)
+        start = self.next_clock
+        removed = self._chains.deleted.get(self.client_id, 0)
         end = start + len(entries)
         if end > CLOCK_MAX:
             raise EntryInvalid("this incarnation has used up its clocks: start a new one")
@@ -202,7 +201,8 @@ class Document:
         for client, clock in front:
             removed[client] = clock + 1
         own = self._append_delta(entries, removed.pop(self.client_id, None))
-        known, deleted = self._chains.known, self._chains.deleted
+        known = self._chains.known
+        deleted = self._chains.deleted
         others = (
             Delta(client, log, known[client], known[client], deleted[client], prefix, ())
             for client, prefix in removed.items()
@@ -221,10 +221,10 @@ class Document:
         data: bytes = self._doc.get_update(encode_state_vector(vector))
         return data
 
-    # Where there are many chains: what differs, without naming them all
+    # Bucketed comparison, for documents with many chains
 
     def warm(self) -> None:
-        """Do now what the first comparison would have to do: it is linear in the chains, later ones are not."""
+        """Precompute the fingerprints. The first comparison is linear in the number of chains; later ones are not."""
         self._chains.warm()
 
     def sums(self, width: int) -> tuple[int, ...]:
@@ -237,7 +237,8 @@ class Document:
 
     def rows(self, width: int, buckets: frozenset[int]) -> dict[int, Row]:
         """The rows of all chains in these buckets."""
-        known, deleted = self._chains.known, self._chains.deleted
+        known = self._chains.known
+        deleted = self._chains.deleted
         return {client: (known[client], deleted[client]) for client in self._chains.buckets.clients(width, buckets)}
 
     def changed_since(self, version: int) -> list[int]:
@@ -245,19 +246,19 @@ class Document:
         return self._chains.changed_since(version)
 
     def equal_part(self, standing: Standing) -> dict[int, int]:
-        """Client -> next clock of what another document, which stands like this, holds as our table did: a copy."""
+        """Client -> next clock for the buckets in which the peer's table equals ours: a copy."""
         found = dict(standing.base.known)
         for client in self._chains.buckets.clients(standing.width, standing.buckets):
             found.pop(client, None)
         return found
 
     def lacking(self, standing: Standing) -> bytes:
-        """An update with all that a document which stands like this lacks: its removals too, and no others.
+        """An update with exactly the entries and removals that a peer with this table lacks.
 
-        `standing.base` is a table of ours. The update is as good as `diff`: since the standing says all that the other
-        one held at one moment, a removal never goes out without what it rests on, unless that is there already. It
-        costs what differs, not what there is, but for one look of the library at all chains where many entries, or
-        long ones, are missing.
+        `standing.base` must be a table of this document. The update is as safe as `diff`: `standing` describes
+        everything the peer held at one moment, so a removal is never sent without the entries it depends on, unless the
+        peer has them. The cost is proportional to the difference, plus one library scan of all chains when many or
+        large entries are missing.
         """
         self._check_sound()
         chains = self._chains
@@ -267,7 +268,8 @@ class Document:
         missing: list[tuple[int, Row]] = []
         for client in sorted(clients):
             clock, removed = standing.row(client)
-            end, gone = chains.known[client], chains.deleted[client]
+            end = chains.known[client]
+            gone = chains.deleted[client]
             if end > clock or gone > removed:
                 missing.append((client, (clock, removed)))
                 if end > max(clock, gone):
@@ -276,8 +278,10 @@ class Document:
         return encode_update(tuple(self._delta(client, row, entries) for client, row in missing))
 
     def _delta(self, client: int, row: Row, entries: Mapping[int, tuple[bytes, ...]]) -> Delta:
-        chains, (clock, removed) = self._chains, row
-        end, gone = chains.known[client], chains.deleted[client]
+        chains = self._chains
+        (clock, removed) = row
+        end = chains.known[client]
+        gone = chains.deleted[client]
         before = 0 if gone > removed else gone  # from its beginning: never a gap, whatever the other one did meanwhile
         return Delta(client, chains.logs[client], min(clock, end), end, before, gone, entries.get(client, ()))
 
@@ -310,7 +314,7 @@ class Document:
             raise DocumentPoisoned(self._poison)
 
     def _apply(self, deltas: tuple[Delta, ...]) -> Change:
-        """Hand a checked change to the library, then keep the books."""
+        """Apply validated deltas to the library, then update the chain metadata."""
         if not deltas:
             return NO_CHANGE
         update = encode_update(deltas)

@@ -1,8 +1,8 @@
-"""Edits of a text on top of a version of it that may be an old one by the time they are made.
+"""Text edits made against a version that may be out of date when they are applied.
 
-A handler edits the text that it read. Meanwhile others edit it too; what it typed must then land where it meant it, and
-nothing that others wrote may be lost. So a draft does not say "replace the text by this" but which parts of the version
-that it was made of it keeps, and what it puts between them; `Track` says where those parts are now.
+A handler edits the text it read while others edit it too. Its changes must land where it intended, without losing
+anyone else's. A draft therefore records which parts of its base version it keeps and what it inserts between them, and
+`Track` maps those parts to their current positions.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -33,7 +33,8 @@ class Draft:
     def fork(self) -> "Draft":
         """The same, to be edited on its own."""
         made = Draft(self.base)
-        made.pieces, made.text = self.pieces, self.text
+        made.pieces = self.pieces
+        made.text = self.text
         return made
 
     @property
@@ -91,7 +92,7 @@ def _joined(pieces: Iterable[Piece]) -> Iterator[Piece]:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """Of a text, at one position: first `delete` characters are taken away, then `insert` is put there."""
+    """An edit at one position: delete `delete` characters, then insert `insert`."""
 
     at: int
     delete: int
@@ -118,11 +119,13 @@ class Track:
     def __init__(self, length: int) -> None:
         self._parts: list[tuple[int, int, int, bool]] = [(0, length, 0, True)] if length else []
         """(start, end, where it is now, whether it is still there), in order."""
-        self._base, self._now = length, length
+        self._base = length
+        self._now = length
 
     def follow(self, delta: Delta) -> None:
         """The text changed."""
-        parts, todo = list[tuple[int, int, int, bool]](), list(delta)
+        parts = list[tuple[int, int, int, bool]]()
+        todo = list(delta)
         rest = self._parts[::-1]
         old = new = 0  # positions before and after
         for what, size in todo:

@@ -1,10 +1,10 @@
 """The state of an effect: a product of three lattices, one for each kind of entry.
 
-field    keeps                                           why
-intent   the smallest (epoch, stamp, author)             every resend uses the first recorded body
-receipt  the smallest (stamp, author)                    every replay returns the first answer
-doubt    the largest (round, settled, epoch, stamp,      a settled doubt outlives an open one, until it is sent again;
-         author)                                         of two words, the one that sends nothing
+field    keeps                                why
+    intent   the smallest (epoch, stamp, author)  every resend uses the first recorded body
+    receipt  the smallest (stamp, author)         every replay returns the first answer
+    doubt    the largest (round, settled, epoch,  a resolution beats an open doubt until the effect is sent again;
+             stamp, author)                       of two resolutions, the one that sends nothing wins
 """
 
 from msgspec import Struct
@@ -14,11 +14,11 @@ from .lattice import greatest, least
 
 _RANKS = {"sending": 0, "open": 1, "resend": 2, "refused": 3}
 _FINAL = 4
-"""Of all other ways to settle a doubt: the later word counts."""
+"""The rank of all other resolutions; among them the later one wins."""
 
 
 class EffectState(Struct, frozen=True, gc=False):
-    """What is known of one effect. Any field may be missing: entries arrive in any order."""
+    """The joined state of one effect. Any field may be missing, because entries arrive in any order."""
 
     intent: Intent | None = None
     receipt: Receipt | None = None
@@ -54,7 +54,7 @@ def records(state: EffectState) -> list[EffectRecord]:
 
 
 def is_settled(state: EffectState) -> bool:
-    """Whether it is known what became of the effect, or a person, or a rule, has said that it no longer matters."""
+    """Whether the effect's outcome is known, or an operator or a policy has resolved it."""
     if state.receipt is not None or (state.intent is None and state.doubt is None):
         return True
     return state.doubt is not None and state.doubt.settled not in ("sending", "open", "resend")

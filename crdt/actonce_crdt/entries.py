@@ -14,7 +14,7 @@ On the wire an entry is the msgpack array ``[code, key, stamp, author, ...fields
     "reopen"    task id     epoch, attempts, deaths           somebody wants it tried again
     "intent"    effect key  task, epoch, sink, body           about to be sent
     "receipt"   effect key  epoch, receipt                    the answer of the sink
-    "doubt"     effect key  epoch, settled, round             sent, perhaps: how that was settled
+    "doubt"     effect key  epoch, settled, round             sent, perhaps: how that was resolved
     "grant"     task id     epoch, claimant, incarnation,     the author, a voter, lets this claimant have this epoch
                             journal, roster, over
     "release"   task id     epoch, incarnation                the author acts under no claim up to this epoch any more
@@ -22,18 +22,18 @@ On the wire an entry is the msgpack array ``[code, key, stamp, author, ...fields
                             over
     "step"      step key    task, epoch, number, base_epoch, base_author, base_number, name, before, result
                                                               a part of the handler returned this
-    "mark"      schedule    slot, rhythm                      all of its slots up to this one are settled
+    "mark"      schedule    slot, rhythm                      all occurrences up to this one are handled
     "cursor"    source      epoch, number, value              all up to here has become tasks
-    "gift"      resource    giver, to, total, late            so many rights went that way in all
-    "share"     resource    holder, seq, open, late, period,  which rights a crash of the holder makes unusable for
+    "gift"      resource    giver, to, total, late            total permits transferred
+    "share"     resource    holder, seq, open, late, period,  permits that a crash of the holder blocks for
                             away, lease_ms                    long, how many it may have given away, its lease
-    "lapse"     quota       holder, session, journal, roster  a voter vouches no more for the use of these rights
+    "lapse"     quota       holder, session, journal, roster  a voter vouches no more for the use of these permits
     "cool"      resource    for_ms, factor                    the provider complained
     "cell"      place       value, seen, expires_ms, task     somebody wrote to memory (see `memory`)
     "tally"     counter     journal, seq, plus, minus, task   somebody counted
-    "switch"    target      number, mode, over, reason        somebody ordered pause, stop and so on (see `control`)
+    "switch"    target      number, mode, over, reason        a control command: pause, stop, ... (see `control`)
     "shut"      target      seen                              the author's gate is shut under these switches
-    "floor"     "floor"     keeper, number, until, over, kept what was asked for before begins no more (see `horizon`)
+    "floor"     "floor"     keeper, number, until, over, kept older submissions no longer start (see `horizon`)
     "cut"       log                                           the log was shortened (see `compaction`)
 
 `decode` is strict (exact types, exact number of fields, limits, canonical bytes), so that one meaning has one form: the
@@ -48,9 +48,8 @@ from msgspec import MsgspecError
 from msgspec.msgpack import Decoder, Encoder
 
 from . import fields as check
-from .cells import Cell, Tally
+from .control.entries import Shut, Switch
 from .cursor import Cursor
-from .cuts import Cut, Floor
 from .errors import EntryInvalid, EntryTooLarge
 from .facts import (
     Act,
@@ -74,19 +73,20 @@ from .facts import (
     Voters,
     rules,
 )
+from .horizon.entries import Cut, Floor
+from .memory.entries import Cell, Tally
 from .packing import pack, unpack_tuple
-from .rights import Cool, Gift, Lapse, Share
-from .switch import Shut, Switch
+from .quota.entries import Cool, Gift, Lapse, Share
 
 ENTRY_BYTES_MAX: Final = 262_144
 
 
 class Task(Fact, frozen=True, tag="task"):
-    """Work to do: `kind` names the handler, `payload` is `pack_value` of its argument.
+    """A submitted task. `kind` names the handler; `payload` is `pack_value` of its argument.
 
-    Of those that one replica may begin, the highest `priority` goes first. None begins before `not_before_ms` (unix
-    milliseconds), nor before all tasks of `after` have an outcome, which with `needs_ok` must be a result. `parent` is
-    the task whose handler asked for it, or "".
+    Among the tasks a replica may start, the highest `priority` goes first. The task starts neither before
+    `not_before_ms` (unix milliseconds) nor before all tasks in `after` have an outcome, which must be a success if
+    `needs_ok` is set. `parent` is the task whose handler spawned it, or "".
     """
 
     kind: Key
@@ -99,7 +99,7 @@ class Task(Fact, frozen=True, tag="task"):
 
 
 class Claim(Fact, frozen=True, tag="claim"):
-    """`author`, in this incarnation, does the task, or has `holder` do it. The epoch is also the fencing token."""
+    """`author`, in this incarnation, runs the task or delegates it to `holder`. The epoch is the fencing token."""
 
     epoch: Count
     incarnation: Count
@@ -135,9 +135,9 @@ class Done(Fact, frozen=True, tag="done"):
 
 
 class Passed(Fact, frozen=True, tag="passed"):
-    """The process that held the claim of this epoch ended, or left, before the task did.
+    """The process holding the claim of this epoch died or left before the task finished.
 
-    `deaths` processes have died with this task so far: one that left is not counted.
+    `deaths` counts the processes that have died with this task so far. Graceful exits are not counted.
     """
 
     epoch: Count
@@ -145,13 +145,13 @@ class Passed(Fact, frozen=True, tag="passed"):
 
 
 class Cancel(Fact, frozen=True, tag="cancel"):
-    """Somebody called the task off, when claims up to this epoch were known."""
+    """The task was cancelled; claims up to this epoch were known at the time."""
 
     epoch: Count
 
 
 class Reopen(Fact, frozen=True, tag="reopen"):
-    """Failures, cancellations and claims up to this epoch count no more; attempts and deaths count from these on."""
+    """A retry. It voids failures, cancellations and claims up to `epoch`; `attempts` and `deaths` are new baselines."""
 
     epoch: Count
     attempts: Count
@@ -175,10 +175,10 @@ class Receipt(Fact, frozen=True, tag="receipt"):
 
 
 class Doubt(Fact, frozen=True, tag="doubt"):
-    """An effect that may have been sent, and has no recorded receipt: `settled` is a member of `SETTLED`.
+    """An in-doubt effect: possibly sent, with no recorded receipt. `settled`, its resolution, is in `SETTLED`.
 
-    `round` counts how often it was sent again after such a word, so that no word of an earlier round speaks of a later
-    sending: each sending after a word begins a new round with "sending".
+    `round` counts the resends that followed a resolution. Each starts a new round with "sending", so a resolution from
+    an earlier round never applies to a later send.
     """
 
     epoch: Count
@@ -187,9 +187,9 @@ class Doubt(Fact, frozen=True, tag="doubt"):
 
 
 class Grant(Fact, frozen=True, tag="grant"):
-    """The author, a voter with this journal in this roster version, lets `claimant` have `epoch`, and nobody else.
+    """A vote: the author, with this journal and roster version, grants `epoch` to `claimant` and to nobody else.
 
-    `over` is the highest epoch that it knew to be granted to anybody else before; 0 for none.
+    `over` is the highest epoch it knew to have been granted to another claimant, or 0.
     """
 
     epoch: Count
@@ -232,10 +232,10 @@ class Roster(Fact, frozen=True, tag="roster"):
 
 
 class Step(Fact, frozen=True, tag="step"):
-    """A named part of the handler of `task` returned `result`, as the `number`-th under the author's claim.
+    """The result of a named step of `task`, recorded as the `number`-th step under the author's claim.
 
-    `base_*` say up to which step of which claim this one goes on ("" and 0 for none). `before` is a fingerprint of the
-    names started before it. A step without a name voids all that went before.
+    `base_*` identify the claim and step that this claim continues from ("" and 0 for none). `before` is a fingerprint
+    of the step names started earlier. A step without a name voids all earlier ones.
     """
 
     task: Key
@@ -250,9 +250,9 @@ class Step(Fact, frozen=True, tag="step"):
 
 
 class Mark(Fact, frozen=True, tag="mark"):
-    """Of the schedule named `key`, every slot up to this one (unix seconds) is settled and never begins again.
+    """Every occurrence of schedule `key` up to `slot` (unix seconds) has been handled and never starts again.
 
-    `rhythm` says which slots the schedule had for its author: another version of the program may declare others.
+    `rhythm` identifies the timing its author used, since another version of the program may declare a different one.
     """
 
     slot: Count
@@ -326,7 +326,7 @@ def decode(data: bytes) -> Record:
 
 
 def _check_left(record: _Known, size: int) -> None:
-    """What msgspec leaves open, of a record of so many bytes whose types and limits it has checked."""
+    """Run the checks that msgspec cannot express, on a decoded record of `size` bytes."""
     kind = type(record)
     if not check.short_name_is_valid(record.author):
         check.name("author", record.author)
@@ -339,7 +339,7 @@ def _check_left(record: _Known, size: int) -> None:
 
 
 def _decode_by_rules(data: bytes) -> Record:
-    """The same as `decode`, field by field: whoever is refused hears why. And entries of unknown codes."""
+    """Slow path of `decode`: check field by field for a precise error, and handle unknown codes."""
     if len(data) > ENTRY_BYTES_MAX:
         raise EntryTooLarge(f"entry of {len(data)} bytes: the limit is {ENTRY_BYTES_MAX}")
     try:
@@ -351,7 +351,8 @@ def _decode_by_rules(data: bytes) -> Record:
         raise EntryInvalid("not the canonical form of an entry")
     if not isinstance(values, tuple) or len(values) < 1 + len(_HEADER):
         raise EntryInvalid("an entry is an array of code, key, stamp, author and fields")
-    code, record = values[0], values[1:]
+    code = values[0]
+    record = values[1:]
     check.name("code", code)
     kind = _TYPES.get(code)
     if kind is None:

@@ -1,8 +1,8 @@
-"""The base of all entry types, and the types of their fields: what msgspec holds while it decodes, in C.
+"""The base class of all entry types, and the field types that msgspec validates in C while decoding.
 
-Each type of a field carries the rule of `fields` that it stands for, since msgspec cannot hold all of them: it measures
-a text in characters, not bytes, and knows no names, orders or choices. What it leaves open, the rule decides afterwards
-(see `Left`); and whoever is refused gets the sentence of the rule.
+Each field type carries its rule from `fields`, because msgspec cannot express them all: it measures text in characters,
+not bytes, and knows nothing of names, ordering or choices. The rule checks the remainder (see `Left`) and supplies the
+error message.
 """
 
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ from .stamps import STAMP_MAX
 
 
 class Left(Enum):
-    """What of a rule is left to be checked once msgspec has decoded a field."""
+    """The part of a rule that remains to be checked after msgspec has decoded a field."""
 
     NOTHING = auto()
     BYTES = auto()
@@ -27,7 +27,7 @@ class Left(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """What a field may hold."""
+    """The validation rule of a field."""
 
     check: fields.Check
     left: Left = Left.NOTHING
@@ -65,10 +65,10 @@ Marks: TypeAlias = Annotated[bytes, Rule(fields.marks, Left.ALL)]
 
 
 class Fact(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """What every entry begins with. Its `tag` is the entry's code.
+    """The header common to all entries. The struct's `tag` is the entry's code.
 
-    `gc=False`: an entry holds texts, numbers, bytes and tuples of these, so it is never part of a cycle; a hundred
-    thousand of them are not looked at by each full collection of garbage.
+    `gc=False`: an entry holds only strings, numbers, bytes and tuples of these, so it is never part of a cycle and full
+    garbage collections need not traverse it.
     """
 
     key: Key

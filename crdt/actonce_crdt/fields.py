@@ -1,4 +1,4 @@
-"""What a field of an entry may hold: one function a kind of field, which raises EntryInvalid with the field's name."""
+"""Field validators, one for each kind of field. Each raises EntryInvalid with the field's name."""
 
 import re
 from collections.abc import Callable
@@ -24,7 +24,7 @@ VOTERS_MAX: Final = 64
 AUTHORS_MAX: Final = 1_024
 """Replicas whose writes one write to memory can replace."""
 MODES: Final = ("run", "drain", "pause", "stop", "halt")
-"""What a target may be ordered to do, the strictest last."""
+"""The control modes of a target, the strictest last."""
 REASON_CHARS_MAX: Final = 500
 DOTS_MAX: Final = 1024
 """Authors of switches of one target."""
@@ -32,8 +32,9 @@ MARK_BYTES: Final = 16
 """Bytes of one task in `Floor.kept`: a hash of its id, and the stamp of its `Task` entry."""
 HOWS: Final = frozenset({"", "aside", "cancelled", "dropped", "late", "skipped"})
 SETTLED: Final = frozenset({"sending", "open", "resend", "refused", "skipped", "posted", "resent", "found"})
-"""Of a doubt: about to be sent again; nobody knows; a person wants it sent again; surely not done; given up; a person
-says that it was done; done by sending it again; found done at the sink."""
+"""States of an in-doubt effect: about to be resent; unknown; an operator requested a resend; certainly not performed;
+given up; confirmed by an operator; performed by a resend; found at the sink.
+"""
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]*")
 

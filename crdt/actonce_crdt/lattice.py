@@ -20,7 +20,8 @@ def greatest(a: R | None, b: R | None, order: Callable[[R], tuple[int | str, ...
         return b if a is None else a
     if a == b:
         return a
-    left, right = order(a), order(b)
+    left = order(a)
+    right = order(b)
     if left == right:
         return a if encode(a) >= encode(b) else b
     return a if left > right else b

@@ -1,7 +1,7 @@
-"""The shelves of tasks and of floors. What was asked for below a floor, and not kept by it, is *late*: see `horizon`.
+"""The task and floor indexes. A task submitted below a floor and not kept by it is *late*: see `horizon`.
 
-A late task has an outcome in the view that nobody wrote, a failure that says so. Which tasks are late is itself a
-function of the set of entries.
+The view gives a late task a synthetic failure that no entry records. The set of late tasks is itself a function of the
+set of entries.
 """
 
 from collections.abc import Mapping, Sequence
@@ -10,18 +10,19 @@ from types import MappingProxyType
 
 from msgspec.structs import replace
 
-from . import horizon, task
-from .cuts import Floor
+from . import task
 from .entries import Done, Record, Reopen, Task, TaskRecord, encode
-from .shelves import EntryId, Shelf
+from .horizon import state as horizon
+from .horizon.entries import Floor
+from .indexes import EntryId, Index
 from .task import TaskState
 
 _NO_STATE = TaskState()
 _NOTHING: Mapping[EntryId, Record] = {}
 
 
-class TaskShelf(Shelf[TaskState]):
-    """Knows which tasks are late under the floors that it was told of."""
+class TaskIndex(Index[TaskState]):
+    """The task index. It also tracks which tasks are late under the current floors."""
 
     __slots__ = ("_below", "_flipped", "_late", "floors", "late")
 
@@ -43,8 +44,10 @@ class TaskShelf(Shelf[TaskState]):
             super().add(entry_id, record)
 
     def _may_be_late(self, record: Record) -> bool:
-        """Whether it takes more than a join to know what the view shows once this entry of a task that is not late is
-        there: if it may be late, or bring the task back to life, or end one of which something was late."""
+        """Whether adding this entry to a task that is not late needs a full fold instead of a join.
+
+        It does if the entry may be late, may revive the task, or may finish a task that has a late entry.
+        """
         key = record.key
         known = self._states.get(key)
         match record:
@@ -82,37 +85,39 @@ class TaskShelf(Shelf[TaskState]):
         return joined
 
     def joined(self, key: str) -> list[Record]:
-        """Of a late task what was asked for, too, and not the outcome that nobody wrote."""
+        """For a late task, include its `Task` entries and omit the synthetic outcome."""
         if key not in self._late:
             return super().joined(key)
         late = [one for one in self.entries[key].values() if isinstance(one, Task)]
         return [*task.records(replace(self._states[key], task=None, done=None)), *late]
 
-    def look_at(self, floors: tuple[Floor, ...]) -> None:
-        """Other floors count: which tasks are late now? Only those without an outcome, and not above all floors."""
+    def set_floors(self, floors: tuple[Floor, ...]) -> None:
+        """Install new floors and recompute lateness for the unfinished tasks that are not above all of them."""
         if floors == self.floors:
             return
         top = max(floor.until for floor in (*floors, *self.floors))
         self.floors = floors
         asked = ((key, state.task) for key, state in self._states.items() if state.done is None and state.task)
         for key in [*self._below, *(key for key, one in asked if one.stamp <= top and key not in self._below)]:
-            before, late = self._states.get(key), self._late.get(key)
+            before = self._states.get(key)
+            late = self._late.get(key)
             self.fold(key)
             if self._states.get(key) != before or self._late.get(key) != late:
                 self._flipped[key] = None
 
     def take_flipped(self) -> list[str]:
-        """Tasks that became late, or are not any more, because a floor came or went, since this was last asked."""
-        flipped, self._flipped = list(self._flipped), {}
+        """Return and clear the tasks whose lateness changed because a floor was added or removed."""
+        flipped = list(self._flipped)
+        self._flipped = {}
         return flipped
 
 
-class FloorShelf(Shelf[tuple[Floor, ...]]):
-    """Tells the tasks which floors count. All are looked at each time: they are few."""
+class FloorIndex(Index[tuple[Floor, ...]]):
+    """The floor index, which passes the current floors to the task index. Floors are few, so it always refolds."""
 
     __slots__ = ("_tasks",)
 
-    def __init__(self, tasks: TaskShelf) -> None:
+    def __init__(self, tasks: TaskIndex) -> None:
         super().__init__(lambda floor: (floor,), lambda a, b: horizon.tips((*a, *b)), lambda floors: floors)
         self._tasks = tasks
 
@@ -127,4 +132,4 @@ class FloorShelf(Shelf[tuple[Floor, ...]]):
     def put(self, key: str, after: tuple[Floor, ...] | None) -> None:
         super().put(key, after)
         if key == horizon.FLOOR_KEY:
-            self._tasks.look_at(after or ())
+            self._tasks.set_floors(after or ())

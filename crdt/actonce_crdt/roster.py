@@ -1,16 +1,16 @@
-"""The state of one roster version: which steps of deciding it have been taken. Join-semilattice.
+"""The state of one roster version: the consensus steps taken so far, as a join-semilattice.
 
-Who votes in version n + 1 is decided by a majority of version n, by single-decree Paxos (Lamport: "Paxos made simple",
-2001). Each step is an entry, so that its durability and its spreading are those of all entries:
+A majority of version n decides the voters of version n + 1 by single-decree Paxos (Lamport: "Paxos made simple", 2001).
+Each step is an entry, so it is persisted and replicated like any other:
 
-act      author    means
-propose  anybody   a new ballot: promise me that you accept nothing of a lower one
-promise  voter     so I do; in ballot `over` I had accepted `voters`
-offer    proposer  a majority has promised: accept these `voters`, the ones accepted in the highest ballot if any were
-accept   voter     so I do
-active   voter     a majority of the version before accepted these `voters`, and I have read all that it had granted
+act      author    meaning
+    propose  anybody   opens a ballot and asks voters to accept nothing from a lower one
+    promise  voter     agrees, and reports the `voters` it accepted in ballot `over`
+    offer    proposer  a majority promised: accept these `voters` (those of the highest accepted ballot, if any)
+    accept   voter     accepts the offer
+    active   voter     a majority of the previous version accepted `voters`, and the author has read all its grants
 
-For each (act, author, journal) the entry of the highest ballot is kept.
+For each (act, author, journal) the entry with the highest ballot is kept.
 """
 
 from dataclasses import dataclass
@@ -21,7 +21,7 @@ from .lattice import each_greatest
 
 @dataclass(frozen=True, slots=True)
 class RosterState:
-    """What is known of one version, sorted by (act, author, journal)."""
+    """The joined state of one roster version, sorted by (act, author, journal)."""
 
     steps: tuple[Roster, ...] = ()
 

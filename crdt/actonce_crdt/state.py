@@ -1,19 +1,19 @@
-"""The view: the join of all entries present, kept incrementally.
+"""The materialised view: the join of all present entries, maintained incrementally.
 
-The view is a pure function of the *set* of entries: it depends neither on their order, nor on who sent them, nor on
-seeing one twice. `State.fold` computes it from nothing; adding and removing entries one by one gives the same view.
-What was asked for below a floor is *late* in it: see `overdue`.
+The view is a pure function of the *set* of entries, independent of their order, sender and duplication. `State.fold`
+computes it from scratch; adding and removing entries one by one gives the same result. Tasks submitted below a floor
+appear as *late*: see `overdue`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any
 
-from . import control, effect, memory, quota, roster, step
-from .cells import Cell, Tally
-from .control import ControlState
+from . import effect, roster, step
+from .control import state as control
+from .control.entries import Shut, Switch
+from .control.state import ControlState
 from .cursor import Cursor, cursor_order
-from .cuts import Cut, Floor
 from .disputes import ABOUT, ABOUT_EFFECTS, Disputes
 from .effect import EffectState
 from .entries import (
@@ -36,15 +36,18 @@ from .entries import (
     Unknown,
     encode,
 )
+from .horizon.entries import Cut, Floor
+from .indexes import CellIndex, EntryId, Index, PartIndex, QuotaIndex, TallyIndex
 from .lattice import greatest
-from .memory import CellState, TallyState
-from .overdue import FloorShelf, TaskShelf
+from .memory import state as memory
+from .memory.entries import Cell, Tally
+from .memory.state import CellState, TallyState
+from .overdue import FloorIndex, TaskIndex
 from .packing import pack
-from .quota import QuotaState
-from .rights import Cool, Gift, Lapse, Share
+from .quota import state as quota
+from .quota.entries import Cool, Gift, Lapse, Share
+from .quota.state import QuotaState
 from .roster import RosterState
-from .shelves import CellShelf, EntryId, PartShelf, QuotaShelf, Shelf, TallyShelf
-from .switch import Shut, Switch
 from .task import TaskState
 
 _NOTHING: Mapping[EntryId, Record] = {}
@@ -60,28 +63,28 @@ class State:
     """
 
     def __init__(self) -> None:
-        self._tasks = TaskShelf()
-        self._effects = PartShelf[EffectState](
+        self._tasks = TaskIndex()
+        self._effects = PartIndex[EffectState](
             lambda one: one.intent.task if one.intent else None, effect.lift, effect.join, effect.records, effect.absorb
         )
-        self._steps = PartShelf[Step](lambda one: one.task, _itself, step.join, _alone)
-        self._marks = Shelf[Mark](_itself, join_marks, _alone)
-        self._cursors = Shelf[Cursor](_itself, join_cursors, _alone)
-        self._rosters = Shelf[RosterState](roster.lift, roster.join, lambda state: state.steps)
-        self._quotas = QuotaShelf(quota.lift, quota.join, QuotaState.records)
-        self._controls = Shelf[ControlState](control.lift, control.join, ControlState.records)
-        self._cells = CellShelf(memory.lift_cell, memory.join_cells, CellState.records)
-        self._tallies = TallyShelf(memory.lift_tally, memory.join_tallies, TallyState.records)
-        self._cuts = Shelf[None](_nothing, lambda a, b: None, lambda state: ())
-        self._unknown = Shelf[frozenset[Unknown]](lambda one: frozenset((one,)), frozenset.union, lambda state: state)
-        self._shelves: dict[type[Record], Shelf[Any]] = {
+        self._steps = PartIndex[Step](lambda one: one.task, _itself, step.join, _alone)
+        self._marks = Index[Mark](_itself, join_marks, _alone)
+        self._cursors = Index[Cursor](_itself, join_cursors, _alone)
+        self._rosters = Index[RosterState](roster.lift, roster.join, lambda state: state.steps)
+        self._quotas = QuotaIndex(quota.lift, quota.join, QuotaState.records)
+        self._controls = Index[ControlState](control.lift, control.join, ControlState.records)
+        self._cells = CellIndex(memory.lift_cell, memory.join_cells, CellState.records)
+        self._tallies = TallyIndex(memory.lift_tally, memory.join_tallies, TallyState.records)
+        self._cuts = Index[None](_nothing, lambda a, b: None, lambda state: ())
+        self._unknown = Index[frozenset[Unknown]](lambda one: frozenset((one,)), frozenset.union, lambda state: state)
+        self._indexes: dict[type[Record], Index[Any]] = {
             **dict.fromkeys((Task, Claim, Try, Done, Passed, Cancel, Reopen, Grant, Release), self._tasks),
             **dict.fromkeys((Intent, Receipt, Doubt), self._effects),
             **dict.fromkeys((Gift, Share, Lapse, Cool), self._quotas),
             **dict.fromkeys((Switch, Shut), self._controls),
             **{Step: self._steps, Mark: self._marks, Cursor: self._cursors, Roster: self._rosters},
             **{Cell: self._cells, Tally: self._tallies, Unknown: self._unknown},
-            **{Floor: FloorShelf(self._tasks), Cut: self._cuts},
+            **{Floor: FloorIndex(self._tasks), Cut: self._cuts},
         }
         self._present: dict[EntryId, Record] = {}
         self.tasks: Mapping[str, TaskState] = self._tasks.states
@@ -93,7 +96,7 @@ class State:
         self.steps: Mapping[str, Step] = self._steps.states
         """Step key -> step: a live, read-only view."""
         self.marks: Mapping[str, Mark] = self._marks.states
-        """Schedule -> the newest of its slots up to which all are settled: a live, read-only view."""
+        """Schedule -> the latest occurrence up to which all are handled: a live, read-only view."""
         self.cursors: Mapping[str, Cursor] = self._cursors.states
         """Poll -> how far it has read: a live, read-only view."""
         self.rosters: Mapping[str, RosterState] = self._rosters.states
@@ -103,9 +106,9 @@ class State:
         self.controls: Mapping[str, ControlState] = self._controls.states
         """Target -> what it may do: a live, read-only view."""
         self.cells: Mapping[str, CellState] = self._cells.states
-        """Place in memory (`memory.place`) -> state: a live, read-only view."""
+        """Place in memory (`memory.state.place`) -> state: a live, read-only view."""
         self.tallies: Mapping[str, TallyState] = self._tallies.states
-        """Counter in memory (`memory.place`) -> state: a live, read-only view."""
+        """Counter in memory (`memory.state.place`) -> state: a live, read-only view."""
         self.disputes = Disputes(self.tasks, self.effects)
 
     @classmethod
@@ -125,10 +128,10 @@ class State:
         present = self._present.setdefault(entry_id, record)
         if present is record:
             kind = type(record)
-            shelf = self._shelves[kind]
+            index = self._indexes[kind]
             if kind in ABOUT:
-                self.disputes.before(record, shelf.entries)
-            shelf.add(entry_id, record)
+                self.disputes.before(record, index.entries)
+            index.add(entry_id, record)
             if kind in ABOUT_EFFECTS:
                 self.disputes.after(record)
         elif present != record:
@@ -141,7 +144,7 @@ class State:
         """
         record = self._present.pop(entry_id, None)
         if record is not None:
-            self._shelves[type(record)].remove(entry_id, record)
+            self._indexes[type(record)].remove(entry_id, record)
             if type(record) in ABOUT or record.key in self.disputes.disputed:
                 self.disputes.after(record)
 
@@ -151,7 +154,7 @@ class State:
         return self._tasks.floors
 
     def take_flipped(self) -> list[str]:
-        """Tasks that became late, or are not any more, because a floor came or went, since this was last asked."""
+        """Return and clear the tasks whose lateness changed because a floor was added or removed."""
         return self._tasks.take_flipped()
 
     def get(self, entry_id: EntryId) -> Record | None:
@@ -160,7 +163,7 @@ class State:
 
     def beside(self, record: Record) -> Mapping[EntryId, Record]:
         """All entries present for the key of `record` in its key space, itself included: a live, read-only view."""
-        return MappingProxyType(self._shelves[type(record)].entries.get(record.key, _NOTHING))
+        return MappingProxyType(self._indexes[type(record)].entries.get(record.key, _NOTHING))
 
     def entries_of_task(self, task_id: str) -> Mapping[EntryId, Record]:
         """All entries present for a task but those of its effects and steps: a live, read-only view."""
@@ -168,10 +171,10 @@ class State:
 
     def joined(self, record: Record) -> list[Record]:
         """Entries whose join is the state of the key of `record`, late ones included: enough to write it down again."""
-        return self._shelves[type(record)].joined(record.key)
+        return self._indexes[type(record)].joined(record.key)
 
     def evidence(self, record: Record) -> list[Record]:
-        """Of a task or an effect about which more than one claim has said something: all of it. Else nothing."""
+        """All entries of a task or effect on which more than one claim wrote; otherwise an empty list."""
         if record.key not in self.disputes.disputed:
             return []
         return list(dict.fromkeys(one for one in self.beside(record).values() if isinstance(one, _EVIDENCE)))
@@ -196,8 +199,8 @@ class State:
 
     def shapes(self, name: str) -> Sequence[str]:
         """What is or was under this name in memory: keys of `SHAPES`, sorted."""
-        shelves = self._cells, self._tallies
-        return [shape for shape in sorted(memory.SHAPES) if any((shape, name) in shelf.of_name for shelf in shelves)]
+        indexes = self._cells, self._tallies
+        return [shape for shape in sorted(memory.SHAPES) if any((shape, name) in index.of_name for index in indexes)]
 
     def places(self, shape: str, name: str) -> Sequence[str]:
         """Keys of the places of this shape, or the counter, under this name in memory, in no order."""
@@ -207,10 +210,10 @@ class State:
         """Every entry present about a name in memory, the replaced ones included, by (stamp, author)."""
         found = [
             record
-            for shelf in (self._cells, self._tallies)
+            for index in (self._cells, self._tallies)
             for shape in memory.SHAPES
-            for key in shelf.of_name.get((shape, name), ())
-            for record in shelf.entries[key].values()
+            for key in index.of_name.get((shape, name), ())
+            for record in index.entries[key].values()
         ]
         return sorted(dict.fromkeys(found), key=_by_stamp)
 
@@ -231,12 +234,12 @@ class State:
 
     def canonical(self) -> bytes:
         """Bytes that are equal exactly when two views are: every joined field and every unknown entry, sorted."""
-        shelves = {id(shelf): shelf for shelf in self._shelves.values()}
-        return pack(sorted({encode(record) for shelf in shelves.values() for record in shelf.all_joined()}))
+        indexes = {id(index): index for index in self._indexes.values()}
+        return pack(sorted({encode(record) for index in indexes.values() for record in index.all_joined()}))
 
 
 def join_marks(a: Mark, b: Mark) -> Mark:
-    """Least upper bound: the largest (slot, stamp, author). What is settled stays settled."""
+    """Least upper bound: the largest (slot, stamp, author). A handled occurrence stays handled."""
     joined = greatest(a, b, lambda mark: (mark.slot, mark.stamp, mark.author))
     assert joined is not None
     return joined

@@ -1,11 +1,12 @@
-"""The steps of a task: which remembered results a handler that runs again may use.
+"""The steps of a task: which recorded results a rerun of its handler may reuse.
 
-A step is keyed by who recorded it: (task, claim, number), where a claim is (epoch, author) and numbers count from 1. So
-no two replicas write one key, and the join of two records under one key (the later one) is only there for completeness.
+A step's key is (task, claim, number), where a claim is (epoch, author) and numbers start at 1. No two replicas write
+the same key, so the join of two records under one key (the later wins) exists only for completeness.
 
-A claim *continues* another one up to a number: what its first step names as its base. Sides of a long partition record
-steps of their own; after it, `lineage` follows the bases back from one claim, so that results of two sides are never
-mixed. Steps of losing sides stay in the document and are ignored. (Receipts never are: what the world saw, it saw.)
+A claim *continues* the claim that its first step names as base, up to a step number. Each side of a long partition
+records its own steps. Afterwards `lineage` follows the bases back from one claim, so results from two sides are never
+mixed. Steps of losing sides stay in the document and are ignored. Receipts are never ignored, because their effects
+really happened.
 """
 
 from collections.abc import Iterable
@@ -49,7 +50,8 @@ def lineage(steps: Iterable[Step], mine: ClaimId) -> list[Step]:
         part = claims.pop(tip)  # popped: bases that point in a circle, which only a faulty replica writes, end
         found = [part[number] for number in sorted(part) if number <= last] + found
         first = part[min(part)]
-        tip, last = (first.base_epoch, first.base_author), first.base_number
+        tip = (first.base_epoch, first.base_author)
+        last = first.base_number
     voided = max((index for index, step in enumerate(found) if not step.name), default=-1)
     return found[voided + 1 :]
 

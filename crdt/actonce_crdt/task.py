@@ -4,10 +4,10 @@ field     keeps                                                    why
 task      the smallest (stamp, author)                             the first submission counts
 claim     the largest (epoch, rank, author, incarnation, ...)      the tie-break of ownership
 tries     the largest (attempt, epoch, stamp, author)              the latest failure
-done      the largest (not skipped, ok, epoch, rank, author, ...)  a success outlives a failure, and both a skipped slot
+done      the largest (not skipped, ok, epoch, rank, author, ...)  a success outlives a failure, and both a skip
 passed    the largest (deaths, epoch, stamp, author)               deaths are never forgotten
-cancel    the largest (epoch, stamp, author)                       the latest word
-reopen    the largest (epoch, attempts, deaths, stamp, author)     the latest word
+cancel    the largest (epoch, stamp, author)                       the latest request
+reopen    the largest (epoch, attempts, deaths, stamp, author)     the latest request
 grants    for each voter the largest (epoch, roster, stamp)        a voter's later promise stands for its earlier ones
 releases  for each author the largest (incarnation, epoch, stamp)  what is given up stays so
 
@@ -27,7 +27,7 @@ from .rank import order
 
 
 class TaskState(Struct, frozen=True, gc=False):
-    """What is known of one task. Any field may be missing: entries arrive in any order."""
+    """The joined state of one task. Any field may be missing, because entries arrive in any order."""
 
     task: Task | None = None
     claim: Claim | None = None
@@ -43,7 +43,7 @@ class TaskState(Struct, frozen=True, gc=False):
 
     @property
     def standing(self) -> Claim | None:
-        """The claim, unless the task was reopened since."""
+        """The current claim, or None if there is none or the task was reopened since."""
         void = self.claim is None or (self.reopen is not None and self.claim.epoch <= self.reopen.epoch)
         return None if void else self.claim
 
@@ -71,7 +71,8 @@ class TaskState(Struct, frozen=True, gc=False):
 
 def join(a: TaskState, b: TaskState) -> TaskState:
     """Least upper bound: commutative, associative, idempotent. Both must be states of the same task."""
-    done, cancel = greatest(a.done, b.done, _done_order), greatest(a.cancel, b.cancel, _cancel_order)
+    done = greatest(a.done, b.done, _done_order)
+    cancel = greatest(a.cancel, b.cancel, _cancel_order)
     reopen = greatest(a.reopen, b.reopen, _reopen_order)
     if reopen is not None:
         done = None if done is not None and _is_void(done, reopen) else done

@@ -92,7 +92,7 @@ class TextDelta:
 
 
 class Chains:
-    """What is known of each client's units."""
+    """Per-client metadata of the text document's units."""
 
     def __init__(self) -> None:
         self.known: dict[int, int] = {}
@@ -104,7 +104,8 @@ class Chains:
     def root(self, unit: UnitId) -> str:
         """The text that a known unit belongs to."""
         runs = self._roots[unit[0]]
-        low, high = 0, len(runs)
+        low = 0
+        high = len(runs)
         while high - low > 1:
             middle = (low + high) // 2
             low, high = (middle, high) if runs[middle][0] <= unit[1] else (low, middle)
@@ -121,7 +122,8 @@ class Chains:
         if not runs or runs[-1][1] != root:
             runs.append((block.clock, root))
         if block.text is not None and len(block.text) < block.length:
-            halves, clock = self._halves.setdefault(block.client, set()), block.clock
+            halves = self._halves.setdefault(block.client, set())
+            clock = block.clock
             for character in block.text:
                 if character > "\uffff":
                     halves.add(clock)
@@ -130,7 +132,7 @@ class Chains:
 
 
 class TextUpdates:
-    """Reads updates against what is known of the document, and takes in what they say."""
+    """Parses updates against the known state of the document, and records them."""
 
     def __init__(self) -> None:
         self.chains = Chains()
@@ -159,7 +161,8 @@ class TextUpdates:
         return self.chains.root(origin)
 
     def _check(self, pending: dict[int, list[Block]], removed: dict[int, Ranges]) -> TextDelta:
-        known, missing = self.chains.known, ""
+        known = self.chains.known
+        missing = ""
         heads: dict[int, list[Block]] = {}
         for client, blocks in pending.items():
             if blocks[0].clock > known.get(client, 0):
@@ -191,7 +194,8 @@ class TextUpdates:
         skip = self.chains.known.get(block.client, 0) - block.clock
         if skip <= 0:
             return block
-        left, text = (block.client, block.clock + skip - 1), block.text
+        left = (block.client, block.clock + skip - 1)
+        text = block.text
         if text is not None:
             rest = text.encode("utf-16-le")[2 * skip :]
             try:
@@ -205,7 +209,8 @@ class _Trial:
     """The new blocks of one update, put into an order in which each comes after what it builds on."""
 
     def __init__(self, chains: Chains, heads: dict[int, list[Block]]) -> None:
-        self._base, self._heads = chains, heads
+        self._base = chains
+        self._heads = heads
         self._fresh = Chains()
         self._next = dict.fromkeys(heads, 0)
         self._waiting: dict[int, list[tuple[int, int]]] = {}
@@ -250,7 +255,8 @@ class _Trial:
 
     def _check(self, block: Block) -> str:
         """The text of a block whose origins are known."""
-        left, right = block.left, block.right
+        left = block.left
+        right = block.right
         if left is None and right is None:
             assert block.root is not None
             return block.root
@@ -296,7 +302,8 @@ def _read_blocks(cursor: Cursor) -> dict[int, list[Block]]:
     for _ in range(cursor.varint(CLIENTS_READ_MAX)):
         count = cursor.varint(budget)
         budget -= count
-        client, clock = cursor.varint(CLIENT_MAX), cursor.varint(CLOCK_MAX)
+        client = cursor.varint(CLIENT_MAX)
+        clock = cursor.varint(CLOCK_MAX)
         if not count or client in chains:
             raise Malformed(f"client {client}, twice or without blocks")
         blocks: list[Block] = []
@@ -322,7 +329,8 @@ def _read_block(cursor: Cursor, client: int, clock: int) -> Block:
         if not root.startswith(ROOT_PREFIX) or len(root) == len(ROOT_PREFIX):
             raise Malformed("a root that is not a text")
     if kind == _DELETED:
-        text, length = None, cursor.varint(CLOCK_MAX - clock)
+        text = None
+        length = cursor.varint(CLOCK_MAX - clock)
     else:
         text = _decode(cursor.blob(UPDATE_BYTES_MAX))
         length = units(text)
@@ -342,7 +350,8 @@ def _read_deletes(cursor: Cursor) -> dict[int, Ranges]:
     removed: dict[int, Ranges] = {}
     budget = BLOCKS_MAX
     for _ in range(cursor.varint(CLIENTS_READ_MAX)):
-        client, count = cursor.varint(CLIENT_MAX), cursor.varint(budget)
+        client = cursor.varint(CLIENT_MAX)
+        count = cursor.varint(budget)
         budget -= count
         if not count or client in removed:
             raise Malformed(f"deletions of client {client}, twice or of nothing")

@@ -1,20 +1,19 @@
-"""Texts that are edited together: a second document over pycrdt, one root text for each name.
+"""Collaboratively edited texts: a second pycrdt document with one root text for each name.
 
-It is apart from the logs because what it needs is what they refuse: units of all clients in one sequence, deletions
-anywhere, and client ids and tombstones that stay. Each process run of a replica that edits a text is one client; its id
-must be as fresh as in the logs.
+It is separate from the logs because it needs what they forbid: units of all clients in one sequence, deletions
+anywhere, and permanent client ids and tombstones. Each process run that edits a text is one client, whose id must be as
+fresh as in the logs.
 
-Sequences are merged by the library (YATA: Nicolaescu, Jahns, Derntl, Klamma: "Near real-time peer-to-peer shared
-editing on extensible data types", 2016): concurrent runs at one place stand one after the other, not interleaved.
+The library merges sequences (YATA: Nicolaescu, Jahns, Derntl, Klamma: "Near real-time peer-to-peer shared editing on
+extensible data types", 2016). Concurrent insertions at one position follow each other and are not interleaved.
 
-Not guaranteed: that what two replicas wrote at once makes sense together. Of characters that one deletes while another
-writes beside them, the deletion and the writing both count. Nor that replicas agree on blocks whose origins no library
-would write, as somebody with the secret can make them: no replica comes to harm, but their texts, and digests, may
-differ from then on.
+Not guaranteed: that concurrent edits make sense together. If one replica deletes characters while another writes beside
+them, both edits apply. Nor is convergence guaranteed for blocks with origins that no library would write, which a
+holder of the secret can forge: no replica is harmed, but texts and digests may diverge from then on.
 
-Growth: a deleted character leaves no content, but its place: about 15 bytes a run of them. A client id stays in the
-state vector, at 10 bytes a process run that wrote; `CLIENTS_MAX` of them, or `PARTS_MAX` parts, are the end of editing.
-Nothing shrinks this, but to write the texts anew, into an empty document.
+Growth: deleted characters leave a tombstone of about 15 bytes per run. Each process run that wrote adds 10 bytes to the
+state vector. Editing stops at `CLIENTS_MAX` clients or `PARTS_MAX` parts. The only way to shrink the document is to
+rewrite the texts into an empty one.
 """
 
 from collections import deque
@@ -76,8 +75,10 @@ class _Root:
 
     def refresh(self) -> int:
         """After a transaction. Returns by how many UTF-8 bytes the text grew."""
-        before, now = self.version.text, str(self.text)
-        raw, self.raw = self.raw, []
+        before = self.version.text
+        now = str(self.text)
+        raw = self.raw
+        self.raw = []
         if now == before:
             return 0
         self.deltas.append(_read_delta(before, now, raw))
@@ -87,13 +88,14 @@ class _Root:
     def hash(self, name: str) -> bytes:
         """Of the text and its name."""
         if self._hash[0] != self.version.number:
-            said = b"%b\0%b" % (name.encode(), self.version.text.encode())
-            self._hash = self.version.number, blake2b(said, digest_size=DIGEST_BYTES).digest()
+            named = b"%b\0%b" % (name.encode(), self.version.text.encode())
+            self._hash = self.version.number, blake2b(named, digest_size=DIGEST_BYTES).digest()
         return self._hash[1]
 
     def track(self, number: int, base: str) -> Track:
         """Where the parts of an earlier version are now."""
-        track, missing = Track(len(base)), self.version.number - number
+        track = Track(len(base))
+        missing = self.version.number - number
         if 0 <= missing <= len(self.deltas):
             for delta in list(self.deltas)[len(self.deltas) - missing :]:
                 track.follow(delta)
@@ -116,15 +118,17 @@ class TextDocument:
         """Of all texts together, as UTF-8."""
         self._doc: Doc[Any] = Doc(client_id=client_id)
         self._updates = TextUpdates()
-        self._parts, self._count_at, self._is_full = 0, PARTS_MAX * 3 // 4, False
+        self._parts = 0
+        self._count_at = PARTS_MAX * 3 // 4
+        self._is_full = False
         self._roots: dict[str, _Root] = {}
         self._poison = ""
-        self._said: list[bytes] = []
+        self._own_updates: list[bytes] = []
         self._watch: Subscription | None = None
         self._digest: bytes | None = None
 
     def _committed(self, event: TransactionEvent) -> None:
-        self._said.append(event.update)
+        self._own_updates.append(event.update)
 
     @property
     def names(self) -> list[str]:
@@ -150,7 +154,7 @@ class TextDocument:
 
     @property
     def used(self) -> float:
-        """The share that is used up of what ends editing, for ever: client ids or parts, whichever is more."""
+        """The used fraction of the permanent editing limits: client ids or parts, whichever is higher."""
         return max(len(self._updates.chains.known) / CLIENTS_MAX, self._parts / PARTS_MAX)
 
     def state_vector(self) -> dict[int, int]:
@@ -166,12 +170,12 @@ class TextDocument:
         """Fingerprint of what is known, clients, clocks and deletions, and of the texts themselves."""
         if self._digest is None:
             chains = self._updates.chains
-            said = blake2b(encode_state_vector(chains.known), digest_size=DIGEST_BYTES)
-            said.update(encode_text_update((), chains.deleted))
+            hashed = blake2b(encode_state_vector(chains.known), digest_size=DIGEST_BYTES)
+            hashed.update(encode_text_update((), chains.deleted))
             for name, root in sorted(self._roots.items()):
                 if root.version.text:
-                    said.update(root.hash(name))
-            self._digest = said.digest()
+                    hashed.update(root.hash(name))
+            self._digest = hashed.digest()
         return self._digest
 
     def edit(self, name: str, base: str, number: int, pieces: Sequence[Piece]) -> TextDelta:
@@ -190,9 +194,10 @@ class TextDocument:
 
     def _own(self, names: list[str]) -> TextDelta:
         """What the last transaction of our own did."""
-        said, self._said = self._said, []
+        updates = self._own_updates
+        self._own_updates = []
         deltas: list[TextDelta] = []
-        for update in said:
+        for update in updates:
             deltas.append(self._updates.parse(update))
             self._updates.take(deltas[-1])
         self._refresh(names)
@@ -230,7 +235,7 @@ class TextDocument:
             if isinstance(error, Exception) or type(error).__module__ == "pyo3_runtime":
                 raise DocumentPoisoned(self._poison) from error
             raise
-        self._said = []
+        self._own_updates = []
         self._refresh(self._roots if delta.deleted else (name.removeprefix(ROOT_PREFIX) for name in names))
         self._count(delta)
 
@@ -286,7 +291,10 @@ def _size(text: str) -> int:
 def _read_delta(before: str, after: str, raw: Sequence[Sequence[Mapping[str, Any]]]) -> list[tuple[str, int]]:
     """The library's account of one transaction, in characters; a coarser one of our own if that does not add up."""
     if len(raw) == 1:
-        old, at, made, built = before.encode(), 0, list[tuple[str, int]](), list[str]()
+        old = before.encode()
+        at = 0
+        made = list[tuple[str, int]]()
+        built = list[str]()
         for step in raw[0]:
             if "insert" in step:
                 made.append(("insert", len(step["insert"])))

@@ -47,7 +47,7 @@ _ROOT: Final = re.compile(rb"log/([a-z0-9][a-z0-9._-]*)")
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What one update may ask of us. Work and memory are linear in its bytes whatever these say."""
+    """Size limits for one update. Time and memory are linear in its bytes regardless of these."""
 
     update_bytes_max: int = 256 * 1024 * 1024
     """A document has to fit into one: for a replica that joins, and for the snapshot in a journal."""
@@ -198,7 +198,8 @@ def _read_block(cursor: Cursor, chain: _Chain, entry_bytes_max: int) -> None:
 
 def _read_values(cursor: Cursor, count: int, entry_bytes_max: int) -> list[bytes]:
     """The hot loop: `count` byte strings. A count beyond the data ends in IndexError at the first missing one."""
-    data, pos = cursor.data, cursor.pos
+    data = cursor.data
+    pos = cursor.pos
     values: list[bytes] = []
     append = values.append
     for _ in range(count):
@@ -315,7 +316,8 @@ def _descending(delta: Delta) -> int:
 
 def _write_chain(out: list[bytes], delta: Delta) -> None:
     client = varint(delta.client)
-    first, blocks = delta.first, 0
+    first = delta.first
+    blocks = 0
     header = len(out)
     out.append(b"")
     for start, end in ((delta.start, min(first, delta.end)), (first, delta.end)):

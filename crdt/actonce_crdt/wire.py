@@ -27,7 +27,8 @@ class Cursor:
 
     def varint(self, maximum: int) -> int:
         """The next unsigned varint, in its shortest form and at most `maximum` (itself below 2**56)."""
-        data, pos = self.data, self.pos
+        data = self.data
+        pos = self.pos
         byte = data[pos]
         value = byte & 0x7F
         shift = 7
@@ -54,7 +55,8 @@ class Cursor:
     def blob(self, maximum: int) -> bytes:
         """The next length-prefixed bytes, at most `maximum` of them."""
         size = self.varint(maximum)
-        start, self.pos = self.pos, self.pos + size
+        start = self.pos
+        self.pos = self.pos + size
         if self.pos > len(self.data):
             raise Malformed("cut off")
         return self.data[start : self.pos]

@@ -36,7 +36,7 @@ from actonce_crdt import (
     encode,
     place,
 )
-from actonce_crdt.horizon import FLOOR_KEY, _hash
+from actonce_crdt.horizon.state import FLOOR_KEY, _hash
 from actonce_crdt.packing import pack
 
 small = st.integers(0, 3)

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from actonce_crdt import ControlRecord, ControlState, EntryInvalid, Shut, Switch, control, encode
+from actonce_crdt import ControlRecord, ControlState, EntryInvalid, Shut, Switch, encode
+from actonce_crdt.control import state as control
 
 from .records import shuts, switches
 

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from actonce_crdt import Cell, CellState, State, Tally, TallyState, memory, pack_value, parse_place, place, unpack_value
+from actonce_crdt import Cell, CellState, State, Tally, TallyState, pack_value, parse_place, place, unpack_value
+from actonce_crdt.memory import state as memory
 
 from .records import cells, tallies
 

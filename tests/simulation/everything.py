@@ -254,7 +254,7 @@ def old_are_forgotten(cluster: Cluster) -> Iterator[str]:
             if not waits and over_s > OLD_S + MARK_EVERY_S * task.startswith("cron:"):
                 yield f"{engine.me.name} still remembers {task}"
                 break
-        alive = sum(1 for shelf in set(state._shelves.values()) for _ in shelf.all_joined())
+        alive = sum(1 for index in set(state._indexes.values()) for _ in index.all_joined())
         if document.entry_count > 3 * alive + 2 * PASS_MIN * len(document.logs()):
             yield f"{engine.me.name} holds {document.entry_count} entries, of which {alive} would do"
 

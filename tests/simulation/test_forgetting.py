@@ -24,7 +24,8 @@ from actonce.lab.sim.cluster import simulate
 from actonce.mesh import compaction as compactor
 from actonce.model.agent import Agent
 from actonce.tasks.readiness import Terms
-from actonce_crdt import horizon, stamp_wall_s
+from actonce_crdt import stamp_wall_s
+from actonce_crdt.horizon import state as horizon
 
 from .forgetting import FAR, FORGET_AFTER_S, NEAR, RETENTION_S, SOON, run
 from .memory_checkers import all_forgotten

@@ -30,7 +30,7 @@ from actonce.lab.sim.work_checkers import LIVENESS
 from actonce.lab.sim.world import SimWorld
 from actonce.model.writes import Put
 from actonce_crdt import Cell, CellState, Done, State, place, unpack_value
-from actonce_crdt.memory import join_cells, lift_cell
+from actonce_crdt.memory.state import join_cells, lift_cell
 
 from .mesh import Team
 from .planted import only

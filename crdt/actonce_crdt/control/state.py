@@ -1,39 +1,40 @@
-"""What one target (the agent, a kind of task, a replica) may do: a register that several people may set at once.
+"""Control state of one target (the agent, a task kind or a replica): a register that operators may set concurrently.
 
-A plain last-writer register would let whoever counts further, or has the faster clock, undo an emergency stop of which
-he never heard. So each switch names those that it replaces, as the values of a multi-value register do (Shapiro,
-Preguica, Baquero, Zawirski: "A comprehensive study of convergent and commutative replicated data types", 2011, 3.2.2),
-and those that nobody has replaced are *in force*, all of them. A resume undoes what its author knew, and nothing else.
+With a last-writer-wins register, a higher counter or a faster clock could undo an emergency stop that its author never
+saw. Instead each switch names the switches it replaces, as in a multi-value register (Shapiro, Preguica, Baquero,
+Zawirski: "A comprehensive study of convergent and commutative replicated data types", 2011, 3.2.2). All switches that
+nobody has replaced are *in force*. A resume undoes only what its author knew of.
 
-field     keeps                                         why
-switches  for each author the largest (number, stamp)   its later word stands for its earlier ones: it replaced them
-shuts     for each author the largest (sum of seen, stamp)  what one author has seen only grows
+field     keeps, for each author            why
+    switches  the largest (number, stamp)       an author's later switch replaces its earlier ones
+    shuts     the largest (sum of seen, stamp)  what one author has seen only grows
 
-Numbers count from the switches that the author knew, never from a clock.
+Numbers derive from the switches that the author knew, never from a clock.
 """
 
 from dataclasses import dataclass
 
-from .lattice import each_greatest
-from .switch import Shut, Switch
+from actonce_crdt.lattice import each_greatest
+
+from .entries import Shut, Switch
 
 AGENT = "agent"
-"""The target that is everything."""
+"""The target name of the whole agent."""
 
 
 def kind_target(kind: str) -> str:
-    """The target that is one kind of task."""
+    """The target name of one task kind."""
     return f"kind:{kind}"
 
 
 def replica_target(name: str) -> str:
-    """The target that is one replica."""
+    """The target name of one replica."""
     return f"replica:{name}"
 
 
 @dataclass(frozen=True, slots=True)
 class ControlState:
-    """What is known of one target. Both sorted by author, one an author."""
+    """The joined state of one target. Each tuple holds one entry per author, sorted by author."""
 
     switches: tuple[Switch, ...] = ()
     shuts: tuple[Shut, ...] = ()
@@ -50,12 +51,12 @@ class ControlState:
 
     @property
     def known(self) -> tuple[tuple[str, int], ...]:
-        """All switches: what a new one replaces."""
+        """(author, number) of every switch: what a new switch replaces."""
         return tuple((switch.author, switch.number) for switch in self.switches)
 
     @property
     def next_number(self) -> int:
-        """Of the next switch that anybody who knows this sets."""
+        """The number for the next switch written from this state."""
         return max((switch.number for switch in self.switches), default=0) + 1
 
     def is_shut(self, name: str, switch: Switch) -> bool:

@@ -1,23 +1,25 @@
-"""Rights to use a limited resource: a transfer matrix, as in the bounded counter (Balegas et al., arXiv 1503.09052).
+"""Permits for a limited resource, as the transfer matrix of a bounded counter (Balegas et al., arXiv 1503.09052).
 
-A *resource* is one limit (say 60 requests a minute) and has that many rights. A *holder* is one journal of one replica,
-``name/journal``: a replica that lost its disk is another holder, with none of the rights of the old one. The matrix
-holds for each (giver, receiver) how many rights went that way in all, a number that only grows and that only the giver
-writes. A gift from a holder to itself is the founding: the rights that exist. Hence, for every holder,
+A *resource* is one limit (say 60 requests a minute) and has that many permits. A *holder* is one journal of one
+replica, ``name/journal``; a replica that lost its disk is a new holder with none of the old one's permits. For each
+(giver, receiver) the matrix holds the total transferred, which only grows and which only the giver writes. A transfer
+from a holder to itself creates ("founds") the permits. For every holder:
 
-    held = founded by it + received - given
+held = founded by it + received - given
 
-Rights that a majority took from a dead holder are gifts of ``holder!``: its own gifts stay its own.
-Rights are moved, never made; what one holder knows of its own gifts is on its own disk before anybody else hears of
-it. So the rights that all holders believe to hold never add up to more than were founded, whatever is cut or crashes.
+Permits that a majority reclaimed from a dead holder are recorded under the giver ``holder!``, apart from its own
+transfers.
+
+Permits are moved, never created, and a holder's transfer is on its own disk before any peer learns of it. The permits
+that all holders believe they hold therefore never exceed those founded, under any partition or crash.
 
 field    keeps                                            why
-gifts   for each (giver, receiver) the largest total      only the giver writes it, and it only grows
-shares   for each holder the largest seq                   a register with one writer
-lapses   for each (holder, voter, journal) the largest     what a voter gave up, it gave up for good
-         (session, roster)
-cool     the latest end, then (stamp, author)              all obey the longest cool-down
-factor   the largest (stamp, author)                       the latest complaint of the provider
+    gifts    for each (giver, receiver) the largest total     only the giver writes it, and it only grows
+    shares   for each holder the largest seq                  a single-writer register
+    lapses   for each (holder, voter, journal) the largest    a voter's withdrawal is permanent
+             (session, roster)
+    cool     the latest end, then (stamp, author)             everyone obeys the longest cool-down
+    factor   the largest (stamp, author)                      the provider's latest rate-limit response
 """
 
 from collections.abc import Mapping
@@ -25,29 +27,32 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any
 
-from .entries import QuotaRecord
-from .lattice import greatest, greatest_by_key
-from .rights import Cool, Gift, Lapse, Share
+from actonce_crdt.entries import QuotaRecord
+from actonce_crdt.lattice import greatest, greatest_by_key
+
+from .entries import Cool, Gift, Lapse, Share
 
 _NONE: Mapping[Any, Any] = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
 class QuotaState:
-    """What is known of one resource."""
+    """The joined state of one resource."""
 
     gifts: Mapping[tuple[str, str], Gift] = field(default_factory=lambda: _NONE)
     """(giver, receiver) -> the newest gift."""
     shares: Mapping[str, Share] = field(default_factory=lambda: _NONE)
-    """Holder -> its newest word."""
+    """Holder -> its latest `Share`."""
     cool: Cool | None = None
     factor: Cool | None = None
     lapses: Mapping[tuple[str, str, str], Lapse] = field(default_factory=lambda: _NONE)
     """(holder, voter, journal of the voter) -> the newest."""
 
     def held(self, holder: str) -> int:
-        """Rights of `holder` as far as they are known here. For another holder this may be out of date, even negative:
-        a gift may be known before the gift that it was made from."""
+        """The permits of `holder`, as known here.
+
+        For a remote holder this may be stale or even negative: a transfer can arrive before the one that funded it.
+        """
         balance = 0
         for (giver, to), gift in self.gifts.items():
             balance += gift.total * ((to == holder) - (giver.removesuffix(TAKEN) == holder and to != giver))
@@ -55,7 +60,7 @@ class QuotaState:
 
     @property
     def balances(self) -> dict[str, int]:
-        """What everybody who ever held a right holds, as `held` says, in one pass: they may be thousands."""
+        """`held` for every past or present holder, computed in one pass because there may be thousands."""
         found = dict.fromkeys(self.holders, 0)
         for (giver, to), gift in self.gifts.items():
             if to in found:
@@ -65,34 +70,34 @@ class QuotaState:
         return found
 
     def late(self, holder: str) -> int:
-        """Of all rights that `holder` ever received, how many were still in use when they were given."""
+        """How many of the permits that `holder` ever received were still in use when transferred."""
         return sum(gift.late for (giver, to), gift in self.gifts.items() if to == holder)
 
     def received(self, holder: str) -> int:
-        """Rights that `holder` ever had, founded or given."""
+        """Total permits that `holder` founded or received."""
         return sum(gift.total for (_, to), gift in self.gifts.items() if to == holder)
 
     def given(self, holder: str) -> int:
-        """Rights that `holder` itself ever gave away, as far as known here."""
+        """Total permits that `holder` itself transferred away, as known here."""
         return sum(gift.total for (giver, to), gift in self.gifts.items() if giver == holder != to)
 
     def taken(self, holder: str) -> int:
-        """Rights that were ever taken from `holder`, as far as known here."""
+        """Total permits reclaimed from `holder`, as known here."""
         return sum(gift.total for (giver, _), gift in self.gifts.items() if giver == holder + TAKEN)
 
     @property
     def founded(self) -> int:
-        """Rights that were ever made."""
+        """Total permits ever created."""
         return sum(gift.total for (giver, to), gift in self.gifts.items() if giver == to)
 
     @property
     def destroyed(self) -> int:
-        """Rights given to nobody, because a limit was lowered."""
+        """Permits destroyed because a limit was lowered."""
         return sum(gift.total for (_, to), gift in self.gifts.items() if to == NOBODY)
 
     @property
     def holders(self) -> list[str]:
-        """Everybody who ever held a right, sorted."""
+        """Every past or present holder, sorted."""
         return sorted({holder.removesuffix(TAKEN) for pair in self.gifts for holder in pair} - {NOBODY})
 
     def records(self) -> list[QuotaRecord]:
@@ -111,9 +116,9 @@ class QuotaState:
 
 
 NOBODY = "-"
-"""Receiver of rights that cease to exist."""
+"""The receiver of permits that are destroyed."""
 TAKEN = "!"
-"""Ends the name of a giver that did not give by itself."""
+"""Suffix of a giver whose permits were reclaimed by others."""
 
 
 def join(a: QuotaState, b: QuotaState) -> QuotaState:

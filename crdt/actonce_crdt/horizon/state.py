@@ -1,14 +1,14 @@
-"""Floors: up to which stamp forgotten work stays forgotten. A join-semilattice, and the question that is asked of it.
+"""Compaction watermarks (`Floor`), which keep forgotten tasks from running again, and their join.
 
-A replica that was away may come back with a task that everybody else has done and forgotten. It must not begin again,
-and nobody can remember all keys for ever. So before anything is forgotten there is a *floor*: a stamp, and the (few)
-older tasks that were still unfinished. What was asked for at or below the floor and is not among those is *late*: it
-is shown as a failure, and begins only if somebody says so (a `Reopen`, which asks for it anew).
+A replica that was offline may return with a task that all others have finished and forgotten. It must not run again,
+yet keys cannot be kept for ever. So before anything is forgotten a *floor* is written: a stamp, and the few older tasks
+that were still unfinished. Any other task submitted at or below the floor is *late*. It is shown as failed and starts
+only after a `Reopen`, which counts as a new submission.
 
-A floor is an entry like any other. Two sides of a long partition make floors of their own; a task has to pass all of
-them. A floor *covers* those that its keeper had read when it made it: its keeper kept only what had passed them, so
-that whoever passes it passes them too, and they need not be remembered. What is kept are the floors that no other
-covers: the maximal elements of a partial order, whose join is commutative, associative and idempotent.
+A floor is an ordinary entry. Each side of a long partition writes its own, and a task must pass all of them. A floor
+*covers* those its keeper had read: the keeper kept only tasks that passed them, so whatever passes the new floor passes
+them too and they can be dropped. The state is the set of floors that no other covers. These are the maximal elements of
+a partial order, so the join is commutative, associative and idempotent.
 """
 
 from collections.abc import Iterable
@@ -17,10 +17,11 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import Final
 
-from .cuts import Floor
-from .entries import Done, Task, encode
-from .fields import MARK_BYTES
-from .values import pack_value
+from actonce_crdt.entries import Done, Task, encode
+from actonce_crdt.fields import MARK_BYTES
+from actonce_crdt.values import pack_value
+
+from .entries import Floor
 
 KEPT_MAX: Final = 8_192
 """Unfinished tasks that one floor can keep: 128 KiB of marks."""
@@ -31,7 +32,7 @@ _HASH_BYTES: Final = MARK_BYTES - 8
 
 @dataclass(frozen=True, slots=True)
 class Unfinished:
-    """A task that may yet begin or go on: the stamp of its `Task` entry, and when it was last asked for."""
+    """A task that may still start or continue, with the stamp of its `Task` entry and of its latest request."""
 
     task: str
     stamp: int
@@ -57,9 +58,9 @@ def tips(floors: Iterable[Floor]) -> tuple[Floor, ...]:
 
 
 def passes(task: str, stamp: int, reopened: int, floors: tuple[Floor, ...]) -> bool:
-    """Whether a `Task` entry of this stamp is above, or kept by, every one of these floors.
+    """Whether a `Task` entry with this stamp is above, or kept by, every one of these floors.
 
-    `reopened` is the stamp of the word that it be tried again, 0 for none: that is asking for it anew.
+    `reopened` is the stamp of its `Reopen`, which counts as a new submission, or 0.
     """
     asked = max(stamp, reopened)
     return all(asked > floor.until or stamp in _marks(floor.kept).get(_hash(task), ()) for floor in floors)
@@ -79,11 +80,11 @@ def outcome_of_late(task: Task) -> Done:
 def next_floor(
     stamp: int, author: str, keeper: str, until: int, unfinished: Iterable[Unfinished], floors: tuple[Floor, ...]
 ) -> Floor | None:
-    """The floor that `keeper` makes after having read `floors`; None if it would not be above them.
+    """The next floor of `keeper` after reading `floors`, or None if it would not be above them.
 
     Args:
-        until: where it should be; it is lower if more than `KEPT_MAX` older tasks are unfinished.
-        unfinished: all of them, late ones apart.
+        until: the target stamp; it is lowered if more than `KEPT_MAX` older tasks are unfinished.
+        unfinished: all unfinished tasks except late ones.
     """
     older = sorted((one for one in unfinished if one.asked <= until), key=lambda one: one.asked)
     if len(older) > KEPT_MAX:

@@ -1,18 +1,18 @@
-"""What an agent remembers: places that hold values, and counters.
+"""The replicated state of agent memory: value locations and counters.
 
-A *place* is an optimised multi-value register (Almeida, Baquero, Goncalves, Preguica, Fonte: "Scalable and accurate
-causality tracking for eventually consistent stores", 2014): a write replaces the writes that its writer had seen, and
-only those, so that concurrent values stay side by side until somebody who has seen them writes again. A write is named
-by (author, stamp), and what was seen by one stamp for each author, because one author's stamps only grow.
+A location (`place`) is an optimised multi-value register (Almeida, Baquero, Goncalves, Preguica, Fonte: "Scalable and
+accurate causality tracking for eventually consistent stores", 2014). A write replaces exactly the writes its author had
+seen, so concurrent values coexist until a writer that has seen them all replaces them. A write is identified by
+(author, stamp). The causal context needs only one stamp per author, because an author's stamps only grow.
 
-A register is one place; a set is a place for each member, a map one for each field, a list one for each item. A member
-that is added and taken away at once stays (add-wins: Bieniusa et al., "An optimized conflict-free replicated set",
-2012), since of concurrent values those that are no removal are what is read.
+A register is one location. A set has one per member, a map one per field and a list one per item. Reads ignore
+concurrent deletions, so a member that is added and removed concurrently stays (add-wins: Bieniusa et al., "An optimized
+conflict-free replicated set", 2012).
 
-A *counter* keeps the largest word of each replica with its journal (Shapiro et al., 2011: PN-counter).
+A counter keeps the latest totals of each replica and journal (Shapiro et al., 2011: PN-counter).
 
-Not guaranteed: anything if one author's stamps at one place go back (see `CellState.later`): which takes a lost journal
-*and* a clock that was set back.
+Not guaranteed: anything if an author's stamps at one location go backwards (see `CellState.later`). That requires a
+lost journal *and* a clock that was set back.
 """
 
 from collections.abc import Collection, Iterable
@@ -20,8 +20,9 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
-from .cells import Cell, Tally
-from .lattice import each_greatest
+from actonce_crdt.lattice import each_greatest
+
+from .entries import Cell, Tally
 
 SHAPES: Final = {"r": "register", "s": "set", "m": "map", "l": "list", "c": "counter", "t": "text"}
 """The first letter of an entry's key, and what it says."""
@@ -48,7 +49,7 @@ def parse_place(key: str) -> tuple[str, str, str] | None:
 
 @dataclass(frozen=True, slots=True)
 class CellState:
-    """What is known of one place."""
+    """The joined state of one memory location."""
 
     seen: tuple[tuple[str, int], ...] = ()
     """Author -> stamp: writes up to it are replaced."""
@@ -64,7 +65,7 @@ class CellState:
         return [cell for cell in self.live if cell.value and not 0 < cell.expires_ms <= now_ms]
 
     def different(self, now_ms: int) -> list[Cell]:
-        """The same, the newest of equal ones: two or more are a conflict."""
+        """`values` without duplicates, keeping the newest of each. Two or more are a conflict."""
         found: dict[bytes, Cell] = {}
         for cell in self.values(now_ms):
             found.setdefault(cell.value, cell)
@@ -84,7 +85,7 @@ class CellState:
 
 @dataclass(frozen=True, slots=True)
 class TallyState:
-    """What is known of one counter: the newest word of each (author, journal), sorted by these."""
+    """The joined state of one counter: the latest `Tally` of each (author, journal), sorted by that pair."""
 
     words: tuple[Tally, ...] = ()
 
@@ -95,7 +96,7 @@ class TallyState:
     @property
     def value(self) -> int:
         """The sum over all replicas."""
-        return sum(word.plus - word.minus for word in self.words)
+        return sum(tally.plus - tally.minus for tally in self.words)
 
 
 def lift_cell(cell: Cell) -> CellState:
@@ -125,13 +126,15 @@ def _order(cell: Cell) -> tuple[object, ...]:
     return cell.stamp, cell.author, cell.value, cell.seen, cell.expires_ms, cell.task
 
 
-def lift_tally(word: Tally) -> TallyState:
+def lift_tally(tally: Tally) -> TallyState:
     """The state that one entry alone stands for."""
-    return TallyState((word,))
+    return TallyState((tally,))
 
 
 def join_tallies(a: TallyState, b: TallyState) -> TallyState:
     """Least upper bound: the largest (seq, stamp) of each replica with its journal."""
     return TallyState(
-        each_greatest(a.words, b.words, lambda word: (word.author, word.journal), lambda word: (word.seq, word.stamp))
+        each_greatest(
+            a.words, b.words, lambda tally: (tally.author, tally.journal), lambda tally: (tally.seq, tally.stamp)
+        )
     )

@@ -1,15 +1,15 @@
-"""One lattice, many keys: the entries present of some kinds, and the joined state of each of their keys."""
+"""Indexes from key to present entries and their joined state, one index for each lattice."""
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import reduce
 from types import MappingProxyType
 from typing import Any, Generic, TypeAlias, TypeVar
 
-from . import memory
-from .cells import Cell
 from .entries import Record
-from .memory import CellState, TallyState
-from .quota import QuotaState
+from .memory import state as memory
+from .memory.entries import Cell
+from .memory.state import CellState, TallyState
+from .quota.state import QuotaState
 
 EntryId: TypeAlias = tuple[int, int]
 """(client id, clock): names one entry of the document, for ever, on every replica."""
@@ -18,12 +18,16 @@ S = TypeVar("S")
 N = TypeVar("N")
 
 
-class Shelf(Generic[S]):
-    """`add` costs a join; `remove` a few, or, of an entry that counted, one for each entry that the key has left."""
+class Index(Generic[S]):
+    """Entries and joined state by key, for one lattice.
+
+    `add` costs one join. `remove` costs a few, or one for each remaining entry of the key if the removed one
+    contributed.
+    """
 
     __slots__ = ("_absorb", "_lift", "_records", "_states", "entries", "states")
     of_entries = False
-    """Whether a state is some of its entries, as they are: then no other is missed, and those need not be joined."""
+    """Whether a state is a subset of its entries. If so, removing any other entry needs no refold."""
 
     def __init__(
         self,
@@ -39,7 +43,8 @@ class Shelf(Generic[S]):
             records: entries whose join is a state.
             absorb: the join of a state with what one entry stands for, where that can be had for less.
         """
-        self._lift, self._records = lift, records
+        self._lift = lift
+        self._records = records
         self._absorb = absorb if absorb is not None else lambda state, record: join(state, lift(record))
         self.entries: dict[str, dict[EntryId, Record]] = {}
         self._states: dict[str, S] = {}
@@ -87,7 +92,7 @@ class Shelf(Generic[S]):
         return reduce(self._absorb, rest, self._lift(next(rest)))
 
     def put(self, key: str, after: S | None) -> None:
-        """The state of a key is another one; None: nothing is known of it any more."""
+        """Set the state of a key; None removes it."""
         if after is None:
             self._states.pop(key, None)
         else:
@@ -104,15 +109,17 @@ class Shelf(Generic[S]):
             yield from self._records(state)
 
 
-class QuotaShelf(Shelf[QuotaState]):
-    """Holds the gifts of each journal that ever had rights: of thousands, if replicas begin on empty folders."""
+class QuotaIndex(Index[QuotaState]):
+    """The quota index. It holds the transfers of every journal that ever had permits: thousands, if replicas start on
+    empty directories.
+    """
 
     __slots__ = ()
     of_entries = True
 
 
-class PartShelf(Shelf[S]):
-    """Knows which of its keys belong to a task."""
+class PartIndex(Index[S]):
+    """An index that also maps each task to its keys."""
 
     __slots__ = ("_task_of", "of_task")
 
@@ -130,8 +137,8 @@ class PartShelf(Shelf[S]):
         _move(self.of_task, key, old, new)
 
 
-class PlaceShelf(Shelf[S]):
-    """Knows what is under a name in memory."""
+class PlaceIndex(Index[S]):
+    """An index that also maps each memory name to its keys."""
 
     __slots__ = ("bytes", "of_name")
 
@@ -151,15 +158,15 @@ class PlaceShelf(Shelf[S]):
         _move(self.of_name, key, name if before is not None else None, name if after is not None else None)
 
 
-class TallyShelf(PlaceShelf[TallyState]):
-    """Holds a word of each journal that ever counted: as many."""
+class TallyIndex(PlaceIndex[TallyState]):
+    """The counter index. It holds a `Tally` for every journal that ever counted, possibly thousands."""
 
     __slots__ = ()
     of_entries = True
 
 
-class CellShelf(PlaceShelf[CellState]):
-    """Joins all writes to a place at once."""
+class CellIndex(PlaceIndex[CellState]):
+    """The index of memory locations. It joins all writes to a location in one pass."""
 
     __slots__ = ()
 
@@ -167,16 +174,16 @@ class CellShelf(PlaceShelf[CellState]):
         return memory.lift_cells([record for record in records if isinstance(record, Cell)])
 
 
-def _move(index: dict[N, set[str]], key: str, old: N | None, new: N | None) -> None:
+def _move(groups: dict[N, set[str]], key: str, old: N | None, new: N | None) -> None:
     """`key` is now found under `new` instead of `old`."""
     if old == new:
         return
     if old is not None:
-        index[old].discard(key)
-        if not index[old]:
-            del index[old]
+        groups[old].discard(key)
+        if not groups[old]:
+            del groups[old]
     if new is not None:
-        index.setdefault(new, set()).add(key)
+        groups.setdefault(new, set()).add(key)
 
 
 def _bytes(state: object) -> int:

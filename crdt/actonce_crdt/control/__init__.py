@@ -1,0 +1,1 @@
+"""Control commands: the entry types (`entries`) and their join (`state`)."""

@@ -1,0 +1,1 @@
+"""Compaction watermarks: the entry types (`entries`) and their join (`state`)."""

@@ -1,0 +1,1 @@
+"""Agent memory: the entry types (`entries`) and their join (`state`)."""

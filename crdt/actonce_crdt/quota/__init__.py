@@ -1,0 +1,1 @@
+"""Quota permits: the entry types (`entries`) and their join (`state`)."""
