@@ -39,10 +39,10 @@ from actonce_crdt import (
     compaction,
     decode,
     encode,
-    horizon,
     next_floor,
     rewrite,
 )
+from actonce_crdt.horizon import state as horizon
 from actonce_crdt.packing import pack
 
 from .logs import Logs, Replica, compact

@@ -22,10 +22,10 @@ from actonce_crdt import (
     State,
     Tally,
     encode,
-    memory,
     place,
-    quota,
 )
+from actonce_crdt.memory import state as memory
+from actonce_crdt.quota import state as quota
 
 from .records import cools, gifts, lapses, shares
 

@@ -20,11 +20,11 @@ from actonce_crdt import (
     compaction,
     decode,
     encode,
-    horizon,
     is_settled,
     next_floor,
     rewrite,
 )
+from actonce_crdt.horizon import state as horizon
 
 KEEP = Rules(lambda task: 100, lambda task: False)
 CUT = Cut("a", 901, "a")
