@@ -166,6 +166,17 @@ def banned_imports(root: Path) -> Iterator[str]:
                 yield f"{name}:{line}: imports {imported}; only the edge modules of pyproject.toml may"
 
 
+def reaching_through_engine(root: Path) -> Iterator[str]:
+    """The server and the CLI use `Queries` and `Commands`. Of the engine itself they may only call the life cycle."""
+    life_cycle = {"start", "when_settled", "drain", "stop"}
+    for name, tree in modules(root, ("runtime/actonce/server", "runtime/actonce/cli")):
+        for node in ast.walk(tree):
+            if not isinstance(node, ast.Attribute) or node.attr in life_cycle:
+                continue
+            if ast.unparse(node.value).rpartition(".")[2] in ("engine", "_engine"):
+                yield f"{name}:{node.lineno}: reaches for {ast.unparse(node)}; add it to Queries or Commands"
+
+
 def undeclared(root: Path) -> Iterator[str]:
     """What is there only because another package needs it may be another version any day."""
     project = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))["project"]
@@ -233,6 +244,7 @@ RULES: tuple[Rule, ...] = (
     runtime_order,
     runtime_cycles,
     banned_imports,
+    reaching_through_engine,
     undeclared,
     sleeping_tests,
     left_behind,
@@ -273,6 +285,8 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (banned_imports, {"runtime/actonce/a.py": "import time"}, "imports time;"),
     (banned_imports, {"crdt/actonce_crdt/a.py": "from os import urandom"}, "imports os.urandom;"),
     (banned_imports, {"crdt/actonce_crdt/a.py": "import asyncio.events as e"}, "imports asyncio.events;"),
+    (reaching_through_engine, {"runtime/actonce/cli/a.py": "engine.stop()\nengine.ledger.state"}, "a.py:2: reaches"),
+    (reaching_through_engine, {"runtime/actonce/server/http/a.py": "self._engine.follow"}, "self._engine.follow;"),
     (undeclared, {"crdt/actonce_crdt/a.py": "import json, h2.config"}, "a.py:1: imports h2.config"),
     (sleeping_tests, {"tests/crdt/test_a.py": "import time\ntime.sleep(0.1)"}, "test_a.py:2: sleeps"),
     (sleeping_tests, {"tests/test_a.py": "from asyncio import sleep"}, "import the module"),

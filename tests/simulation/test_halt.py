@@ -8,7 +8,7 @@ import anyio
 import pytest
 
 from actonce.core.errors import NotSettled, WrongState
-from actonce.engine.status import control as control_report
+from actonce.engine.queries import Queries
 from actonce.lab.sim import ordering
 from actonce.lab.sim.cluster import Cluster
 from actonce.sinks.sink import CallableSink
@@ -297,7 +297,7 @@ def test_a_follower_reads_an_emergency_stop_and_confirms_nothing() -> None:
         assert replies[0].missing == ()
         assert await flock.until(flock.converged, 5.0)
         for name in flock.followers:
-            orders = control_report.orders(flock.engine(name))
+            orders = Queries(flock.engine(name)).controls()
             assert [(order["mode"], order["confirmed"], order["missing"]) for order in orders] == [
                 ("halt", list(flock.members), {})
             ]

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
 
 import anyio
 
@@ -14,7 +12,9 @@ from actonce.cli.screen import Screen
 from actonce.cli.stopping import Stop
 from actonce.core.errors import ActonceError, ConfigError
 from actonce.engine.engine import Engine
-from actonce.engine.status import health, partition_report, reporting
+from actonce.engine.queries import MeshStatus, Queries
+from actonce.engine.status import partition_report
+from actonce.engine.status.results import Status, ViewStatus
 from actonce.server.replica import Replica
 
 LOOK_S = 0.5
@@ -36,15 +36,9 @@ NAMED_MAX = 5
 class Look:
     """What one look found."""
 
-    settled: str | None
-    view: dict[str, Any]
+    mesh: MeshStatus
     degraded: list[str]
-    linked: bool
-    denials: Mapping[str, str]
-    """Of lately: one of long ago says nothing to who slept and has no network yet."""
-    patient: bool
-    """Whether it is worth to wait until they no longer refuse."""
-    status: dict[str, Any] | None
+    status: Status | None
     """Everything, for the table on a terminal."""
     disputed: int
     """Grows with what `heal` may find."""
@@ -61,20 +55,17 @@ async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, .
     """
 
     def look(engine: Engine) -> tuple[Look, float]:
-        began_s = engine.world.now()
-        membership, disputed = engine.membership, sum(engine.ledger.state.disputes.disputed.values())
+        queries = Queries(engine)
+        began_s = queries.now()
+        disputed = queries.dispute_count()
         found = Look(
-            settled=membership.settled.value if membership.settled else None,
-            view=reporting.view_facts(membership.view),
-            degraded=reporting.degraded(engine),
-            linked=bool(engine.gossip.sessions or engine.dissemination.lines),
-            denials=dict(health.denials(engine)),
-            patient=engine.views.patient,
-            status=reporting.status(engine) if screen.wants_status else None,
+            mesh=queries.mesh(),
+            degraded=queries.warnings(),
+            status=queries.status() if screen.wants_status else None,
             disputed=disputed,
-            report=last.report if last is not None and last.disputed == disputed else _report(engine),
+            report=last.report if last is not None and last.disputed == disputed else _report(queries),
         )
-        return found, engine.world.now() - began_s
+        return found, queries.now() - began_s
 
     last: Look | None = None
     told: list[str] = []
@@ -88,14 +79,14 @@ async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, .
         lasting = found.degraded if last is not None and last.degraded else []
         _tell_degraded(screen, told, lasting)
         told = lasting
-        _check_denials(found, join)
+        _check_denials(found.mesh, join)
         last = found
         looked_s += anyio.current_time() - began_s
         await _pause(max(LOOK_S, looked_s / LOOK_SHARE_MAX), stop)
 
 
-def _report(engine: Engine) -> tuple[str, dict[str, int]] | None:
-    found = partition_report.report(engine.ledger.state)
+def _report(queries: Queries) -> tuple[str, dict[str, int]] | None:
+    found = queries.report()
     words = partition_report.summary(found)
     return (words, partition_report.counts(found)) if words is not None else None
 
@@ -109,11 +100,12 @@ async def _pause(wait_s: float, stop: Stop) -> None:
 
 def _tell_changes(screen: Screen, last: Look | None, found: Look) -> None:
     if found.status is not None:
-        screen.show(found.status)
-    if found.settled is not None and (last is None or last.settled is None):
-        screen.event("settled", f"settled: {found.settled}", why=found.settled)
-    if found.settled is not None and (last is None or found.view != last.view):
-        screen.event("view", f"view {found.view['number']}: {_members(found.view)}", **found.view)
+        screen.show(dict(found.status))
+    mesh = found.mesh
+    if mesh.settled is not None and (last is None or last.mesh.settled is None):
+        screen.event("settled", f"settled: {mesh.settled}", why=mesh.settled)
+    if mesh.settled is not None and (last is None or mesh.view != last.mesh.view):
+        screen.event("view", f"view {mesh.view['number']}: {_members(mesh.view)}", **mesh.view)
     if found.report is not None and (last is None or found.report != last.report):
         screen.event("report", found.report[0], **found.report[1])
 
@@ -128,16 +120,16 @@ def _tell_degraded(screen: Screen, told: list[str], facts: list[str]) -> None:
             screen.event("recovered", f"no longer: {fact}", fact=fact)
 
 
-def _members(view: dict[str, Any]) -> str:
+def _members(view: ViewStatus) -> str:
     members = ", ".join(view["members"])
     return f"{members} (silent: {', '.join(view['lingering'])})" if view["lingering"] else members
 
 
-def _check_denials(found: Look, join: tuple[str, ...]) -> None:
-    if not join or found.settled is not None or found.linked or not all(address in found.denials for address in join):
+def _check_denials(mesh: MeshStatus, join: tuple[str, ...]) -> None:
+    if not join or mesh.settled is not None or mesh.linked or not all(address in mesh.denials for address in join):
         return
-    reason = found.denials[join[0]]
-    waits = found.patient if "name taken" in reason else found.view["members"]
+    reason = mesh.denials[join[0]]
+    waits = mesh.patient if "name taken" in reason else mesh.view["members"]
     if waits:
         return
     advice = "; --secret-file must name the secret of that mesh" if "secret" in reason else ""
@@ -150,7 +142,7 @@ async def watch_leaving(replica: Replica, screen: Screen) -> None:
     last: list[str] | None = None
     while True:
         try:
-            running = await replica.inspect(lambda engine: sorted(engine.executor.running))
+            running = await replica.inspect(lambda engine: Queries(engine).running())
         except ActonceError:  # it ended while we looked: whether it failed is said where it was entered
             return
         if running != last:

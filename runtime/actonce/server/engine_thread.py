@@ -18,7 +18,9 @@ from actonce.core.naming import check_name
 from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel
+from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
+from actonce.engine.queries import Queries
 from actonce.engine.services import HandlerServices
 from actonce.model.agent import Agent
 from actonce.model.run import Run
@@ -163,7 +165,7 @@ class EngineThread:
 
         def failed(error: ActonceError) -> None:
             for engine in engines:
-                engine.gate.shut = True  # at once: the user's loop may be blocked for long
+                Commands(engine).close_gate()  # at once: the user's loop may be blocked for long
             flushed.set()  # a journal that failed reports nothing durable any more
             if self.started.done():
                 self._on_failed(error)
@@ -203,11 +205,12 @@ class EngineThread:
             engines.append(engine)
             del recovered  # up to three times the document: the engine lets go of it, too, once it has read it
             http.append(self._http(engine))
-            await transport.start(engine.routes.me, engine.link_router)
+            commands = Commands(engine)
+            await transport.start(Queries(engine).identity(), commands.link_handler())
             try:
                 self.address = transport.address
                 engine.start()
-                engine.link_router.join(setup.join)
+                commands.join(setup.join)
                 self.started.set_result(engine)
                 await asyncio.wrap_future(self._stopped)
                 engine.stop()

@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from actonce.core.errors import TaskFailed
-from actonce.engine.engine import Engine
+from actonce.engine.commands import Commands
 from actonce_crdt import Done, unpack_value
 
-Order = Callable[[Engine, Callable[[str], None]], None]
+Order = Callable[[Commands, Callable[[str], None]], None]
 """Called on the engine's thread with whom to tell what came of it."""
 
 
@@ -43,7 +43,7 @@ class Handle:
             WrongState: a polled source, which is held by `replica.control("pause", kind="poll:NAME")`.
             NotSettled: no disk and live peer confirmed it within `submit_timeout_s`: order it again.
         """
-        return await self._order(lambda engine, reply: engine.commands.cancel(self.id, reply))
+        return await self._order(lambda commands, reply: commands.cancel(self.id, reply))
 
     async def retry(self) -> str:
         """Try a task again that failed, was set aside, cancelled or dropped. What it posted is not posted again.
@@ -52,7 +52,7 @@ class Handle:
             WrongState: it did not fail.
             NoSuchTask, NotSettled: as `cancel`.
         """
-        return await self._order(lambda engine, reply: engine.commands.retry(self.id, reply))
+        return await self._order(lambda commands, reply: commands.retry(self.id, reply))
 
     async def drop(self) -> str:
         """List a task that failed no longer among the dead.
@@ -61,7 +61,7 @@ class Handle:
             WrongState: it did not fail.
             NoSuchTask, NotSettled: as `cancel`.
         """
-        return await self._order(lambda engine, reply: engine.commands.drop(self.id, reply))
+        return await self._order(lambda commands, reply: commands.drop(self.id, reply))
 
     async def result(self, timeout_s: float | None = None) -> Any:
         """What the handler returned, on whichever replica it ran. Without `timeout_s` it waits without end, also for a

@@ -29,18 +29,17 @@ from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import LAN, Settings
 from actonce.core.thread_bridge import ask, ask_unless, wait
 from actonce.core.world import Cancel
+from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.job import run_handler
+from actonce.engine.queries import Queries
 from actonce.engine.services import HandlerServices
-from actonce.engine.status import partition_report as heal
-from actonce.engine.status import reporting
 from actonce.engine.status.control import CONFIRM_S, unconfirmed, undone
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.server.engine_thread import EngineThread, Setup, several
 from actonce.server.handle import Handle, Order
-from actonce.server.http import memory as http_memory
 from actonce.server.http.api import HttpApi, refuse
 from actonce.server.sink_lifecycle import close_sinks, open_sinks
 from actonce.server.thread_runner import ThreadRunner
@@ -110,7 +109,19 @@ class Replica:
         if isinstance(secret, bytes):  # else `check` says so
             secret = trim_secret(secret)
         self._setup = Setup(
-            *(agent, name, Path(data), listen, join, advertise, secret, new, settings, traits, roster, witness, follow)
+            agent=agent,
+            name=name,
+            data=Path(data),
+            listen=listen,
+            join=join,
+            advertise=advertise,
+            secret=secret,
+            new=new,
+            settings=settings,
+            traits=traits,
+            roster=roster,
+            witness=witness,
+            follow=follow,
         )
         self._setup.check()
         self._failed: ActonceError | None = None
@@ -119,6 +130,8 @@ class Replica:
         self._unanswered: set[asyncio.Future[Any]] = set()
         self._thread: EngineThread
         self._engine: Engine
+        self._queries: Queries
+        self._commands: Commands
         self._runner: ThreadRunner
         self._body: anyio.CancelScope
 
@@ -162,6 +175,8 @@ class Replica:
                 self._thread.stop()
                 await _in_thread(self._thread.join)
             raise
+        self._queries = Queries(self._engine)
+        self._commands = Commands(self._engine)
         open_sinks(self._setup.agent.sinks)
         self._body.__enter__()
         return self
@@ -191,7 +206,7 @@ class Replica:
         return swallow
 
     async def _end(self) -> None:
-        self._engine.quotas.close()  # here, where handlers take from them: what is free now, the engine gives away
+        self._commands.close_quotas()  # first, and on the handler loop: the engine gives away the permits now free
         self._thread.stop()
         await _in_thread(self._thread.join)
         await self._runner.close()
@@ -240,16 +255,18 @@ class Replica:
         if isinstance(after, str | Handle):
             raise PayloadInvalid(f"after={after!r}: use a list of task ids or handles, as [{after!r}]")
         ids = [one.id if isinstance(one, Handle) else one for one in after]
-        wall_s = self._engine.world.wall()
+        wall_s = self._queries.wall()
         terms = make_terms(wall_s, priority=priority, delay=delay, not_before=not_before, after=ids)
         limit_s = self._setup.settings.submit_timeout_s
         try:
             submitted: Submitted = await self._ask(
-                lambda reply: self._engine.inbox.submit(kind, packed, key, reply, terms, first_counts=first_counts),
+                partial(
+                    self._commands.submit, kind=kind, payload=packed, key=key, terms=terms, first_counts=first_counts
+                ),
                 limit_s,
             )
         except TimeoutError:
-            why = (await self.inspect(reporting.degraded))[:1]
+            why = (await self._query(Queries.warnings))[:1]
             again = "submit it again with the same key" if key is not None else NO_KEY
             said = [f"no disk and live peer confirmed the task within {limit_s:g} s", *why, again]
             raise NotSettled("; ".join(said)) from None
@@ -283,14 +300,14 @@ class Replica:
         target, given = Target(kind, replica), list[Switch]()
 
         def order(reply: Callable[[Ordered], None]) -> None:
-            given.append(self._engine.control.issue(target, mode, reason, reply))
+            given.append(self._commands.control(reply, target=target, mode=mode, reason=reason))
 
         try:
             ordered = await self._ask(order, limit_s)
         except TimeoutError:
             if mode != "halt" or not given:
                 raise NotSettled(f"no disk and live peer confirmed it within {limit_s:g} s; give it again") from None
-            found = await self.inspect(lambda engine: engine.control.progress(given[0], target))
+            found = await self._query(lambda queries: queries.control_progress(given[0], target))
             raise unconfirmed(found, limit_s) from None
         if ordered.missing:
             raise undone(ordered)
@@ -299,16 +316,17 @@ class Replica:
     async def report(self) -> dict[str, Any]:
         """What was done on both sides of a partition and what is in doubt: see
         `actonce.engine.status.partition_report`. Equal on all replicas that have synced."""
-        return await self.inspect(lambda engine: heal.report(engine.ledger.state))
+        return await self._query(Queries.report)
 
     async def status(self) -> dict[str, Any]:
         """What `actonce status` shows: the replicas, the tasks by state, and under "degraded" whatever is amiss."""
-        return await self.inspect(reporting.status)
+        return dict(await self._query(Queries.status))
 
     async def explain(self, task: str) -> dict[str, Any] | None:
         """What `actonce explain` shows of a task, such as its "state"; None: it is not known here."""
         task = self.handle(task).id  # checked
-        return await self.inspect(lambda engine: reporting.explain(engine, task))
+        explanation = await self._query(lambda queries: queries.explain(task))
+        return dict(explanation) if explanation is not None else None
 
     async def recall(self, name: str) -> dict[str, Any] | None:
         """What the agent remembers under a name, as far as this replica has heard; None: nothing.
@@ -321,7 +339,7 @@ class Replica:
             MemoryInvalid: this is no name.
         """
         check_text("the name", name, NAME_BYTES_MAX)
-        return await self.inspect(lambda engine: http_memory.recall(engine, name))
+        return await self._query(lambda queries: queries.recall(name))
 
     def handle(self, task: str) -> Handle:
         """The handle of a task by its id, wherever it was submitted. Whether there is one, nobody looks."""
@@ -349,19 +367,22 @@ class Replica:
             raise found.error
         return found
 
+    async def _query(self, query: Callable[[Queries], Answer]) -> Answer:
+        return await self.inspect(lambda _: query(self._queries))
+
     async def _order(self, order: Order) -> str:
         limit_s = self._setup.settings.submit_timeout_s
         try:
-            return await self._ask(lambda reply: order(self._engine, reply), limit_s)
+            return await self._ask(lambda reply: order(self._commands, reply), limit_s)
         except TimeoutError:
             raise NotSettled(f"no disk and live peer confirmed the order within {limit_s:g} s; give it again") from None
 
     async def _outcome(self, task: str, timeout_s: float | None) -> Done:
-        if timeout_s is not None and await self.inspect(lambda engine: engine.inbox.outcome(task)) is not None:
+        if timeout_s is not None and await self._query(lambda queries: queries.has_outcome(task)):
             timeout_s = None  # for the disk only, which may be busy with something else
         self._check_usable()
         try:
-            call = partial(self._engine.inbox.result, task)
+            call = partial(self._commands.result, task)
             return await ask_unless(self._runner, call, self._unanswered, timeout_s)
         except TimeoutError:
             raise TimeoutError(f"task {task!r} has no outcome after {timeout_s:g} s") from None

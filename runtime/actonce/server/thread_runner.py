@@ -98,13 +98,13 @@ class ThreadRunner:
         # Slots bound what runs. A bound on threads besides would be a deadlock: waiting parents would hold them all.
         self._limiter = anyio.CapacityLimiter(math.inf)
         self._here = Mailbox(self.loop)
-        self._engine: Mailbox | None = None
+        self._engine_mailbox: Mailbox | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
         self._closed = False
 
     def attach(self, engine: asyncio.AbstractEventLoop) -> None:
         """The engine's loop runs now."""
-        self._engine = Mailbox(engine)
+        self._engine_mailbox = Mailbox(engine)
 
     def start(self, job: Callable[[], Coroutine[Any, Any, None]]) -> _Job:
         """As in `HandlerRunner`."""
@@ -147,8 +147,8 @@ class ThreadRunner:
 
     def engine(self, call: Callable[[], None]) -> None:
         """As in `HandlerRunner`."""
-        assert self._engine is not None, "the engine has not started"
-        self._engine.put(call)
+        assert self._engine_mailbox is not None, "the engine has not started"
+        self._engine_mailbox.put(call)
 
     async def close(self) -> None:
         """Cancel what still runs, and wait for it: also what plain functions wait for, which would never come.

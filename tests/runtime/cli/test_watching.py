@@ -13,9 +13,10 @@ from tests.runtime.harness import Lab, run
 from actonce.cli.screen import Screen, _Lines, _Table, make_screen
 from actonce.cli.show import print_lines
 from actonce.cli.stopping import Stop
-from actonce.cli.watching import Look, _check_denials, _tell_degraded, watch, watch_leaving
+from actonce.cli.watching import _check_denials, _tell_degraded, watch, watch_leaving
 from actonce.core.errors import ConfigError, JournalFailed
 from actonce.engine.engine import Engine
+from actonce.engine.queries import MeshStatus
 from actonce.engine.status.health import DENIAL_S
 from actonce.model.agent import Agent
 from actonce.server.replica import Replica
@@ -92,9 +93,10 @@ def test_words_of_strangers_do_not_command_the_terminal(capsys: pytest.CaptureFi
     assert told.replace("\n", "").isprintable()
 
 
-def refused(reason: str, *last_view: str) -> Look:
+def refused(reason: str, *last_view: str) -> MeshStatus:
     """A replica that only its `--join` address could let in."""
-    return Look(None, {"members": list(last_view)}, [], False, {"b:7420": reason}, False, None, 0, None)
+    view = {"number": 0, "members": list(last_view), "lingering": []}
+    return MeshStatus(settled=None, view=view, linked=False, denials={"b:7420": reason}, patient=False)
 
 
 def test_who_was_a_member_waits_until_the_others_have_its_secret() -> None:

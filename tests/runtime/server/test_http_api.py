@@ -203,7 +203,7 @@ def test_results_of_failures_and_of_what_is_not_done() -> None:
         assert (await api.ask("GET", "/result/echo/unknown", query={"wait": "60"}, crowded=True))[0] == 503
         for wait in ("soon", "nan"):
             assert (await api.ask("GET", "/result/echo/unknown", query={"wait": wait}))[0] == 400
-        assert not api.it._engine.inbox._waiting, "who went away is forgotten"
+        assert not api.lab.engine("a").inbox._waiting, "who went away is forgotten"
 
     run(scenario)
 

@@ -6,6 +6,7 @@ from typing import Any
 from tests.runtime.harness import Lab, run
 
 from actonce.engine.context import Context
+from actonce.engine.queries import Queries
 from actonce.model.agent import Agent
 from actonce.server.http.api import PAGES, HttpApi
 from actonce.server.http.metrics import CONTENT_TYPE, _escape, metrics
@@ -47,13 +48,13 @@ def test_what_is_counted() -> None:
     async def scenario() -> None:
         lab = Lab(make_agent())
         engine = await lab.form()
-        before = read(metrics(engine))
+        before = read(metrics(Queries(engine)))
         assert before["actonce_may_act"] == before["actonce_members"] == 1
         assert before['actonce_quota_held{limit="llm/tokens"}'] == 100
         for number in range(3):
             lab.put("call", key=str(number))
         await lab.sure(lambda: engine.quotas.pools["llm"].waiting == 1)
-        found = read(metrics(engine))
+        found = read(metrics(Queries(engine)))
         assert found['actonce_quota_in_use{limit="llm/requests"}'] == 2
         assert found['actonce_quota_calls_waiting{quota="llm"}'] == 1
         assert found["actonce_tasks_open"] == found["actonce_tasks_running"] == 1

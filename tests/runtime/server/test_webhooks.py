@@ -17,7 +17,7 @@ from actonce.core.settings import KEY_BYTES_MAX, PAYLOAD_BYTES_MAX
 from actonce.engine.context import Context
 from actonce.model.agent import Agent
 from actonce.model.sources import Webhook
-from actonce.server.http.api import http_token
+from actonce.server.http.api import HttpApi, http_token
 from actonce.server.http.webhooks import EventRefused, hook_token, read_event
 
 STRUCTURED = {"content-type": "application/cloudevents+json; charset=UTF-8"}
@@ -169,7 +169,7 @@ async def _two_replicas() -> tuple[int, list[Any]]:
     bodies = []
     for name in "ab":
         api = Api(lab)
-        api.it._engine = lab.engine(name)
+        api.it = HttpApi(lab.engine(name))
         bodies.append((await api.ask("POST", "/hook/orders", EVENT, headers=STRUCTURED))[1])
     await lab.sure(lambda: all(not engine.claims.open for engine in lab.live()))
     ran = sum(event.facts[1] == "order//shop|A-1" for event in lab.history.of("begin"))

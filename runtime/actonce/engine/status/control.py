@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from actonce.core.errors import NotConfirmed
-from actonce.engine.engine import Engine
-from actonce.tasks.control import Ordered
-from actonce.tasks.control_state import describe, target_of
+from actonce.engine.status.results import ControlResult, ControlRow
+from actonce.tasks.control import Control, Ordered
+from actonce.tasks.control_state import ActiveControls, describe, target_of
 from actonce_crdt import Switch, TaskState, stamp_wall_s
 
 CONFIRM_S = 10.0
@@ -15,13 +13,13 @@ CONFIRM_S = 10.0
 CONFIRM_S_MAX = 60.0
 
 
-def orders(engine: Engine) -> list[dict[str, Any]]:
+def in_force(controls: ActiveControls, control: Control) -> list[ControlRow]:
     """All orders in force, as this replica has read them."""
-    return [_facts(engine, switch) for switch in engine.controls.all]
+    return [_row(control, switch) for switch in controls.all]
 
 
-def _facts(engine: Engine, switch: Switch) -> dict[str, Any]:
-    progress = engine.control.progress(switch, target_of(switch.key))
+def _row(control: Control, switch: Switch) -> ControlRow:
+    progress = control.progress(switch, target_of(switch.key))
     return {
         "target": switch.key,
         "mode": switch.mode,
@@ -35,36 +33,36 @@ def _facts(engine: Engine, switch: Switch) -> dict[str, Any]:
     }
 
 
-def degraded(engine: Engine) -> list[str]:
+def degraded(controls: ActiveControls, control: Control) -> list[str]:
     """Every order in force, as a sentence; of an emergency stop, who has not confirmed it."""
     found = []
-    for switch in engine.controls.all:
-        progress = engine.control.progress(switch, target_of(switch.key))
+    for switch in controls.all:
+        progress = control.progress(switch, target_of(switch.key))
         missing = "; ".join(f"{name} {why}" for name, why in progress.missing)
         found.append(describe(switch) + (f", not confirmed: {missing}" if missing else ""))
     return found
 
 
-def held(engine: Engine, state: TaskState, owner: str | None) -> str | None:
+def held(controls: ActiveControls, state: TaskState, owner: str) -> str | None:
     """Why an open task does not begin, if that was ordered."""
     if state.task is None or state.done is not None:
         return None
-    why = engine.controls.hold_reason(state.task.kind, owner or engine.me.name)
+    why = controls.hold_reason(state.task.kind, owner)
     return f"does not begin: {why}" if why else None
 
 
-def answer(engine: Engine, ordered: Ordered) -> dict[str, Any]:
+def result(controls: ActiveControls, control: Control, ordered: Ordered) -> ControlResult:
     """What became of an order."""
     target = target_of(ordered.switch.key)
     ends = ordered.switch.mode == "run"  # only what its replica had read: what it had not, stands
-    standing = [switch for switch in engine.controls.all if ends or switch.key != target.key]
+    standing = [switch for switch in controls.all if ends or switch.key != target.key]
     return {
         "target": target.key,
         "mode": ordered.switch.mode,
         "confirmed": list(ordered.confirmed),
         "missing": dict(ordered.missing),
         "beyond": list(ordered.beyond),
-        "open": engine.control.open_tasks(target),
+        "open": control.open_tasks(target),
         "also": [describe(switch) for switch in standing],
     }
 

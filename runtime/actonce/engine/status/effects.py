@@ -6,8 +6,10 @@ Reads the engine, changes nothing.
 from __future__ import annotations
 
 from actonce.engine.engine import Engine
-from actonce.engine.status.reporting import DEAD, Facts, effect_state, moment, task_state, was_doubt
-from actonce_crdt import EffectState, stamp_wall_s, unpack_value
+from actonce.engine.status.reporting import DEAD, effect_state, moment, task_state, was_doubt
+from actonce.engine.status.results import DeadRow, DoubtRow
+from actonce.features.effects.doubts import Doubts
+from actonce_crdt import EffectState, State, stamp_wall_s, unpack_value
 
 HINTS = {
     "person": "look whether it happened, and say so",
@@ -16,17 +18,17 @@ HINTS = {
 }
 
 
-def doubts(engine: Engine, limit: int, *, settled: bool) -> list[Facts]:
+def doubts(tracker: Doubts, state: State, *, limit: int, resolved: bool) -> list[DoubtRow]:
     """Doubts that are not settled; with `settled`, also how all others ended, newest first."""
-    rows = [_row(one.key, one.effect, HINTS[one.waits]) for one in engine.doubts.open()]
-    if settled:
+    rows = [_row(one.key, one.effect, HINTS[one.waits]) for one in tracker.open()]
+    if resolved:
         known = {row["effect"] for row in rows}
-        effects = reversed(list(engine.ledger.state.effects.items()))
+        effects = reversed(list(state.effects.items()))
         rows += [_row(key, effect, "") for key, effect in effects if key not in known and was_doubt(effect)]
     return rows[:limit]
 
 
-def _row(key: str, effect: EffectState, waits: str) -> Facts:
+def _row(key: str, effect: EffectState, waits: str) -> DoubtRow:
     intent, doubt = effect.intent, effect.doubt
     return {
         "effect": key,
@@ -40,9 +42,9 @@ def _row(key: str, effect: EffectState, waits: str) -> Facts:
     }
 
 
-def dead(engine: Engine, limit: int) -> list[Facts]:
+def dead(engine: Engine, limit: int) -> list[DeadRow]:
     """Tasks that failed, were set aside or called off, newest first, each with its effects that were not posted."""
-    state, rows = engine.ledger.state, list[Facts]()
+    state, rows = engine.ledger.state, list[DeadRow]()
     for task, known in reversed(list(state.tasks.items())):
         name = task_state(engine, task, known)
         if len(rows) >= limit:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from actonce.core.ownership import Member
 from actonce.engine.engine import Engine
+from actonce.engine.status.results import RosterStatus, VoterRow
 from actonce.guards import roster
 from actonce.guards.voting import holder, requests
 from actonce_crdt import Grant, TaskState
@@ -112,15 +111,22 @@ def _waiting(engine: Engine) -> int:
     )
 
 
-def roster_facts(engine: Engine) -> dict[str, Any]:
+def roster_facts(engine: Engine) -> RosterStatus:
     """The roster as `actonce roster` shows it. Who only follows cannot tell which voters are in reach: None."""
     electorate = engine.electorate
     version = electorate.version
     if version is None:
-        nobody: dict[str, Any] = {"version": None, "voters": [], "in_reach": 0, "majority": None, "votes": False}
-        return nobody | {"never_seen": never_seen(engine), "founding": electorate.founding}
+        return RosterStatus(
+            version=None,
+            voters=[],
+            in_reach=0,
+            majority=None,
+            votes=False,
+            never_seen=never_seen(engine),
+            founding=electorate.founding,
+        )
     reach, told = electorate.in_reach(), not engine.follow
-    rows = [
+    rows: list[VoterRow] = [
         {
             "name": voter[0],
             "in_reach": voter in reach if told else None,

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from actonce.engine.engine import Engine
+from actonce.engine.status.results import OverlayStatus, ReplicaRow
+from actonce.mesh.followers.dissemination import Dissemination
 from actonce_crdt import TaskState
-
-Facts = dict[str, Any]
 
 MESH_MAX = 12
 """Members that a mesh is meant for. Each hears from each, and nobody acts without a fresh word of all."""
@@ -16,7 +14,7 @@ MESH_MAX = 12
 def degraded(engine: Engine) -> list[str]:
     """Reasons why this replica does less than it should, as far as followers and large meshes are concerned."""
     if engine.follow:
-        return list(_out_of_touch(engine))
+        return _out_of_touch(engine.dissemination, engine.world.now())
     count = len(engine.membership.view.members)
     if count > MESH_MAX:
         return [
@@ -26,10 +24,10 @@ def degraded(engine: Engine) -> list[str]:
     return []
 
 
-def _out_of_touch(engine: Engine) -> list[str]:
-    if engine.dissemination.in_touch:
+def _out_of_touch(dissemination: Dissemination, now: float) -> list[str]:
+    if dissemination.in_touch:
         return []
-    age_s = engine.dissemination.views.age_s(engine.world.now())
+    age_s = dissemination.views.age_s(now)
     if age_s == float("inf"):
         return ["has not heard of any member yet: what it shows is what its journal holds"]
     return [f"has not heard of any member for {age_s:.0f} s: what it shows may be older than that"]
@@ -51,7 +49,7 @@ def waits(state: TaskState) -> str | None:
     return "this replica only follows: ask a member what it waits for" if state.done is None else None
 
 
-def facts(engine: Engine) -> Facts:
+def facts(engine: Engine) -> OverlayStatus:
     """The links with a follower on at least one side. Ages in seconds."""
     views, now = engine.dissemination.views, engine.world.now()
     age_s = views.age_s(now)
@@ -66,18 +64,18 @@ def facts(engine: Engine) -> Facts:
     }
 
 
-def neighbours(engine: Engine) -> list[Facts]:
+def neighbours(dissemination: Dissemination, now: float) -> list[ReplicaRow]:
     """As replicas of `reporting.status`."""
-    rows: list[Facts] = []
-    for name, neighbour in sorted(engine.dissemination.views.active.items()):
-        line = engine.dissemination.lines.get(name)
+    rows: list[ReplicaRow] = []
+    for name, neighbour in sorted(dissemination.views.active.items()):
+        line = dissemination.lines.get(name)
         rows.append(
             {
                 "name": name,
                 "incarnation": line.metadata.incarnation if line is not None else 0,
                 "state": "member" if neighbour.contact.member else "follower",
                 "linked": line is not None,
-                "contact_age_s": round(engine.world.now() - neighbour.heard, 3),
+                "contact_age_s": round(now - neighbour.heard, 3),
                 "view": None,
                 "address": neighbour.contact.address,
             }

@@ -9,12 +9,17 @@ from collections import Counter
 from collections.abc import Iterator
 
 from actonce.engine.engine import Engine
-from actonce.features.memory.service import PLACES_MAX
+from actonce.features.effects.doubts import Doubts
+from actonce.features.memory.service import PLACES_MAX, Memory
 from actonce.features.sources.scheduler import MISSED_AFTER_S, mesh_wall
+from actonce.mesh.membership import Membership
+from actonce.mesh.views import Views
+from actonce.model.agent import Agent
 from actonce.model.schedule import slot_text
 from actonce.model.sources import POLLER
+from actonce.storage.ledger import Ledger
 from actonce.tasks.contenders import declared
-from actonce_crdt import stamp_wall_s
+from actonce_crdt import State, stamp_wall_s
 
 NEARLY = 0.8
 """Of what is never given back: client ids, places in memory, edits of texts. Of ids, years of restarts are left."""
@@ -33,31 +38,30 @@ DENIAL_S = 10.0
 def troubles(engine: Engine) -> Iterator[str]:
     """All that is the case now."""
     if engine.membership.settled is not None:
-        yield from minority(engine)
+        yield from minority(engine.membership, engine.views)
     yield from journals(engine)
-    yield from names(engine)
-    yield from doubts(engine)
+    yield from names(engine.views, engine.world.now())
+    yield from doubts(engine.doubts)
     yield from engine.services.endpoints.backing_off()
     yield from engine.services.endpoints.rejecting()
-    yield from clocks(engine)
+    yield from clocks(engine.ledger, me=engine.me.name, wall=engine.world.wall())
     yield from schedules(engine)
-    yield from placements(engine)
+    yield from placements(engine.agent, engine.membership)
     yield from handlers(engine)
     yield from engine.listeners.warnings()
     yield from engine.services.polls.warnings()
-    yield from late(engine)
-    yield from ids(engine)
-    yield from memory(engine)
-    yield from size(engine)
+    yield from late(engine.ledger.state)
+    yield from ids(engine.ledger)
+    yield from memory(engine.ledger.state, engine.memory)
+    yield from size(engine.ledger)
 
 
-def minority(engine: Engine) -> Iterator[str]:
+def minority(membership: Membership, views: Views) -> Iterator[str]:
     """Half of the replicas that were ever live at once, or more, are gone. Not who left on purpose, who is silent for a
     moment, or whose place another one has taken, under whatever name."""
-    membership = engine.membership
     live, silent = ({member.name for member in side} for side in (membership.view.members, membership.view.lingering))
     away = [peer for name, peer in membership.peers.items() if name not in live | silent and not peer.leaving]
-    missing = max(0, engine.views.most - len(live | silent))
+    missing = max(0, views.most - len(live | silent))
     gone = sorted(peer.member.name for peer in sorted(away, key=lambda peer: -peer.gone_at)[:missing])
     known = len(live | silent) + len(gone)
     if gone and 2 * len(live) <= known:
@@ -79,9 +83,9 @@ def journals(engine: Engine) -> Iterator[str]:
         )
 
 
-def late(engine: Engine) -> Iterator[str]:
+def late(state: State) -> Iterator[str]:
     """What a replica brought that was away for longer than outcomes are sure to be remembered: a person decides."""
-    tasks = engine.ledger.state.late
+    tasks = state.late
     if tasks:
         by = ", ".join(sorted({task.author for task in tasks.values()}))
         yield (
@@ -90,18 +94,18 @@ def late(engine: Engine) -> Iterator[str]:
         )
 
 
-def ids(engine: Engine) -> Iterator[str]:
+def ids(ledger: Ledger) -> Iterator[str]:
     """Every process that ever wrote is an id in the document, which no compaction takes away."""
-    document = engine.ledger.document
+    document = ledger.document
     known, most = document.client_count, document.limits.known_clients_max
     if known >= NEARLY * most:
         many = f"the ids of {known:,} processes, and may hold {most:,}"
         yield f"the document holds {many}; then a restarted replica is refused: {RENEW}"
 
 
-def memory(engine: Engine) -> Iterator[str]:
+def memory(state: State, service: Memory) -> Iterator[str]:
     """What `ctx.memory` uses up for ever: when it is full, taking something away does not help."""
-    state, texts = engine.ledger.state, engine.memory.texts.document
+    texts = service.texts.document
     places = len(state.cells) + len(state.tallies)
     if places >= NEARLY * PLACES_MAX:
         yield (
@@ -112,26 +116,29 @@ def memory(engine: Engine) -> Iterator[str]:
         yield f"the history of texts in memory takes {texts.used:.0%} of its room; then edits are refused: {RENEW}"
 
 
-def size(engine: Engine) -> Iterator[str]:
+def size(ledger: Ledger) -> Iterator[str]:
     """A document that is too large for one update could neither be given to a replica that joins, nor read back."""
-    most = engine.ledger.document.limits.update_bytes_max
-    if engine.ledger.snapshot_bytes >= BYTES_SHARE * most:
+    most = ledger.document.limits.update_bytes_max
+    if ledger.snapshot_bytes >= BYTES_SHARE * most:
         yield (
-            f"the document has {engine.ledger.snapshot_bytes >> 20} MiB, and may have {most >> 20}: finish or cancel "
+            f"the document has {ledger.snapshot_bytes >> 20} MiB, and may have {most >> 20}: finish or cancel "
             "open tasks, shorten `retention=` of kinds with many or large outcomes, and --forget-after, or keep large "
             "values elsewhere"
         )
 
 
-def denials(engine: Engine) -> list[tuple[str, str]]:
+def denials(views: Views, now: float) -> list[tuple[str, str]]:
     """Who refused us lately, and why."""
-    now, at = engine.world.now(), engine.views.denied_at
-    return [one for one in sorted(engine.views.denials.items()) if now - at.get(one[0], now) < DENIAL_S]
+    return [
+        (address, reason)
+        for address, reason in sorted(views.denials.items())
+        if now - views.denied_at.get(address, now) < DENIAL_S
+    ]
 
 
 def refusals(engine: Engine) -> list[str]:
     """Why a replica that has not settled is kept out, and does not begin alone either."""
-    facts = [f"{address} refuses us: {reason}" for address, reason in denials(engine)]
+    facts = [f"{address} refuses us: {reason}" for address, reason in denials(engine.views, engine.world.now())]
     if engine.membership.view.members and engine.world.now() - engine.membership.denied_at < DENIAL_S:
         facts.append(
             "does not begin alone while somebody refuses it, who may be acting; if another mesh is at that address by "
@@ -140,29 +147,28 @@ def refusals(engine: Engine) -> list[str]:
     return facts
 
 
-def names(engine: Engine) -> Iterator[str]:
+def names(views: Views, now: float) -> Iterator[str]:
     """Another live replica has our name, or somebody's whom we are linked with."""
-    for address, reason in denials(engine):
+    for address, reason in denials(views, now):
         if reason.startswith("name taken"):
             yield f"{address} refuses us: {reason}; stop one of the two, or give it another --name and --data"
 
 
-def doubts(engine: Engine) -> Iterator[str]:
+def doubts(tracker: Doubts) -> Iterator[str]:
     """Effects that only a person can tell about."""
-    asked = [doubt.key for doubt in engine.doubts.open() if doubt.waits == "person"]
+    asked = [doubt.key for doubt in tracker.open() if doubt.waits == "person"]
     if asked:
         more = f" and {len(asked) - 1} more" if len(asked) > 1 else ""
         yield f"nobody knows whether {asked[0]} was posted{more}: look, and say so (actonce doubts list)"
 
 
-def clocks(engine: Engine) -> Iterator[str]:
+def clocks(ledger: Ledger, *, me: str, wall: float) -> Iterator[str]:
     """Stamps from a future that has not come yet: one of two clocks is wrong. Safety does not depend on clocks."""
-    wall = engine.world.wall()
-    for author, stamp in sorted(engine.ledger.drifted.items()):
+    for author, stamp in sorted(ledger.drifted.items()):
         ahead_s = stamp_wall_s(stamp) - wall
-        if ahead_s * 1000 <= engine.ledger.clock.drift_max_ms:
+        if ahead_s * 1000 <= ledger.clock.drift_max_ms:
             continue  # time has caught up with it
-        if author == engine.me.name:
+        if author == me:
             behind = f"our clock is {about(ahead_s)} behind the stamps in our own journal"
             yield f"{behind}: set it right (NTP), unless it was ahead when they were made"
         else:
@@ -185,11 +191,11 @@ def schedules(engine: Engine) -> Iterator[str]:
             )
 
 
-def placements(engine: Engine) -> Iterator[str]:
+def placements(agent: Agent, membership: Membership) -> Iterator[str]:
     """A region that nobody is in; a kind that replicas place differently."""
-    members = engine.membership.in_play()
-    for kind, spec in sorted(engine.agent.tasks.items()):
-        found = declared(engine.membership, kind)
+    members = membership.in_play()
+    for kind, spec in sorted(agent.tasks.items()):
+        found = declared(membership, kind)
         if len(found) > 1:
             ways = " and ".join(found)
             yield f"replicas place {kind!r} as {ways}: only tasks with one owner by both run; upgrade all of them"

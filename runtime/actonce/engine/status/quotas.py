@@ -5,20 +5,18 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from typing import Any
 
 from actonce.engine.engine import Engine
+from actonce.engine.status.results import LimitRow, PoolStatus, QuotaReport
 from actonce.features.quotas.leases import takeable
 from actonce.features.quotas.resource_state import ResourceState
 from actonce.model.quotas import ALARMS
 
-Facts = dict[str, Any]
 
-
-def quotas(engine: Engine) -> Facts:
+def quotas(engine: Engine) -> QuotaReport:
     """Rights, use, waiting, transfers and cool-downs. Durations in seconds."""
     found, now = engine.quotas, engine.world.now()
-    pools = {
+    pools: dict[str, PoolStatus] = {
         name: {
             "waiting": pool.waiting,
             "lease_s": round(pool.until - now, 1) if math.isfinite(pool.until) else None,
@@ -36,7 +34,7 @@ def quotas(engine: Engine) -> Facts:
     }
 
 
-def _limit(engine: Engine, slot: ResourceState) -> Facts:
+def _limit(engine: Engine, slot: ResourceState) -> LimitRow:
     account, permits, resource = slot.account, slot.permits, slot.account.resource
     state, present = account.state(), engine.quotas.needs.present()
     needs = {name: engine.quotas.needs.of(name, resource.key) for name in sorted(present.values())}

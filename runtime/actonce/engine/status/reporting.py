@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from typing import Any
 
 from actonce.core.ownership import Member, View, owner
 from actonce.core.placement import SPREAD, Placement
@@ -12,6 +11,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.status import control, counts, elections, followers, wait_reasons
 from actonce.engine.status import quotas as quota_report
 from actonce.engine.status.health import refusals, troubles
+from actonce.engine.status.results import Explanation, PostRow, ReplicaRow, ScheduleRow, Status, TaskRow, ViewStatus
 from actonce.features.sources.scheduler import mesh_wall
 from actonce.mesh.peers import Peer
 from actonce.model.schedule import slot_text
@@ -45,7 +45,6 @@ from actonce_crdt import (
     unpack_value,
 )
 
-Facts = dict[str, Any]
 HOWS = {how: how for how in ("cancelled", "dropped", "late", "skipped")} | {"": "failed", "aside": "set aside"}
 DEAD = ("failed", "set aside", "cancelled", "late")
 TASK_STATES = ("open", "held", "running", "waiting", "done", "skipped", *DEAD, "dropped")
@@ -89,7 +88,12 @@ def degraded(engine: Engine) -> list[str]:
         facts.append("leaving: takes no new work")
     if trouble := engine.fenced.warning():
         facts.append(trouble)
-    return [*facts, *control.degraded(engine), *quota_report.warnings(engine), *troubles(engine)]
+    return [
+        *facts,
+        *control.degraded(engine.controls, engine.control),
+        *quota_report.warnings(engine),
+        *troubles(engine),
+    ]
 
 
 def _whom(engine: Engine, member: Member) -> str:
@@ -97,7 +101,12 @@ def _whom(engine: Engine, member: Member) -> str:
     return f"its own earlier process (incarnation {member.incarnation})" if own else member.name
 
 
-def status(engine: Engine) -> Facts:
+def may_act(engine: Engine) -> bool:
+    """Whether the replica may claim tasks and send effects now."""
+    return not engine.gate.shut and engine.world.now() < engine.membership.act_until()
+
+
+def status(engine: Engine) -> Status:
     """Everything on one page. Durations in seconds, ages relative to now."""
     membership, ledger, known = engine.membership, engine.ledger, engine.ledger.state
     tasks = counts.tasks(known.tasks, lambda task, state: task_state(engine, task, state))
@@ -107,20 +116,20 @@ def status(engine: Engine) -> Facts:
         "replica": engine.me.name,
         "incarnation": engine.me.incarnation,
         "settled": membership.settled.value if membership.settled else None,
-        "acting": not engine.gate.shut and engine.world.now() < membership.act_until(),
+        "acting": may_act(engine),
         "degraded": degraded(engine),
         "view": view_facts(membership.view),
         "replicas": [
             _self_facts(engine),
             *(_peer_facts(engine, peer) for _, peer in sorted(membership.peers.items())),
-            *followers.neighbours(engine),
+            *followers.neighbours(engine.dissemination, engine.world.now()),
         ],
         "overlay": followers.facts(engine),
         "tasks": {name: tasks[name] for name in TASK_STATES},
         "effects": {name: effects[name] for name in EFFECT_STATES},
         "doubts": sum(was_doubt(known.effects[key]) for key in known.disputes.disputed if key in known.effects),
         "roster": elections.roster_facts(engine),
-        "orders": control.orders(engine),
+        "orders": control.in_force(engine.controls, engine.control),
         "slots": {"all": engine.settings.slots, "free": engine.executor.free},
         "quotas": {
             key: {
@@ -141,13 +150,13 @@ def status(engine: Engine) -> Facts:
     }
 
 
-def _self_facts(engine: Engine) -> Facts:
+def _self_facts(engine: Engine) -> ReplicaRow:
     state = "self" if engine.membership.settled is not None else "self, unsettled"
     state = "self, only follows" if engine.follow else state
     return {"name": engine.me.name, "incarnation": engine.me.incarnation, "state": state}
 
 
-def _peer_facts(engine: Engine, peer: Peer) -> Facts:
+def _peer_facts(engine: Engine, peer: Peer) -> ReplicaRow:
     membership, age = engine.membership, engine.world.now() - peer.contact
     state = "gone"
     if peer.member in membership.view.members:
@@ -167,7 +176,7 @@ def _peer_facts(engine: Engine, peer: Peer) -> Facts:
     }
 
 
-def view_facts(view: View) -> Facts:
+def view_facts(view: View) -> ViewStatus:
     """A view by names."""
     return {
         "number": view.number,
@@ -206,9 +215,9 @@ def was_doubt(effect: EffectState) -> bool:
     return effect.doubt is not None and effect.doubt.settled not in ("refused", "sending")
 
 
-def tasks(engine: Engine, wanted: str | None, limit: int) -> list[Facts]:
+def tasks(engine: Engine, wanted: str | None, limit: int) -> list[TaskRow]:
     """Tasks, newest first."""
-    rows: list[Facts] = []
+    rows: list[TaskRow] = []
     for task, state in reversed(list(engine.ledger.state.tasks.items())):
         name = task_state(engine, task, state)
         if len(rows) >= limit:
@@ -233,9 +242,9 @@ def tasks(engine: Engine, wanted: str | None, limit: int) -> list[Facts]:
     return rows
 
 
-def posts(engine: Engine, limit: int) -> list[Facts]:
+def posts(engine: Engine, limit: int) -> list[PostRow]:
     """Effects, newest first."""
-    rows: list[Facts] = []
+    rows: list[PostRow] = []
     for key, effect in reversed(list(engine.ledger.state.effects.items())):
         if len(rows) >= limit:
             break
@@ -254,9 +263,9 @@ def posts(engine: Engine, limit: int) -> list[Facts]:
     return rows
 
 
-def schedules(engine: Engine) -> list[Facts]:
+def schedules(engine: Engine) -> list[ScheduleRow]:
     """Schedules by name: rules, next slot, and the mark up to which all slots are settled."""
-    rows: list[Facts] = []
+    rows: list[ScheduleRow] = []
     wall = mesh_wall(engine.world, engine.membership)
     for name, schedule in sorted(engine.agent.schedules.items()):
         mark = engine.ledger.state.marks.get(name)
@@ -276,7 +285,7 @@ def schedules(engine: Engine) -> list[Facts]:
     return rows
 
 
-def explain(engine: Engine, task: str) -> Facts | None:
+def explain(engine: Engine, task: str) -> Explanation | None:
     """The story of a task: who claimed what, when, why. None for a task that is not known here."""
     state = engine.ledger.state.tasks.get(task)
     if state is None or state.task is None:
@@ -332,10 +341,10 @@ def _ordered(engine: Engine, state: TaskState) -> str | None:
         return None
     if holders and engine.me not in holders:
         cut = engine.controls.cancelled_by(kind, engine.world.wall(), engine.settings.drain_s)
-        return control.held(engine, state, min(holders).name) if cut else None
+        return control.held(engine.controls, state, min(holders).name) if cut else None
     placement = engine.agent.tasks[kind].placement if kind in engine.agent.tasks else SPREAD
     first = engine.me if holders else owner(task, members, engine.membership.able(kind), placement)
-    return control.held(engine, state, first.name if first is not None else None)
+    return control.held(engine.controls, state, (first or engine.me).name)
 
 
 def _ranking(task: str, members: frozenset[Member], placement: Placement) -> list[Member]:

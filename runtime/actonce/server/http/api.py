@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable
 from datetime import datetime
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import anyio
 
@@ -19,6 +19,7 @@ from actonce.core.errors import (
     ActonceError,
     Draining,
     KeyReused,
+    MemoryInvalid,
     NoSuchTarget,
     NoSuchTask,
     NotSettled,
@@ -29,14 +30,12 @@ from actonce.core.errors import (
     WrongState,
 )
 from actonce.core.payloads import pack_payload
+from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
-from actonce.engine.status import control as control_report
-from actonce.engine.status import effects as effect_report
-from actonce.engine.status import elections, partition_report, reporting
-from actonce.engine.status import quotas as quota_report
-from actonce.engine.status.control import CONFIRM_S, CONFIRM_S_MAX
+from actonce.engine.queries import Queries
+from actonce.engine.status.control import CONFIRM_S, CONFIRM_S_MAX, unconfirmed, undone
 from actonce.features.effects.doubts import ANSWERS
-from actonce.server.http import memory as http_memory
+from actonce.features.memory.edits import MemoryEdit
 from actonce.server.http import metrics
 from actonce.server.http.webhooks import EventRefused, hook_token, read_event
 from actonce.tasks.control import Ordered
@@ -104,21 +103,22 @@ class HttpApi:
     """
 
     def __init__(self, engine: Engine, secret: bytes | None = None) -> None:
-        self._engine = engine
+        self._queries = Queries(engine)
+        self._commands = Commands(engine)
         self._secret = secret
 
     async def __call__(self, request: HttpRequest) -> HttpResponse:
         if request.path == "/healthz":
-            facts = elections.minority(self._engine)
-            return _answer(200, {"ok": not self._engine.gate.shut, **({"degraded": facts} if facts else {})})
+            facts = self._queries.minority()
+            return _answer(200, {"ok": self._queries.is_alive(), **({"degraded": facts} if facts else {})})
         if request.path == "/readyz":
             return self._ready(request)
         refusal = refuse(self._secret, request)
         if refusal is not None:
             return refusal
         if request.method == "POST":
-            if self._engine.follow:
-                return _error(409, str(self._engine.dissemination.refusal()))
+            if (not_a_member := self._queries.write_refusal()) is not None:
+                return _error(409, str(not_a_member))
             json_sent = request.headers.get("content-type", "").startswith("application/json")
             if not json_sent and not request.path.startswith(HOOK):  # webhooks have a check of their own
                 return _error(415, "send Content-Type: application/json")  # which keeps browsers out
@@ -128,49 +128,51 @@ class HttpApi:
             return _error(STATUS.get(type(error), 400), str(error))
 
     async def _route(self, request: HttpRequest) -> HttpResponse:
+        queries = self._queries
         match request.method, request.path.removeprefix("/").split("/", 1):
             case "GET", ["status"]:
-                return _answer(200, reporting.status(self._engine))
+                return _answer(200, queries.status())
             case "GET", ["metrics"]:
-                found = metrics.metrics(self._engine)
+                found = metrics.metrics(queries)
                 return HttpResponse(200, found.encode(), {"Content-Type": metrics.CONTENT_TYPE})
             case "GET", ["tasks"]:
-                return _answer(200, reporting.tasks(self._engine, request.query.get("state"), _limit(request)))
+                return _answer(200, queries.tasks(state=request.query.get("state"), limit=_limit(request)))
             case "GET", ["schedules"]:
-                return _answer(200, reporting.schedules(self._engine))
+                return _answer(200, queries.schedules())
             case "GET", ["posts"]:
-                return _answer(200, reporting.posts(self._engine, _limit(request)))
+                return _answer(200, queries.posts(limit=_limit(request)))
             case "GET", ["dead"]:
-                return _answer(200, effect_report.dead(self._engine, _limit(request)))
+                return _answer(200, queries.dead(limit=_limit(request)))
             case "GET", ["doubts"]:
-                settled = request.query.get("all", "0") not in ("", "0")
-                return _answer(200, effect_report.doubts(self._engine, _limit(request), settled=settled))
+                resolved = request.query.get("all", "0") not in ("", "0")
+                return _answer(200, queries.doubts(limit=_limit(request), resolved=resolved))
             case "POST", ["doubts", effect]:
                 return await self._resolve(request, effect)
             case "GET", ["quota"]:
-                return _answer(200, quota_report.quotas(self._engine))
+                return _answer(200, queries.quotas())
             case "GET", ["explain", task]:
-                story = reporting.explain(self._engine, task)
+                story = queries.explain(task)
                 unknown = f"no task {task!r} is known here" + ("" if "/" in task else ": a task is named KIND/KEY")
                 return _answer(200, story) if story is not None else _error(404, unknown)
             case "GET", ["result", task]:
                 return await self._result(task, request.query.get("wait", "0"), crowded=request.crowded)
             case "GET", ["roster"]:
-                return _answer(200, elections.roster_facts(self._engine))
+                return _answer(200, queries.roster())
             case "GET", ["memory"]:
-                return _answer(200, http_memory.names(self._engine, request.query.get("prefix", ""), _limit(request)))
+                return _answer(200, queries.memory_names(prefix=request.query.get("prefix", ""), limit=_limit(request)))
             case "GET", ["memory", name]:
-                return _answer(*http_memory.look(self._engine, name, history="history" in request.query))
+                value = queries.memory_history(name) if "history" in request.query else queries.recall(name)
+                return _answer(200, value) if value else _error(404, f"nothing is remembered under {name!r}")
             case "POST", ["memory", name]:
                 return await self._remember(request, name)
             case "GET", ["report"]:
-                return _answer(200, partition_report.report(self._engine.ledger.state))
+                return _answer(200, queries.report())
             case "GET", ["control"]:
-                return _answer(200, control_report.orders(self._engine))
+                return _answer(200, queries.controls())
             case "POST", ["control"]:
                 return await self._control(request)
             case "POST", ["quota", "found"]:
-                reason = self._engine.quotas.found_late()
+                reason = self._commands.found_quotas()
                 return _answer(200, {"founded": True}) if reason is None else _error(409, reason)
             case "POST", ["submit"]:
                 return await self._submit(request)
@@ -185,11 +187,9 @@ class HttpApi:
         return _error(404, f"no such page; there are {PAGES}")
 
     def _ready(self, request: HttpRequest) -> HttpResponse:
-        engine = self._engine
-        acts = not engine.gate.shut and engine.world.now() < engine.membership.act_until()
-        ready = (acts or (engine.follow and engine.dissemination.in_touch)) and not engine.membership.leaving
+        ready = self._queries.is_ready()
         # Errors of sources and sinks are quoted there, and the URLs in them may hold tokens.
-        told = {"degraded": reporting.degraded(engine)} if refuse(self._secret, request) is None else {}
+        told = {"degraded": self._queries.warnings()} if refuse(self._secret, request) is None else {}
         return _answer(200 if ready else 503, {"ready": ready, **told})
 
     async def _submit(self, request: HttpRequest) -> HttpResponse:
@@ -203,9 +203,9 @@ class HttpApi:
             return _error(400, 'the body is {"kind": text, "payload": any JSON, "key": text or absent}')
         payload = pack_payload("the payload", body.get("payload"))
         wanted = {name: body[name] for name in ("priority", "delay", "not_before", "after") if name in body}
-        terms = make_terms(self._engine.world.wall(), **_timed(wanted))
-        submit = partial(self._engine.inbox.submit, body["kind"], payload, key, terms=terms)
-        limit_s = self._engine.settings.submit_timeout_s
+        terms = make_terms(self._queries.wall(), **_timed(wanted))
+        submit = partial(self._commands.submit, kind=body["kind"], payload=payload, key=key, terms=terms)
+        limit_s = self._queries.submit_timeout_s()
         try:
             submitted: Submitted = await _wait(submit, limit_s)
         except TimeoutError:
@@ -215,14 +215,15 @@ class HttpApi:
 
     async def _hook(self, request: HttpRequest, path: str) -> HttpResponse:
         """An event for a webhook; answered once its task is safe, so that the sender need not repeat it."""
-        hook, limit_s = self._engine.agent.webhooks.get(path), self._engine.settings.submit_timeout_s
+        hook, limit_s = self._queries.webhooks().get(path), self._queries.submit_timeout_s()
         if hook is None:
-            known = ", ".join(sorted(self._engine.agent.webhooks)) or "none"
+            known = ", ".join(sorted(self._queries.webhooks())) or "none"
             return _error(404, f"the agent has no webhook {path!r}; it has: {known}")
         try:
             key, event = read_event(hook, request.headers, request.body)
-            submit = partial(self._engine.inbox.submit, hook.kind, pack_payload("the event", event), key)
-            submitted: Submitted = await _wait(partial(submit, first_counts=True), limit_s)
+            payload = pack_payload("the event", event)
+            submit = partial(self._commands.submit, kind=hook.kind, payload=payload, key=key, first_counts=True)
+            submitted: Submitted = await _wait(submit, limit_s)
         except EventRefused as error:
             return _error(error.status, str(error))
         except TimeoutError:
@@ -233,31 +234,29 @@ class HttpApi:
 
     async def _change_roster(self, request: HttpRequest) -> HttpResponse:
         """`{"add": name}` or `{"remove": name}`; answered once it is decided."""
-        electorate = self._engine.electorate
         match _read_json(request):
             case {"add": str(name)}:
-                change = electorate.add
+                change = self._commands.add_voter
             case {"remove": str(name)}:
-                change = electorate.remove
+                change = self._commands.remove_voter
             case _:
                 return _error(400, 'the body is {"add": name} or {"remove": name}')
         try:
             refusal: str | None = await _wait(partial(change, name), ROSTER_WAIT_S)
         except TimeoutError:
             return _error(503, f"not decided within {ROSTER_WAIT_S:g} s: it may yet be; look with `actonce roster`")
-        return _error(409, refusal) if refusal is not None else _answer(200, elections.roster_facts(self._engine))
+        return _error(409, refusal) if refusal is not None else _answer(200, self._queries.roster())
 
     async def _remember(self, request: HttpRequest, name: str) -> HttpResponse:
-        limit_s = self._engine.settings.submit_timeout_s
+        limit_s = self._queries.submit_timeout_s()
         try:
-            word: str = await _wait(partial(http_memory.order, self._engine, name, request.body), limit_s)
+            word: str = await _wait(partial(self._commands.edit_memory, name, _read_memory_edit(request)), limit_s)
         except TimeoutError:
             return _error(503, f"no disk and live peer confirmed it within {limit_s:g} s: look, and tell it again")
         return _answer(200, {"name": name, "state": word})
 
     async def _order(self, order: str, task: str) -> HttpResponse:
-        orders = self._engine.commands
-        calls = {"cancel": orders.cancel, "retry": orders.retry, "drop": orders.drop}
+        calls = {"cancel": self._commands.cancel, "retry": self._commands.retry, "drop": self._commands.drop}
         return await self._ordered(partial(calls[order], task), lambda state: {"task": task, "state": state})
 
     async def _resolve(self, request: HttpRequest, effect: str) -> HttpResponse:
@@ -268,13 +267,13 @@ class HttpApi:
             answer = None
         if not isinstance(answer, str) or answer not in ANSWERS:
             return _error(400, f'the body is {{"answer": one of {", ".join(ANSWERS)}}}')
-        call = partial(self._engine.doubts.resolve, effect, answer)
+        call = partial(self._commands.resolve_doubt, effect, answer)
         return await self._ordered(call, lambda word: {"effect": effect, "answer": word})
 
     async def _ordered(
         self, call: Callable[[Callable[[str], None]], None], told: Callable[[str], dict[str, str]]
     ) -> HttpResponse:
-        limit_s = self._engine.settings.submit_timeout_s
+        limit_s = self._queries.submit_timeout_s()
         try:
             word: str = await _wait(call, limit_s)
         except TimeoutError:
@@ -284,23 +283,23 @@ class HttpApi:
     async def _control(self, request: HttpRequest) -> HttpResponse:
         """`{"mode": ..., "kind" or "replica": ..., "reason": ...}`. A halt is answered once all have confirmed it, or
         with 504 and the names of those that have not, and then it stands; with 409 if somebody ends it before."""
-        control, given = self._engine.control, list[Switch]()
+        given: list[Switch] = []
         target, mode, reason, limit_s = _read_order(request)
 
         def order(reply: Callable[[Ordered], None]) -> None:
-            given.append(control.issue(target, mode, reason, reply))
+            given.append(self._commands.control(reply, target=target, mode=mode, reason=reason))
 
         try:
             ordered: Ordered = await _wait(order, limit_s)
         except TimeoutError:
             if mode != "halt":
                 return _error(503, f"no disk and live peer confirmed it within {limit_s:g} s: order it again")
-            progress = control.progress(given[0], target)
-            facts = control_report.answer(self._engine, progress)
-            return _answer(504, {"error": str(control_report.unconfirmed(progress, limit_s)), **facts})
-        facts = control_report.answer(self._engine, ordered)
+            progress = self._queries.control_progress(given[0], target)
+            facts = self._queries.control_result(progress)
+            return _answer(504, {"error": str(unconfirmed(progress, limit_s)), **facts})
+        facts = self._queries.control_result(ordered)
         if ordered.missing:
-            return _answer(409, {"error": str(control_report.undone(ordered)), **facts})
+            return _answer(409, {"error": str(undone(ordered)), **facts})
         return _answer(200, facts)
 
     async def _result(self, task: str, wait: str, *, crowded: bool) -> HttpResponse:
@@ -310,13 +309,13 @@ class HttpApi:
                 raise ValueError("not a number")
         except ValueError:
             return _error(400, f"wait={wait!r} is not a number of seconds")
-        if self._engine.inbox.outcome(task) is not None:
+        if self._queries.has_outcome(task):
             wait_s = RESULT_WAIT_S_MAX  # for the disk only, which may be busy with something else
         elif wait_s and crowded:
             return _error(503, "too many clients wait here: ask again in a while, or another replica")
         stops: list[Callable[[], None]] = []
         try:
-            done: Done = await _wait(lambda reply: stops.append(self._engine.inbox.result(task, reply)), wait_s)
+            done: Done = await _wait(lambda reply: stops.append(self._commands.result(task, reply)), wait_s)
         except TimeoutError:
             return _error(404, f"task {task!r} has no outcome yet")
         finally:
@@ -345,6 +344,17 @@ def _read_json(request: HttpRequest) -> Any:
         return json.loads(request.body)
     except (ValueError, RecursionError) as error:
         raise PayloadInvalid(f"the body is not JSON: {error}") from None
+
+
+def _read_memory_edit(request: HttpRequest) -> MemoryEdit:
+    """Check the outline of the body; `plan_edit` checks the values."""
+    body = _read_json(request)
+    if not isinstance(body, dict) or ("value" in body) == (body.get("remove") is True):
+        raise MemoryInvalid(
+            'the body is {"value": any JSON, "ttl": seconds or absent}, {"value": "...", "text": true} or '
+            '{"remove": true}; "field" names a field of a map'
+        )
+    return cast(MemoryEdit, body)
 
 
 def _read_order(request: HttpRequest) -> tuple[Target, str, str, float]:

@@ -6,62 +6,61 @@ Numbers of this process since its start, unless they say otherwise. Reads the en
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
-from actonce.engine.engine import Engine
-from actonce.engine.status import quotas as quota_report
-from actonce.engine.status import reporting
+from actonce.engine.queries import Queries
+from actonce.engine.status.results import Counters, QuotaReport
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 Sample = tuple[Mapping[str, str], float]
 
+GAUGES = (
+    ("members", "Replicas in this replica's view."),
+    ("may_act", "1 if this replica may claim tasks and send effects now."),
+    ("degraded", "Health warnings that `actonce status` shows."),
+    ("tasks_open", "Tasks in the mesh without an outcome, as known here."),
+    ("tasks_running", "Handlers running on this replica."),
+    ("slots_free", "Free worker slots on this replica."),
+    ("document_entries", "Entries in the document."),
+    ("journal_bytes", "Bytes of updates in the journal."),
+)
 LIMITS = (
-    ("units", "gauge", "Rights that all replicas together have."),
-    ("held", "gauge", "Rights that this replica holds."),
-    ("free", "gauge", "Of these, not in use."),
-    ("in_use", "gauge", "Of these, in use, or not usable again yet."),
-    ("waiting", "gauge", "Rights that calls here wait for."),
-    ("transfers", "counter", "Transfers of rights to other replicas."),
-    ("rights_given", "counter", "Rights that went with them."),
-    ("overshoot", "counter", "Units that were used beyond an estimate."),
+    ("units", "gauge", "Permits of all replicas together."),
+    ("held", "gauge", "Permits that this replica holds."),
+    ("free", "gauge", "Held permits that are not in use."),
+    ("in_use", "gauge", "Held permits that are in use or not yet reusable."),
+    ("waiting", "gauge", "Permits that calls on this replica wait for."),
+    ("transfers", "counter", "Transfers of permits to other replicas."),
+    ("rights_given", "counter", "Permits transferred to other replicas."),
+    ("overshoot", "counter", "Units used beyond an estimate."),
 )
 
 
-def metrics(engine: Engine) -> str:
-    """All of it."""
-    return "".join(_family(*family) for family in (*_replica(engine), *_quotas(engine)))
+def metrics(queries: Queries) -> str:
+    """The whole page."""
+    return "".join([*_replica(queries.counters()), *_quotas(queries.quotas())])
 
 
-def _replica(engine: Engine) -> Iterator[tuple[str, str, str, Sequence[Sample]]]:
-    acts = engine.world.now() < engine.membership.act_until() and not engine.gate.shut
-    ledger = engine.ledger
-    gauges = (
-        ("members", "Replicas in the view of this one.", len(engine.membership.view.members)),
-        ("may_act", "1 if this replica may claim tasks and send effects now.", int(acts)),
-        ("degraded", "Troubles that `actonce status` names.", len(reporting.degraded(engine))),
-        ("tasks_open", "Tasks of the mesh without an outcome, as far as known here.", len(engine.claims.open)),
-        ("tasks_running", "Handlers that run here.", len(engine.executor.running)),
-        ("slots_free", "Handlers more that could run here.", engine.executor.free),
-        ("document_entries", "Entries in the document.", ledger.document.entry_count),
-        ("journal_bytes", "Bytes of updates in the journal.", ledger.journal_bytes + ledger.snapshot_bytes),
-    )
-    for name, text, value in gauges:
-        yield name, "gauge", text, [({}, value)]
-    counts = [({"what": what}, count) for what, count in sorted(engine.gossip.counts.items())]
-    yield "gossip_total", "counter", "Frames and bytes sent, updates refused, gaps, questions.", counts
+def _replica(counters: Counters) -> Iterator[str]:
+    values: Mapping[str, Any] = counters
+    for name, text in GAUGES:
+        yield _family(name, "gauge", text, [({}, values[name])])
+    counts = [({"what": what}, count) for what, count in counters["gossip"].items()]
+    yield _family("gossip_total", "counter", "Frames and bytes sent, updates refused, gaps, requests.", counts)
 
 
-def _quotas(engine: Engine) -> Iterator[tuple[str, str, str, Sequence[Sample]]]:
-    facts = quota_report.quotas(engine)
+def _quotas(report: QuotaReport) -> Iterator[str]:
+    limits: Sequence[Mapping[str, Any]] = report["limits"]
     for key, kind, text in LIMITS:
         name = f"quota_{key}_total" if kind == "counter" else f"quota_{key}"
-        yield name, kind, text, [({"limit": limit["limit"]}, limit[key]) for limit in facts["limits"]]
-    pools = facts["quotas"].items()
+        yield _family(name, kind, text, [({"limit": limit["limit"]}, limit[key]) for limit in limits])
+    pools = report["quotas"].items()
     calls = [({"quota": name}, pool["waiting"]) for name, pool in pools]
-    yield "quota_calls_waiting", "gauge", "Calls here that wait for their turn.", calls
+    yield _family("quota_calls_waiting", "gauge", "Calls on this replica that wait for a permit.", calls)
     factors = [({"quota": name}, pool["adaptive_factor"]) for name, pool in pools]
-    yield "quota_adaptive_factor", "gauge", "Part of the limit that is used since the provider complained.", factors
+    yield _family("quota_adaptive_factor", "gauge", "Share of the limit in use after provider throttling.", factors)
     cooling = [({"quota": name, "scope": one}, left) for name, pool in pools for one, left in pool["cooling_s"].items()]
-    yield "quota_cooling_seconds", "gauge", "Until calls of a scope may go on.", cooling
+    yield _family("quota_cooling_seconds", "gauge", "Time until calls of a scope may continue.", cooling)
 
 
 def _family(name: str, kind: str, text: str, samples: Sequence[Sample]) -> str:

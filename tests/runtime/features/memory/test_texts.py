@@ -295,8 +295,8 @@ def test_over_http_and_in_reports() -> None:
     ("body", "words"),
     [
         ({"value": 7}, "its value is a string"),
-        ({"value": "x", "field": "f"}, "neither fields nor an end"),
-        ({"value": "x", "ttl": 5}, "neither fields nor an end"),
+        ({"value": "x", "field": "f"}, "neither fields nor a ttl"),
+        ({"value": "x", "ttl": 5}, "neither fields nor a ttl"),
         ({"value": "\ud800"}, "no UTF-8 form"),
         ({"value": "x" * 262_145}, "the limit is 262,144"),
         ({"text": True}, "the body is"),

@@ -1,0 +1,214 @@
+"""The read side of a replica: everything that HTTP, the CLI and `Replica` may ask of the engine."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from actonce.core.errors import NotAMember
+from actonce.engine.engine import Engine
+from actonce.engine.status import control, effects, elections, health, memory, partition_report, quotas, reporting
+from actonce.engine.status.results import (
+    ControlResult,
+    ControlRow,
+    Counters,
+    DeadRow,
+    DoubtRow,
+    Explanation,
+    PostRow,
+    QuotaReport,
+    RosterStatus,
+    ScheduleRow,
+    Status,
+    TaskRow,
+    ViewStatus,
+)
+from actonce.model.sources import Webhook
+from actonce.tasks.control import Ordered
+from actonce.tasks.control_state import Target
+from actonce_crdt import Switch
+from actonce_transports import Identity
+
+
+@dataclass(frozen=True, slots=True)
+class MeshStatus:
+    """How far a replica has got with joining its mesh."""
+
+    settled: str | None
+    """How it caught up; None until it has."""
+    view: ViewStatus
+    linked: bool
+    """Whether it has a link to any other replica."""
+    denials: Mapping[str, str]
+    """Recent refusals, by address. Old ones are left out: they mean nothing to a replica that has just woken up."""
+    patient: bool
+    """Whether a refusal is expected to end, so that waiting is worthwhile."""
+
+
+class Queries:
+    """Read-only questions to one engine. Call them on the engine thread, unless a method says otherwise."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+
+    # The replica
+
+    def now(self) -> float:
+        """The monotonic clock, in seconds. Any thread."""
+        return self._engine.world.now()
+
+    def wall(self) -> float:
+        """The wall clock, in unix seconds. Any thread."""
+        return self._engine.world.wall()
+
+    def identity(self) -> Identity:
+        """How the replica introduces itself to peers."""
+        return self._engine.routes.me
+
+    def submit_timeout_s(self) -> float:
+        """How long a caller should wait for a command to become durable."""
+        return self._engine.settings.submit_timeout_s
+
+    def webhooks(self) -> Mapping[str, Webhook]:
+        """The webhooks that the agent declares, by path."""
+        return self._engine.agent.webhooks
+
+    def write_refusal(self) -> NotAMember | None:
+        """On a follower, the error that every write gets; None on a member."""
+        return self._engine.dissemination.refusal() if self._engine.follow else None
+
+    def status(self) -> Status:
+        """The overview of replicas, tasks, effects and warnings."""
+        return reporting.status(self._engine)
+
+    def warnings(self) -> list[str]:
+        """All current health warnings; empty when the replica is healthy."""
+        return reporting.degraded(self._engine)
+
+    def minority(self) -> list[str]:
+        """One line if the replica cannot reach a majority of the voters. It is safe to show without a token."""
+        return elections.minority(self._engine)
+
+    def is_alive(self) -> bool:
+        """Whether the replica has neither stopped nor failed."""
+        return not self._engine.gate.shut
+
+    def is_ready(self) -> bool:
+        """Whether the replica may act, or is a follower in contact with a member, and is not leaving."""
+        engine = self._engine
+        is_following = engine.follow and engine.dissemination.in_touch
+        return (reporting.may_act(engine) or is_following) and not engine.membership.leaving
+
+    def mesh(self) -> MeshStatus:
+        """The view, the links and the refusals."""
+        engine = self._engine
+        membership = engine.membership
+        return MeshStatus(
+            settled=membership.settled.value if membership.settled else None,
+            view=reporting.view_facts(membership.view),
+            linked=bool(engine.gossip.sessions or engine.dissemination.lines),
+            denials=dict(health.denials(engine.views, self.now())),
+            patient=engine.views.patient,
+        )
+
+    def counters(self) -> Counters:
+        """Figures for monitoring."""
+        engine = self._engine
+        ledger = engine.ledger
+        return Counters(
+            members=len(engine.membership.view.members),
+            may_act=reporting.may_act(engine),
+            degraded=len(self.warnings()),
+            tasks_open=len(engine.claims.open),
+            tasks_running=len(engine.executor.running),
+            slots_free=engine.executor.free,
+            document_entries=ledger.document.entry_count,
+            journal_bytes=ledger.journal_bytes + ledger.snapshot_bytes,
+            gossip=dict(sorted(engine.gossip.counts.items())),
+        )
+
+    def roster(self) -> RosterStatus:
+        """The voters, and which of them are reachable."""
+        return elections.roster_facts(self._engine)
+
+    def quotas(self) -> QuotaReport:
+        """Permits, usage and cool-downs of all quotas."""
+        return quotas.quotas(self._engine)
+
+    # Tasks and effects
+
+    def tasks(self, *, state: str | None, limit: int) -> list[TaskRow]:
+        """Tasks, newest first; with `state`, only those in that state."""
+        return reporting.tasks(self._engine, state, limit)
+
+    def running(self) -> list[str]:
+        """The ids of the tasks that run on this replica, sorted."""
+        return sorted(self._engine.executor.running)
+
+    def has_outcome(self, task: str) -> bool:
+        """Whether the task has ended. The outcome may not be durable yet: read it with `Commands.result`."""
+        return self._engine.inbox.outcome(task) is not None
+
+    def explain(self, task: str) -> Explanation | None:
+        """The history and wait reason of a task; None if it is unknown here."""
+        return reporting.explain(self._engine, task)
+
+    def dead(self, *, limit: int) -> list[DeadRow]:
+        """Dead letters, newest first."""
+        return effects.dead(self._engine, limit)
+
+    def posts(self, *, limit: int) -> list[PostRow]:
+        """Effects, newest first."""
+        return reporting.posts(self._engine, limit)
+
+    def doubts(self, *, limit: int, resolved: bool) -> list[DoubtRow]:
+        """Open in-doubt effects; with `resolved`, followed by the resolved ones."""
+        return effects.doubts(self._engine.doubts, self._engine.ledger.state, limit=limit, resolved=resolved)
+
+    def schedules(self) -> list[ScheduleRow]:
+        """Schedules, by name."""
+        return reporting.schedules(self._engine)
+
+    def report(self) -> dict[str, Any]:
+        """The partition report: see `actonce.engine.status.partition_report`."""
+        return partition_report.report(self._engine.ledger.state)
+
+    def dispute_count(self) -> int:
+        """A cheap number that changes whenever `report` may have more to say."""
+        return sum(self._engine.ledger.state.disputes.disputed.values())
+
+    # Control commands
+
+    def controls(self) -> list[ControlRow]:
+        """The control commands in force."""
+        return control.in_force(self._engine.controls, self._engine.control)
+
+    def control_progress(self, switch: Switch, target: Target) -> Ordered:
+        """Which replicas have confirmed a command so far."""
+        return self._engine.control.progress(switch, target)
+
+    def control_result(self, ordered: Ordered) -> ControlResult:
+        """The outcome of a command, with the open tasks of its target and the other commands in force."""
+        return control.result(self._engine.controls, self._engine.control, ordered)
+
+    # Memory
+
+    def memory_names(self, *, prefix: str, limit: int) -> list[dict[str, Any]]:
+        """The names that start with `prefix` and hold a value."""
+        return memory.names(self._engine.ledger.state, prefix, self._wall_ms(), limit, self._texts())
+
+    def recall(self, name: str) -> dict[str, Any] | None:
+        """The value under a name, with its authors and conflicts; None if there is none."""
+        return memory.recall(self._engine.ledger.state, name, self._wall_ms(), self._texts())
+
+    def memory_history(self, name: str) -> list[dict[str, Any]]:
+        """The retained writes to a name, oldest first."""
+        return memory.history(self._engine.ledger.state, name)
+
+    def _wall_ms(self) -> int:
+        return int(self.wall() * 1000)
+
+    def _texts(self) -> dict[str, str]:
+        texts = self._engine.memory.texts
+        return {name: texts.read(name).text for name in texts.names}

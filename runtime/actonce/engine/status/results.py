@@ -1,0 +1,250 @@
+"""Types of the results of `Queries`. The keys are those of the HTTP API and of `--json`, and are frozen."""
+
+from __future__ import annotations
+
+from typing import Any, NotRequired, TypedDict
+
+
+class ViewStatus(TypedDict):
+    """A membership view. Lingering replicas are silent and keep their tasks for the grace period."""
+
+    number: int
+    members: list[str]
+    lingering: list[str]
+
+
+class ReplicaRow(TypedDict):
+    """One replica. The optional keys are absent for the replica that answers."""
+
+    name: str
+    incarnation: int
+    state: str
+    linked: NotRequired[bool]
+    contact_age_s: NotRequired[float | None]
+    view: NotRequired[ViewStatus | None]
+    address: NotRequired[str]
+
+
+class OverlayStatus(TypedDict):
+    """The links that have a follower on at least one side."""
+
+    follows: bool
+    neighbours: list[str]
+    known: int
+    hops: float | None
+    word_age_s: float | None
+    eager: list[str]
+    traffic: dict[str, int]
+
+
+class VoterRow(TypedDict):
+    """One voter. `in_reach` is None on a follower, which cannot tell."""
+
+    name: str
+    in_reach: bool | None
+    journal: str
+    self: bool
+
+
+class RosterStatus(TypedDict):
+    """The roster. Until there is one, `version` is None and `founding` says how it is created."""
+
+    version: int | None
+    voters: list[VoterRow]
+    in_reach: int | None
+    majority: int | None
+    votes: bool
+    never_seen: list[str]
+    founding: NotRequired[str]
+
+
+class ControlRow(TypedDict):
+    """A control command in force, and which replicas have confirmed it."""
+
+    target: str
+    mode: str
+    since_unix_s: float
+    at: str
+    reason: str
+    sentence: str
+    confirmed: list[str]
+    missing: dict[str, str]
+    beyond: list[str]
+
+
+class ControlResult(TypedDict):
+    """The outcome of a control command. `also` describes the other commands in force."""
+
+    target: str
+    mode: str
+    confirmed: list[str]
+    missing: dict[str, str]
+    beyond: list[str]
+    open: int
+    also: list[str]
+
+
+class DocumentStatus(TypedDict):
+    """Size and digest of the replicated document."""
+
+    entries: int
+    digest: str
+
+
+class Status(TypedDict):
+    """The overview behind `actonce status`. `degraded` holds the health warnings."""
+
+    agent: str
+    replica: str
+    incarnation: int
+    settled: str | None
+    acting: bool
+    degraded: list[str]
+    view: ViewStatus
+    replicas: list[ReplicaRow]
+    overlay: OverlayStatus
+    tasks: dict[str, int]
+    effects: dict[str, int]
+    doubts: int
+    roster: RosterStatus
+    orders: list[ControlRow]
+    slots: dict[str, int]
+    quotas: dict[str, dict[str, int]]
+    document: DocumentStatus
+    locks: dict[str, object] | None
+    sources: dict[str, Any]
+    gossip: dict[str, int]
+    notes: list[str]
+
+
+class TaskRow(TypedDict):
+    """One task. `waits` is its wait reason."""
+
+    task: str
+    state: str
+    submitted: str
+    claimed_by: str | None
+    epoch: int | None
+    retries: int
+    deaths: int
+    result: Any
+    waits: str | None
+
+
+class DeadRow(TypedDict):
+    """A dead letter, with the states of its effects that were not posted."""
+
+    task: str
+    state: str
+    submitted: str
+    ended: str
+    retries: int
+    deaths: int
+    error: Any
+    not_posted: dict[str, str]
+
+
+class PostRow(TypedDict):
+    """One effect."""
+
+    effect: str
+    state: str
+    doubt: str | None
+    sink: str | None
+    body: Any
+    by: str | None
+    receipt: Any
+
+
+class DoubtRow(TypedDict):
+    """An in-doubt effect: `waits` is set while it is open, `settled` once it is resolved."""
+
+    effect: str
+    waits: str | None
+    settled: str | None
+    task: str | None
+    sink: str | None
+    since: str | None
+    sent_by: str | None
+    body: Any
+
+
+class ScheduleRow(TypedDict):
+    """One schedule."""
+
+    schedule: str
+    when: str
+    missed: str
+    overlap: str
+    next: str
+    settled_up_to: str | None
+    kept_by: str | None
+
+
+class Explanation(TypedDict):
+    """The history of a task, its owner, and its wait reason."""
+
+    task: str
+    state: str
+    payload: Any
+    result: Any
+    rank: list[str]
+    owner_now: str | None
+    guard: list[str]
+    held: str | None
+    waits: str | None
+    views: list[str]
+    story: list[str]
+    notes: list[str]
+
+
+class PoolStatus(TypedDict):
+    """One quota on this replica."""
+
+    waiting: int
+    lease_s: float | None
+    adaptive_factor: float
+    cooling_s: dict[str, float]
+
+
+class LimitRow(TypedDict):
+    """One limit of a quota, counted in permits."""
+
+    limit: str
+    units: int
+    per: str
+    held: int
+    free: int
+    in_use: int
+    waiting: int
+    transfers: int
+    rights_given: int
+    overshoot: int
+    spent: int | None
+    holders: dict[str, int]
+    needs: dict[str, int]
+    gone: dict[str, int]
+
+
+class QuotaReport(TypedDict):
+    """All quotas, as one replica knows them."""
+
+    replica: str
+    founders: list[str]
+    quotas: dict[str, PoolStatus]
+    limits: list[LimitRow]
+    warnings: list[str]
+
+
+class Counters(TypedDict):
+    """The figures behind `/metrics`, apart from those of quotas."""
+
+    members: int
+    may_act: bool
+    degraded: int
+    tasks_open: int
+    tasks_running: int
+    slots_free: int
+    document_entries: int
+    journal_bytes: int
+    gossip: dict[str, int]
