@@ -122,7 +122,7 @@ def given_and_kept(patch: Patch) -> None:
     def hasty(self: Ledger) -> None:
         before = self.document.state_vector()
         flush(self)
-        self._on_durable(self.document.diff(before))
+        self.persisted.emit(self.document.diff(before))
 
     patch.setattr(Ledger, "_flush", hasty)
     patch.setattr(Cluster, "_inspect", lambda self, process, frame: None)

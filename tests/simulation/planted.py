@@ -16,7 +16,7 @@ from typing import Any
 import anyio
 import pytest
 
-import actonce.engine.engine
+import actonce.engine.wiring
 import actonce.mesh.membership
 import actonce.mesh.suspicion
 import actonce.tasks.claims
@@ -90,7 +90,7 @@ def gossip_before_journal(patch: Patch) -> None:
     def hasty(self: Ledger) -> None:
         before = self.document.state_vector()
         flush(self)
-        self._on_durable(self.document.diff(before))
+        self.persisted.emit(self.document.diff(before))
 
     patch.setattr(Ledger, "_flush", hasty)
 
@@ -99,8 +99,8 @@ def client_id_reused(patch: Patch) -> None:
     """Every process of a replica writes under one client id. A document that sees its own id in its journal objects."""
     start = Engine.start
 
-    def make(world: SimWorld, name: str, client_id: int, **calls: Any) -> Ledger:
-        return Ledger(world, name, zlib.crc32(name.encode()), **calls)
+    def make(world: SimWorld, name: str, client_id: int) -> Ledger:
+        return Ledger(world, name, zlib.crc32(name.encode()))
 
     def started(self: Engine) -> None:
         try:
@@ -108,7 +108,7 @@ def client_id_reused(patch: Patch) -> None:
         except ReplicaFailed as error:
             self.fail(error)
 
-    patch.setattr(actonce.engine.engine, "Ledger", make)
+    patch.setattr(actonce.engine.wiring, "Ledger", make)
     patch.setattr(Engine, "start", started)
 
 

@@ -103,7 +103,7 @@ def vote_not_durable(patch: Patch) -> None:
         before = self.state_vector()  # of our own entries only those on disk
         flush(self)
         if grants:
-            self._on_durable(self.document.diff(before))
+            self.persisted.emit(self.document.diff(before))
 
     patch.setattr(Ledger, "_flush", hasty)
     patch.setattr(Cluster, "_inspect", lambda self, process, frame: None)  # it would see that on the wire at once

@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from actonce.core.ownership import View
 from actonce.engine.engine import Engine
 from actonce.lab.sim import batch
 from actonce.lab.sim.plan import CutLink, Fault, Partition, Pause, SlowLink, SlowPeer, from_json
@@ -70,8 +69,5 @@ def test_the_plan_that_found_it() -> None:
 def test_who_takes_its_accuser_in_again_gives_up_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """As it was: it gave up when it heard, began again, and answered later."""
 
-    def when_it_hears(self: Engine, view: View) -> None:
-        self.views.changed(view)
-
-    monkeypatch.setattr(Engine, "_view_changed", when_it_hears)
+    monkeypatch.setattr(Engine, "_stand_down_for_view", lambda self, view: None)
     assert any(violations(seed, plan(seed), 12.0, 80) for seed in SEEDS)

@@ -19,7 +19,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from typing import Protocol
 
+from actonce.core.events import Event, Port
 from actonce.core.lock_service import RETENTION_S_MIN
 from actonce.core.ownership import Member
 from actonce.core.settings import Settings
@@ -48,6 +50,14 @@ WRITE_AGAIN_S = RETENTION_S_MIN / 3
 """A record that is older is written again, so that the service does not forget who holds the task."""
 
 
+class LocalTasks(Protocol):
+    """Knows which tasks this replica is working on."""
+
+    def has(self, task: str) -> bool:
+        """Return whether the task runs here, or waits here for its next attempt."""
+        ...
+
+
 class Fenced:
     """The guard "fenced" of one replica. Implements `actonce.guards.guard.Guard`."""
 
@@ -60,21 +70,21 @@ class Fenced:
         agent: Agent,
         me: Member,
         journal: str,
-        granted: Granted,
         *,
-        has: Callable[[str], bool],
-        on_lost: Callable[[str], None],
         note: Callable[[str], None],
     ) -> None:
         """
         Args:
             journal: id of the journal.
-            has: whether a task runs here, or waits here for its next attempt.
-            on_lost: a task that we held may be held by others now.
             note: remember an event for people.
         """
         self._world, self._ledger, self._membership = world, ledger, membership
-        self._me, self._granted, self._has, self._on_lost, self._note = me, granted, has, on_lost, note
+        self._me = me
+        self._note = note
+        self.granted: Granted = Event()
+        self.lock_lost: Event[[str]] = Event()
+        """Others may now hold the lock of this task, which we held."""
+        self.local_tasks: Port[LocalTasks] = Port()
         self.session: LockSession | None = None
         self.holds_of: dict[str, Hold] = {}
         """Tasks that we claimed, or have to give back."""
@@ -201,7 +211,7 @@ class Fenced:
             if requests < REQUESTS_MAX and self._world.now() >= hold.next_at:
                 asked = self._request(hold, in_play)
                 requests += asked
-            if not asked and hold.ours and self._is_wanted(hold) and not self._has(hold.task):
+            if not asked and hold.ours and self._is_wanted(hold) and not self.local_tasks.get().has(hold.task):
                 self._pass_on(hold)
 
     @property
@@ -229,15 +239,15 @@ class Fenced:
         assert hold.permit is not None
         if hold.permit.told != hold.epoch:
             hold.permit.told = hold.epoch
-            self._granted(hold.task, hold.epoch, hold.permit.token)
+            self.granted.emit(hold.task, hold.epoch, hold.permit.token)
 
     def _request(self, hold: Hold, in_play: frozenset[Member]) -> bool:
         """Ask the service for whatever the task needs next. Whether something was asked."""
         if not self._is_wanted(hold):
             return self._give_back(hold)
         if hold.permit is None or hold.permit.lease.lost:
-            if self._has(hold.task):  # under a permit that is gone
-                self._on_lost(hold.task)
+            if self.local_tasks.get().has(hold.task):  # under a permit that is gone
+                self.lock_lost.emit(hold.task)
                 return False
             hold.permit = None
             now = self._world.now()
@@ -278,10 +288,10 @@ class Fenced:
 
     def _is_wanted(self, hold: Hold) -> bool:
         """We run it, or are going to."""
-        return self._is_claimed(hold) and (not self._leaving or self._has(hold.task))
+        return self._is_claimed(hold) and (not self._leaving or self.local_tasks.get().has(hold.task))
 
     def _give_back(self, hold: Hold) -> bool:
-        if self._has(hold.task):
+        if self.local_tasks.get().has(hold.task):
             return False
         state, now = self._ledger.task(hold.task), self._world.now()
         done = state.done is not None or state.task is None

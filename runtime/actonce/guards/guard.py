@@ -7,16 +7,17 @@ Ordinary ownership decides who *asks*; a guard decides whether it *may*. `availa
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Protocol
 
+from actonce.core.events import Event
 from actonce.core.ownership import Member
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce_crdt import Claim, TaskState
 
-Granted = Callable[[str, int, int], None]
-"""Called with task, epoch and fence once the claim of that epoch may be acted under. At most once a claim."""
+Granted = Event[[str, int, int]]
+"""Emitted with task, epoch and fence once the claim of that epoch may be acted under. At most once a claim."""
 
 
 class Guard(Protocol):
@@ -27,7 +28,7 @@ class Guard(Protocol):
         ...
 
     def ask(self, task: str, epoch: int) -> None:
-        """We wrote a claim of this epoch. `Granted` is called when it may be acted under: at once, later, or never."""
+        """We wrote a claim of this epoch. `Granted` is emitted when it may be acted under: at once, later, or never."""
         ...
 
     def asking(self) -> int:
@@ -73,14 +74,15 @@ class Guard(Protocol):
 class Available:
     """The default: a claim is as good as the contact with everybody in play."""
 
-    def __init__(self, me: Member, granted: Granted) -> None:
-        self._me, self._granted = me, granted
+    def __init__(self, me: Member) -> None:
+        self._me = me
+        self.granted: Granted = Event()
 
     def may_ask(self) -> bool:
         return True
 
     def ask(self, task: str, epoch: int) -> None:
-        self._granted(task, epoch, epoch)
+        self.granted.emit(task, epoch, epoch)
 
     def asking(self) -> int:
         return 0

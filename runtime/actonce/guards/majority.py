@@ -15,10 +15,11 @@ that time.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
+from actonce.core.events import Event
 from actonce.core.ownership import Member
-from actonce.core.world import World, nothing
+from actonce.core.world import World
 from actonce.guards.electorate import Electorate
 from actonce.guards.guard import Granted
 from actonce.guards.roster import Version, Voter
@@ -27,8 +28,6 @@ from actonce.mesh.membership import Membership
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce_crdt import Claim, Grant, Release, TaskState
-
-Observer = Callable[[str, str, int], None]
 
 
 class Majority:
@@ -41,17 +40,17 @@ class Majority:
         membership: Membership,
         electorate: Electorate,
         voting: Voting,
-        granted: Granted,
     ) -> None:
         self._world, self._ledger, self._membership = world, ledger, membership
-        self._electorate, self._voting, self._granted = electorate, voting, granted
+        self._electorate, self._voting = electorate, voting
+        self.granted: Granted = Event()
         self._asked: dict[str, tuple[int, float]] = {}
         """Claims of ours that are not decided: task -> epoch, since when."""
         self._reading: dict[str, tuple[int, float]] = {}
         """Decided, but we have not read all that the voters have read: task -> epoch, since when."""
         self._held: dict[str, tuple[int, float]] = {}
         """Granted: task -> epoch, since when."""
-        self.observe: Observer = nothing
+        self.observed: Event[[str, str, int]] = Event()
         """Told what becomes of our claims: ("asked" | "decided" | "lost", task, epoch)."""
 
     # The guard
@@ -63,7 +62,7 @@ class Majority:
         self._release_before(task, epoch)
         self._forget(task)
         self._asked[task] = (epoch, self._world.now())
-        self.observe("asked", task, epoch)
+        self.observed.emit("asked", task, epoch)
         self._look(task)
 
     def asking(self) -> int:
@@ -148,18 +147,18 @@ class Majority:
             self._forget(task)
         elif self._is_lost(state, epoch) or self._is_stuck(state, epoch, since):
             self._forget(task)
-            self.observe("lost", task, epoch)
+            self.observed.emit("lost", task, epoch)
             self._release(task, epoch)
         elif version is not None and task not in self._held:
             grants = self._grants(state, version, epoch, self._membership.me)
             if task in self._asked and len(grants) >= version.majority:
                 del self._asked[task]
                 self._reading[task] = (epoch, self._world.now())
-                self.observe("decided", task, epoch)
+                self.observed.emit("decided", task, epoch)
             if task in self._reading and len(grants) >= version.majority and self._has_read(task, version, grants):
                 del self._reading[task]
                 self._held[task] = (epoch, self._world.now())
-                self._granted(task, epoch, epoch)
+                self.granted.emit(task, epoch, epoch)
 
     def _forget(self, task: str) -> None:
         self._asked.pop(task, None)

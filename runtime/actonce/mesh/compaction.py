@@ -198,7 +198,7 @@ class Compactor:
                 self._absent.setdefault(log, now)
 
     def _next_pass(self, now: float, acting: bool) -> Pass | None:
-        logs = [self._ledger.name] if self._ledger.refuses is None else []
+        logs = [] if self._ledger.read_only else [self._ledger.name]
         if acting:
             gone = [log for log, since in self._absent.items() if self._is_gone(log, now - since)]
             logs += sorted(log for log in gone if self._is_ours(f"log/{log}"))

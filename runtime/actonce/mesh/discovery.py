@@ -10,7 +10,7 @@ that may be all that two sides of a partition know of each other.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 
 from actonce.core.world import World
 from actonce.mesh.membership import Membership
@@ -27,7 +27,7 @@ class Discovery:
         self._world, self._membership, self._own = world, membership, own
         self.known: dict[str, None] = {}
         """Whoever was named longest ago comes first."""
-        self.given: Collection[str] = ()
+        self.given: dict[str, str] = {}
         """By the user."""
 
     def named(self, addresses: Iterable[str]) -> None:

@@ -12,8 +12,10 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
+from typing import Protocol
 
 from actonce.core.errors import ActonceError, MessageInvalid, ReplicaFailed
+from actonce.core.events import Event, Port
 from actonce.core.ownership import Member
 from actonce.core.settings import Settings
 from actonce.core.world import World
@@ -49,6 +51,28 @@ from actonce_crdt import DocumentPoisoned, UpdateGap, UpdateInvalid
 from actonce_transports import End, Identity, Link, Reach
 
 
+class LoadSource(Protocol):
+    """Reports this replica's capacity, which every heartbeat carries."""
+
+    @property
+    def free(self) -> int:
+        """The number of tasks that could start now."""
+        ...
+
+    @property
+    def throttled(self) -> Iterable[str]:
+        """The task kinds of which no more start here for now."""
+        ...
+
+
+class HeartbeatFilter(Protocol):
+    """Withholds the echo of a peer's heartbeats, so that the peer's contact with us goes stale."""
+
+    def mutes(self, member: Member) -> bool:
+        """Return whether this member's heartbeats must stay unanswered for now."""
+        ...
+
+
 class Gossip:
     """The transport's receiver. Tells `Membership` and `Ledger` what came, and the engine what changed."""
 
@@ -61,36 +85,29 @@ class Gossip:
         membership: Membership,
         texts: Texts,
         *,
-        seek: Callable[[str], None],
-        free: Callable[[], int],
-        crowded: Callable[[], Iterable[str]],
-        on_word: Callable[[], None],
-        on_contact: Callable[[], None],
-        on_ended: Callable[[PeerMetadata, str], None],
-        on_denied: Callable[[str, str], None],
-        on_failed: Callable[[ActonceError], None],
-        on_want: Callable[[str, Want], None],
         note: Callable[[str], None],
     ) -> None:
-        """
-        Args:
-            seek: called at each heartbeat for a peer that does not answer: look for another way to it.
-            free: how many tasks we could start at once.
-            crowded: kinds of which we begin no more for now.
-            on_word: somebody announced a view, perhaps one without us.
-            on_contact: something came that may let us act.
-            on_ended: the link of this replica (its `PeerMetadata`, its name) was read to its end.
-            on_denied: a peer at this address refused us for this reason.
-            on_failed: the replica must be started again: its document is unusable, or it is an older copy of itself.
-            on_want: the replica of this name says what it needs of limited resources.
-        """
         self._world, self._settings, self._about = world, settings, about
         self._ledger, self._membership = ledger, membership
-        self._seek, self._free, self._crowded, self._on_word = seek, free, crowded, on_word
+        self._note = note
+        self.peer_silent: Event[[str]] = Event()
+        """The named peer does not answer; emitted at each heartbeat."""
+        self.view_announced: Event[[]] = Event()
+        """A peer announced a view, perhaps one without us. Emitted before we answer."""
+        self.contacted: Event[[]] = Event()
+        """A message arrived that may let us act."""
+        self.link_ended: Event[[PeerMetadata, str]] = Event()
+        """The link to the peer with this metadata and name was read to its end, or lost."""
+        self.denied: Event[[str, str]] = Event()
+        """The peer at this address refused us for this reason."""
+        self.failed: Event[[ActonceError]] = Event()
+        """The replica must restart: its document is unusable, or it is an older copy of itself."""
+        self.want_received: Event[[str, Want]] = Event()
+        """The named peer reported its demand for quota permits."""
+        self.load: Port[LoadSource] = Port()
+        self._heartbeat_filters: list[HeartbeatFilter] = []
         self._silent: Counter[str] = Counter()
         """Heartbeats for which there was no link to a replica in play."""
-        self._on_contact, self._on_ended, self._on_denied = on_contact, on_ended, on_denied
-        self._on_failed, self._on_want, self._note = on_failed, on_want, note
         self.sessions: dict[str, PeerSession] = {}
         self.counts: Counter[str] = Counter()
         """Traffic since the start: frames and bytes sent, updates refused, gaps, asks, overflows."""
@@ -102,8 +119,13 @@ class Gossip:
         )
         self.anti_entropy = AntiEntropy(world, settings, ledger, self.transfer, self._stated)
         self.text_sync = TextSync(world, settings, ledger, texts, self.transfer)
-        self.mutes: Callable[[Member], bool] = lambda member: False
-        """Whose heartbeats must not be answered for the moment: see `Voting.mutes`."""
+
+    def add_heartbeat_filter(self, heartbeat_filter: HeartbeatFilter) -> None:
+        """Ask this filter, after the existing ones, before a peer's heartbeat is echoed."""
+        self._heartbeat_filters.append(heartbeat_filter)
+
+    def _is_muted(self, member: Member) -> bool:
+        return any(heartbeat_filter.mutes(member) for heartbeat_filter in self._heartbeat_filters)
 
     # The transport's receiver
 
@@ -157,12 +179,12 @@ class Gossip:
         self._membership.lost(name, ended=end is End.EOF)
         if end in (End.EOF, End.LOST):  # the latter, too, when a relay has lost it: only a proof counts then
             # Not the address at which we see it: a router that refuses connections there proves nothing.
-            self._on_ended(PeerMetadata.decode(link.peer.about), name)
+            self.link_ended.emit(PeerMetadata.decode(link.peer.about), name)
 
     def dial_failed(self, address: str, reach: Reach, reason: str) -> None:
         """Only a denial needs the user; the rest is tried again by the transport."""
         if reach is Reach.DENIED:
-            self._on_denied(address, reason)
+            self.denied.emit(address, reason)
         elif reach is Reach.REFUSED:
             for line in self.sessions.values():
                 if line.link.host and line.metadata.address == address:  # one by a relay may be over by now
@@ -202,10 +224,10 @@ class Gossip:
                 self._has_read(peer)
             case Announce():
                 membership.announce(name, message)
-                self._on_word()  # before we answer: whoever removed us acts on that answer
+                self.view_announced.emit()  # before we answer: whoever removed us acts on that answer
                 self.discovery.named(message.addresses)
                 self._send_heartbeat(line)
-                self._on_contact()
+                self.contacted.emit()
             case Push(update):
                 membership.hear(name)
                 self._integrate(name, line, update)
@@ -225,7 +247,7 @@ class Gossip:
             case Kept(clock):
                 peer = membership.hear(name)
                 peer.kept = max(peer.kept, clock)
-                self._on_contact()
+                self.contacted.emit()
             case Ask(state_vector):
                 membership.hear(name)
                 self.transfer.asked(line, state_vector)
@@ -237,10 +259,10 @@ class Gossip:
                 self.anti_entropy.take(line, message)
             case Bye():
                 membership.died(membership.hear(name).member, "it said goodbye")
-                self._on_contact()
+                self.contacted.emit()
             case Want():
                 membership.hear(name)
-                self._on_want(name, message)
+                self.want_received.emit(name, message)
             case Chunk():
                 self._refuse(line, "a chunk inside a chunk")
             case _:
@@ -251,8 +273,8 @@ class Gossip:
         we write now would seem to have been read."""
         if self._about.client in peer.behind:
             why = f"{peer.member.name} holds entries of this process that it does not know: its machine was set back"
-            self._on_failed(ReplicaFailed(f"{why}; move its --data folder aside, and start it with --join"))
-        self._on_contact()
+            self.failed.emit(ReplicaFailed(f"{why}; move its --data folder aside, and start it with --join"))
+        self.contacted.emit()
 
     # Document
 
@@ -299,7 +321,7 @@ class Gossip:
             self._refuse(line, str(error))
             return
         except DocumentPoisoned as error:
-            self._on_failed(ReplicaFailed(f"{error}; start the replica again: it rebuilds from its journal"))
+            self.failed.emit(ReplicaFailed(f"{error}; start the replica again: it rebuilds from its journal"))
             return
         if not self._acks:
             self._world.call_soon(self._send_acks)
@@ -343,7 +365,7 @@ class Gossip:
             self._silent[member.name] = 0 if line is not None else self._silent[member.name] + 1
             missed = line.unanswered if line is not None else self._silent[member.name]
             if missed * self._settings.heartbeat_s >= self._settings.contact_window_s / 2:
-                self._seek(member.name)
+                self.peer_silent.emit(member.name)
 
     def _diverged(self, name: str) -> bool:
         """Equal state vectors with different digests: some deletion, or worse, is missing on one side."""
@@ -380,17 +402,18 @@ class Gossip:
             return  # the queue is full: nothing may count under what we said before
         news, basis, first = self.anti_entropy.news(line)
         peer = self._membership.peers[line.link.peer.name]
+        load = self.load.get()
         beat = Heartbeat(
             self._world.now(),
-            peer.their_sent if not self.mutes(peer.member) else -math.inf,
+            peer.their_sent if not self._is_muted(peer.member) else -math.inf,
             self._membership.announced.number,
             self._ledger.document.digest[:BEAT_DIGEST_BYTES],
             news,
             peer.view.number if peer.view is not None and peer.member in self._membership.view.members else 0,
-            self._free(),
+            load.free,
             refusing(self._membership.peers.values()),
             max(0.0, self._world.wall()),
-            *(basis, first, tuple(sorted(self._crowded()))),
+            *(basis, first, tuple(sorted(load.throttled))),
         )
         if line.send(beat):
             self.anti_entropy.told(line, news)

@@ -14,6 +14,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 
+from actonce.core.events import Event
 from actonce.core.ownership import Member, View, in_play, required
 from actonce.core.settings import Settings
 from actonce.mesh import suspicion
@@ -38,8 +39,6 @@ class Membership:
         last: View | None,
         new: bool,
         now: float,
-        on_view: Callable[[View], None],
-        on_unsettled: Callable[[], None],
         note: Callable[[str], None],
     ) -> None:
         self.me = me
@@ -56,7 +55,11 @@ class Membership:
         """Number of the newest view on disk. Only then is a view announced and acted under."""
         self.announced = self.view
         self._last, self._new = last, new
-        self._on_view, self._on_unsettled, self._note = on_view, on_unsettled, note
+        self._note = note
+        self.view_changed: Event[[View]] = Event()
+        """A view was installed. It must be stored before it is announced."""
+        self.unsettled: Event[[]] = Event()
+        """This replica must catch up again before it acts."""
         self._started = self._ticked = self._changed_at = now
         self._active = self._missed = 0.0
         self.denied_at = -math.inf
@@ -205,7 +208,7 @@ class Membership:
         self._missed, self.vouches = 0.0, False
         self.settled, self._last, self._new, self._started = None, self.view, False, self._ticked
         self.version += 1
-        self._on_unsettled()
+        self.unsettled.emit()
 
     def tick(self, now: float) -> None:
         """Suspect, give up, settle, admit."""
@@ -337,7 +340,7 @@ class Membership:
         self.view = View(max([self.view.number, *heard_of]) + 1, members, lingering)
         self._changed_at = self._ticked
         self._reconsider()
-        self._on_view(self.view)
+        self.view_changed.emit(self.view)
 
     def _reconsider(self) -> None:
         """A view, or what a name stands for, has changed: nothing that was concluded from these holds any more."""

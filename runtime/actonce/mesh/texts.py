@@ -30,7 +30,6 @@ class Texts:
         """Of this turn: not on the way to the disk yet."""
         self._going: dict[bytes, bytes] = {}
         """Update of the ledger -> what changed in the texts with it, on the way to the disk."""
-        ledger.extra_rows, ledger.snapshot_rows = self._beside, self._whole
 
     def read(self, name: str) -> Version:
         """A text as it is now."""
@@ -47,7 +46,8 @@ class Texts:
         self._fresh.append(delta)
         return delta
 
-    def _beside(self, update: bytes) -> list[Row]:
+    def rows_for_update(self, update: bytes) -> list[Row]:
+        """Return the text edits of this turn as one row, to be journaled with `update`."""
         fresh, self._fresh = self._fresh, []
         if not fresh:
             return []
@@ -55,7 +55,7 @@ class Texts:
         self._going[update] = text
         return [Row(TEXT, text)]
 
-    def _whole(self) -> list[Row]:
+    def rows_for_snapshot(self) -> list[Row]:
         """For a snapshot of the journal: everything as one row."""
         return [] if self.document.is_empty else [Row(TEXT, self.document.diff({}))]
 

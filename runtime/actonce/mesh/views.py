@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable
 
 from actonce.core.errors import ActonceError, NameTaken
+from actonce.core.events import Event
 from actonce.core.journal import Row
 from actonce.core.ownership import Member, View
 from actonce.core.world import World
@@ -30,14 +31,17 @@ class Views:
         gossip: Gossip,
         gate: Gate,
         *,
-        wake: Callable[[], None],
+        patient: bool,
         note: Callable[[str], None],
-        fail: Callable[[ActonceError], None],
     ) -> None:
         self._world, self._membership, self._gossip, self._gate = world, membership, gossip, gate
-        self._wake, self._note, self._fail = wake, note, fail
+        self._note = note
+        self.progressed: Event[[]] = Event()
+        """A view reached the disk or a peer's death was established, which may let us act."""
+        self.failed: Event[[ActonceError]] = Event()
+        """Our name is taken, so the replica must stop."""
         self._deaths = DeathProver(world, is_back=self._is_linked, on_proof=self._proved, on_refused=self._refused)
-        self.patient = False
+        self.patient = patient
         """Whether our name may be taken by our own predecessor, whose journal was another one."""
         self.denials: dict[str, str] = {}
         """Address -> why the replica there last refused us."""
@@ -71,7 +75,7 @@ class Views:
     def _durable(self, view: View) -> None:
         self._membership.view_durable(view.number)
         self._gossip.announce()
-        self._wake()
+        self.progressed.emit()
 
     def ended(self, about: PeerMetadata, name: str) -> None:
         """The link to this replica was read to its end, or lost."""
@@ -84,13 +88,13 @@ class Views:
     def _proved(self, member: Member, why: str) -> None:
         self._membership.observe_clock(self._world.now())
         self._membership.died(member, why)
-        self._wake()
+        self.progressed.emit()
 
     def _refused(self, name: str) -> None:
         self._membership.observe_clock(self._world.now())
         self._membership.refused(name)
         self._gossip.beat()  # others may be waiting for our confirmation
-        self._wake()
+        self.progressed.emit()
 
     def denied(self, address: str, reason: str) -> None:
         """The replica at this address refused us."""
@@ -107,4 +111,4 @@ class Views:
         is_later = LATER not in reason or reason.endswith(f"{LATER}{me.incarnation}")
         gives_way = taken and (is_later or self._membership.settled is None)
         if gives_way and not self.patient and len(self._membership.view.members) <= 1:
-            self._fail(NameTaken(f"{address} says: {reason}. Choose another --name, or stop the other replica."))
+            self.failed.emit(NameTaken(f"{address} says: {reason}. Choose another --name, or stop the other replica."))

@@ -11,9 +11,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 from actonce.core.errors import ActonceError, PayloadInvalid
+from actonce.core.events import Event, Port
 from actonce.core.journal import Row
 from actonce.core.world import World, nothing
 from actonce.storage import gc_pause
@@ -38,6 +39,26 @@ from actonce_crdt.buckets import Standing
 _NO_STATE = TaskState()
 
 
+class SideRows(Protocol):
+    """State outside the document that is journaled atomically with it."""
+
+    def rows_for_update(self, update: bytes) -> list[Row]:
+        """Return the rows to append together with this local update."""
+        ...
+
+    def rows_for_snapshot(self) -> list[Row]:
+        """Return the rows that replace all earlier side rows."""
+        ...
+
+
+class WriteBan(Protocol):
+    """Explains why this replica writes nothing."""
+
+    def refusal(self) -> ActonceError:
+        """Return the error to raise in place of a write."""
+        ...
+
+
 class Ledger:
     """Document, state and journal of one replica, kept in step."""
 
@@ -46,20 +67,21 @@ class Ledger:
         world: World,
         name: str,
         client_id: int,
-        *,
-        on_changed: Callable[[list[str]], None],
-        on_integrated: Callable[[tuple[int, ...]], None],
-        on_durable: Callable[[bytes], None],
     ) -> None:
         """
         Args:
             client_id: a fresh random client id, never used before, 53 bits.
-            on_changed: called with the entry keys that changed, after each local write or integrated update.
-            on_integrated: called with the client ids of which an update of a peer brought entries.
-            on_durable: called with each local update once it is on disk: the moment to gossip it.
         """
         self._world = world
-        self._on_changed, self._on_integrated, self._on_durable = on_changed, on_integrated, on_durable
+        self.changed: Event[[list[str]]] = Event()
+        """The entry keys that changed, after each local write or integrated update."""
+        self.integrated: Event[[bytes, tuple[int, ...]]] = Event()
+        """A peer's update that brought entries, and the client ids of their authors. Precedes `changed`."""
+        self.persisted: Event[[bytes]] = Event()
+        """A local update is on disk and may be gossiped."""
+        self.side_rows: Port[SideRows] = Port()
+        self.write_ban: Port[WriteBan] = Port()
+        """Registered only on a follower."""
         self.name = name
         self.document = Document(name, client_id)
         self.reach = Reach(self)
@@ -74,10 +96,6 @@ class Ledger:
         self.forgotten = 0
         """Entries of our own log that others had and our journal had not. An entry is on disk before anybody hears of
         it: so our journal is not the one that it was."""
-        self.on_fresh: Callable[[bytes, tuple[int, ...]], None] = nothing
-        """Called with each update of a peer that brought something, and whose entries it brought."""
-        self.refuses: Callable[[], ActonceError] | None = None
-        """Makes the error that a replica which only follows raises in place of a write."""
         self.journal_bytes = 0
         """Of the updates in the journal, since its last snapshot."""
         self.snapshot_bytes = 0
@@ -88,10 +106,6 @@ class Ledger:
         self._batch: list[bytes] = []
         self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
         self.client_id = client_id
-        self.extra_rows: Callable[[bytes], list[Row]] = lambda update: []
-        """Rows that go to the disk together with an update of ours: with it, or not at all."""
-        self.snapshot_rows: Callable[[], list[Row]] = list
-        """Rows that take the place of all that ever went to the disk beside updates."""
 
     # Own entries
 
@@ -118,7 +132,7 @@ class Ledger:
         self._batch.append(data)
         self.state.add((self.client_id, self.next_clock), record)
         self.next_clock += 1
-        self._on_changed([record.key, *self.state.take_flipped()])
+        self.changed.emit([record.key, *self.state.take_flipped()])
         return self.next_clock
 
     def check_writes(self) -> None:
@@ -126,8 +140,13 @@ class Ledger:
         Raises:
             NotAMember: this replica writes nothing.
         """
-        if self.refuses is not None:
-            raise self.refuses()
+        if (ban := self.write_ban.provider) is not None:
+            raise ban.refusal()
+
+    @property
+    def read_only(self) -> bool:
+        """Whether every write is refused, as on a follower."""
+        return self.write_ban.provider is not None
 
     def task(self, task: str) -> TaskState:
         """What is known of a task: nothing, of one that was forgotten while we thought that it is open."""
@@ -170,13 +189,15 @@ class Ledger:
         clock = self.next_clock
         self.journal_bytes += len(change.update)
         self.written_bytes += len(change.update)
-        rows = [Row("update", change.update), *self.extra_rows(change.update)]
+        rows = [Row("update", change.update)]
+        if (side := self.side_rows.provider) is not None:
+            rows += side.rows_for_update(change.update)
         self.journal_bytes += sum(len(row.data) for row in rows[1:])
         self._world.journal.append(rows, lambda: self._durable(clock, change.update))
 
     def _durable(self, clock: int, update: bytes) -> None:
         self.durable_clock = clock
-        self._on_durable(update)
+        self.persisted.emit(update)
         while self._waiting and self._waiting[0][0] <= clock:
             self._waiting.popleft()[1]()
 
@@ -195,13 +216,15 @@ class Ledger:
         keys = self._fold(change)
         self._keep(change)
         if flipped := [key for key in keys if key not in self.state.tasks]:
-            self._on_changed(flipped)
+            self.changed.emit(flipped)
         return made.forgotten
 
     def snapshot(self) -> None:
         """Let the whole document take the place of all updates in the journal, unless no start could read it back."""
         self._flush()
-        whole, beside = self.document.diff({}), self.snapshot_rows()
+        whole = self.document.diff({})
+        side = self.side_rows.provider
+        beside = side.rows_for_snapshot() if side is not None else []
         self.journal_bytes, self.snapshot_bytes = 0, len(whole) + sum(len(row.data) for row in beside)
         if len(whole) <= self.document.limits.update_bytes_max:
             self._world.journal.snapshot(whole, nothing, beside)
@@ -239,9 +262,8 @@ class Ledger:
         self.journal_bytes += len(change.update)
         keys = self._fold(change)
         self.forgotten += sum(entry.log == self.name for entry in change.added)
-        self.on_fresh(change.update, change.advanced)
-        self._on_integrated(change.advanced)
-        self._on_changed(keys)
+        self.integrated.emit(change.update, change.advanced)
+        self.changed.emit(keys)
 
     def _fold(self, change: Change) -> list[str]:
         keys: dict[str, None] = {}

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
+from actonce.core.events import Event
 from actonce.core.ownership import Member, is_first, next_epoch, owner
 from actonce.core.placement import SPREAD
 from actonce.core.world import World
@@ -45,16 +46,15 @@ class Claims:
         poison: Poison,
         standing: ActiveControls,
         kinds: Mapping[str, TaskSpec],
-        *,
-        on_takeover: Callable[[str, Claim], None],
     ) -> None:
         """
         Args:
             kinds: what has a handler here.
-            on_takeover: called before we claim a task that another claimant left unfinished.
         """
         self._world, self._ledger, self._membership, self._executor = world, ledger, membership, executor
-        self._guards, self._poison, self._kinds, self._on_takeover = guards, poison, kinds, on_takeover
+        self._guards, self._poison, self._kinds = guards, poison, kinds
+        self.taking_over: Event[[str, Claim]] = Event()
+        """We are about to claim this task, which the given claim left unfinished."""
         self._standing, self._contenders = standing, Contenders(membership)
         self.open: dict[str, None] = {}
         """Tasks without an outcome, in the order in which they came."""
@@ -163,6 +163,11 @@ class Claims:
             self._rescan.mark_waiting(task, asked.not_before_ms)
         else:
             self._rescan.mark_clean(task, asked.not_before_ms)
+
+    @property
+    def throttled(self) -> Iterable[str]:
+        """The task kinds of which no more start here for now."""
+        return self._executor.throttled
 
     @property
     def free(self) -> int:
@@ -394,7 +399,7 @@ class Claims:
         if epoch > EPOCH_MAX:
             return None  # a faulty replica burnt the epochs of this task: it stays open, and nobody fails over it
         if state.standing is not None and Member(*state.standing.claimant) != me:
-            self._on_takeover(task, state.standing)
+            self.taking_over.emit(task, state.standing)
         to = (holder.name, holder.incarnation) if holder is not None else ("", 0)
         self._ledger.write(Claim(task, self._ledger.stamp(), me.name, epoch, me.incarnation, *to))
         return epoch

@@ -86,7 +86,7 @@ class Control:
 
     @property
     def _follows(self) -> bool:
-        return self._ledger.refuses is not None
+        return self._ledger.read_only
 
     # Giving orders
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import Protocol
 
 from actonce.core.errors import printable
+from actonce.core.events import Event, Port
 from actonce.core.ownership import Member
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel, World
@@ -13,6 +15,7 @@ from actonce.guards.guard import Guards
 from actonce.model.agent import Agent, TaskSpec
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
+from actonce.model.writes import Write
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.control_state import ActiveControls
@@ -42,6 +45,22 @@ class Finished:
         return not self.again and (self.result is not None or self.final or run.attempt >= run.last_attempt)
 
 
+class HandlerLauncher(Protocol):
+    """Starts handlers on the handler loop."""
+
+    def __call__(self, run: Run) -> Cancel:
+        """Start the handler of `run`. Its end is reported to `Executor.finished` on the engine thread."""
+        ...
+
+
+class MemoryWriter(Protocol):
+    """Commits the memory writes of a successful run."""
+
+    def write(self, writes: Sequence[Write], task: str) -> int:
+        """Write them to the ledger now and return the clock that must be durable."""
+        ...
+
+
 class Executor:
     """The slots of one replica."""
 
@@ -56,20 +75,15 @@ class Executor:
         poison: Poison,
         standing: ActiveControls,
         *,
-        perform: Callable[[Run], Cancel],
         barrier: ReplicationBarrier,
-        remember: Callable[[Run], object],
-        on_free: Callable[[], None],
     ) -> None:
-        """
-        Args:
-            perform: starts a run over at the hands; `finished` is called back on the engine.
-            remember: writes what a successful run wrote to memory.
-            on_free: a slot came free.
-        """
         self._world, self._settings, self._agent, self._me, self._ledger = world, settings, agent, me, ledger
-        self._guards, self._poison, self._standing, self._perform = guards, poison, standing, perform
-        self._barrier, self._remember, self._on_free = barrier, remember, on_free
+        self._guards, self._poison, self._standing = guards, poison, standing
+        self._barrier = barrier
+        self.slot_freed: Event[[]] = Event()
+        """A worker slot came free."""
+        self.launcher: Port[HandlerLauncher] = Port()
+        self.memory: Port[MemoryWriter] = Port()
         self.running: dict[str, Run] = {}
         self._retries: dict[str, tuple[Run, Cancel]] = {}
         self._due: dict[str, Run] = {}
@@ -160,7 +174,7 @@ class Executor:
         if run.revoked:
             self.finished(run, Finished(None, "it never began"))
         else:
-            run.job = self._perform(run)
+            run.job = self.launcher.get()(run)
 
     def must_wait(self, state: TaskState) -> bool:
         """Whether this task, which saw a process die, may not begin beside another one of its sort."""
@@ -252,7 +266,8 @@ class Executor:
                 (self._left if self.leaving else self._due)[run.task] = run
             elif how.ends(run):
                 if how.result is not None:
-                    self._remember(run)  # in the same turn, hence in the same update, as the outcome
+                    # in the same turn, hence in the same update, as the outcome
+                    self.memory.get().write(run.writes, run.task)
                 self._write_done(run.task, run.epoch, how)
             else:
                 self._retry(run, how.error)
@@ -265,7 +280,7 @@ class Executor:
         """A slot came free: for what has begun before, and then for new claims."""
         self._serve_parked()
         self.serve_due()
-        self._on_free()
+        self.slot_freed.emit()
 
     def serve_due(self) -> None:
         """Begin what waits for a slot, or waited for an order to be undone."""
@@ -340,7 +355,7 @@ class Executor:
         """No further attempts here: whoever takes the tasks over will make them."""
         self.leaving, self._waits_until = True, self._world.now() + WAITS_S
         self._left.update({run.task: run for run in self.revoke_deferred()})
-        self._on_free()
+        self.slot_freed.emit()
 
     def release_deferred(self) -> list[str]:
         """As we leave: what is due, and nobody may begin while our claim of it stands. Each task is named once."""

@@ -47,10 +47,10 @@ class Replica:
             last=self.last,
             new=self.new,
             now=self.now,
-            on_view=self.stored,
-            on_unsettled=self.unsettle,
             note=self.notes.append,
         )
+        self.it.view_changed.subscribe(self.stored)
+        self.it.unsettled.subscribe(self.unsettle)
 
     def stored(self, view: View) -> None:
         self.views.append(view)

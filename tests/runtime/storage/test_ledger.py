@@ -62,14 +62,10 @@ class Made:
         self.changed: list[list[str]] = []
         self.integrated: list[tuple[int, ...]] = []
         self.pushed: list[bytes] = []
-        self.it = Ledger(
-            cast(World, self.bench),
-            name,
-            client,
-            on_changed=self.changed.append,
-            on_integrated=self.integrated.append,
-            on_durable=self.pushed.append,
-        )
+        self.it = Ledger(cast(World, self.bench), name, client)
+        self.it.changed.subscribe(self.changed.append)
+        self.it.integrated.subscribe(lambda update, clients: self.integrated.append(clients))
+        self.it.persisted.subscribe(self.pushed.append)
 
     def task(self, key: str = "reply/k") -> int:
         return self.it.write(Task(key, self.it.stamp(), self.it.name, "reply", b"\xc0"))
@@ -168,7 +164,15 @@ def test_a_journal_brings_everything_back() -> None:
 def test_a_snapshot_is_as_large_as_all_that_it_writes() -> None:
     """The next one is due when twice as much has come: it costs the same again, texts included."""
     made = Made()
-    made.it.snapshot_rows = lambda: [Row("text", bytes(5000))]
+
+    class LargeText:
+        def rows_for_update(self, update: bytes) -> list[Row]:
+            return []
+
+        def rows_for_snapshot(self) -> list[Row]:
+            return [Row("text", bytes(5000))]
+
+    made.it.side_rows.register(LargeText())
     made.it.snapshot()
     assert made.it.snapshot_bytes == sum(len(row.data) for row in made.bench.rows) > 5000
 

@@ -109,9 +109,9 @@ class Memory:
     reads may be of different moments.
     """
 
-    def __init__(self, ledger: Ledger, name: str, journal: str, wall: Callable[[], float]) -> None:
+    def __init__(self, *, ledger: Ledger, texts: Texts, name: str, journal: str, wall: Callable[[], float]) -> None:
         self._ledger, self._name, self._journal, self._wall = ledger, name, journal, wall
-        self.texts = Texts(ledger)
+        self.texts = texts
 
     @property
     def cells(self) -> Mapping[str, CellState]:

@@ -121,7 +121,7 @@ class Quotas:
                 resource,
                 self.holder,
                 _reader(ledger, resource.key),
-                lambda record: ledger.write(record) if ledger.refuses is None else 0,  # who only follows says nothing
+                lambda record: 0 if ledger.read_only else ledger.write(record),  # who only follows says nothing
                 ledger.stamp,
                 self._membership.me.name,
                 error,

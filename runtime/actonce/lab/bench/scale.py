@@ -170,15 +170,13 @@ class _Scene:
 
     def _start(self, name: str) -> None:
         engine = self.cluster.start(name)
-        spread = engine.ledger.on_fresh
 
         def fresh(update: bytes, clients: tuple[int, ...]) -> None:
             for task in self.submitted:
                 if (name, task) not in self.arrived and task in engine.ledger.state.tasks:
                     self.arrived[name, task] = self.cluster.loop.time()
-            spread(update, clients)
 
-        engine.ledger.on_fresh = fresh
+        engine.ledger.integrated.subscribe(fresh)
 
     async def _work(self) -> None:
         for number in range(TASKS):

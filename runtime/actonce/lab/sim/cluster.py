@@ -144,7 +144,9 @@ class Cluster:
             on_failed=lambda error: self.failures.append(f"{name}: {error}"),
         )
         self.history.add("started", world.process.pid, name, engine.me.incarnation)
-        engine.majority.observe = lambda what, task, epoch: self.history.add(what, world.process.pid, name, task, epoch)
+        engine.majority.observed.subscribe(
+            lambda what, task, epoch: self.history.add(what, world.process.pid, name, task, epoch)
+        )
         world.rate, world.wall_offset_s = node.rate, node.wall_offset_s
         before, node.world, node.engine = node.engine, world, engine
         watching.facts(self.history, world, engine)

@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 
 from actonce.core.errors import ActonceError, MessageInvalid, NotAMember, ReplicaFailed
+from actonce.core.events import Event
 from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.mesh.anti_entropy import AntiEntropy
@@ -52,19 +53,19 @@ class Dissemination:
         ledger: Ledger,
         membership: Membership,
         gossip: Gossip,
-        on_denied: Callable[[str, str], None],
-        on_failed: Callable[[ActonceError], None],
         note: Callable[[str], None],
     ) -> None:
         """
         Args:
             gossip: has the links between members.
-            on_denied: a replica at this address refused us for this reason.
-            on_failed: the document is unusable; the replica must be started again, from its journal.
         """
         self._world, self._about, self._ledger, self._pulse_s = world, about, ledger, settings.pulse_s
         self._membership, self._gossip = membership, gossip
-        self._on_denied, self._on_failed, self._note = on_denied, on_failed, note
+        self._note = note
+        self.denied: Event[[str, str]] = Event()
+        """The replica at this address refused us for this reason."""
+        self.failed: Event[[ActonceError]] = Event()
+        """The document is unusable; the replica must restart from its journal."""
         self.me = Identity(membership.me.name, about.encode())
         self.lines: dict[str, PeerSession] = {}
         self.counts: Counter[str] = Counter()
@@ -79,8 +80,6 @@ class Dissemination:
         self._beats_at = world.now()
         self._source: str | None = None
         """Whose update is just being taken in."""
-        ledger.on_fresh = self.push
-        ledger.refuses = self.refusal if self.follow else None
 
     @property
     def follow(self) -> bool:
@@ -127,7 +126,7 @@ class Dissemination:
     def _denied(self, address: str, reason: str) -> None:
         """Of addresses that only others named, the user need not hear: there may be any number of them."""
         if address in self.views.known.given:
-            self._on_denied(address, reason)
+            self.denied.emit(address, reason)
 
     def frame(self, link: Link, data: bytes) -> None:
         """As `Receiver.frame`."""
@@ -211,7 +210,7 @@ class Dissemination:
             self._refuse(line, str(error))
             return
         except DocumentPoisoned as error:
-            self._on_failed(ReplicaFailed(f"{error}; start the replica again: it rebuilds from its journal"))
+            self.failed.emit(ReplicaFailed(f"{error}; start the replica again: it rebuilds from its journal"))
             return
         finally:
             self._source = None

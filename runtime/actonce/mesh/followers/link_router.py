@@ -18,7 +18,7 @@ class LinkRouter:
     """The transport's receiver: links between members go one way, all others to `Dissemination`."""
 
     def __init__(
-        self, world: World, mesh: Receiver, spread: Dissemination, discovered: Discovery, recovered: Recovered
+        self, world: World, mesh: Receiver, spread: Dissemination, discovery: Discovery, recovered: Recovered
     ) -> None:
         """
         Raises:
@@ -29,9 +29,9 @@ class LinkRouter:
         self.follow, self._world, self._mesh, self._spread = spread.follow, world, mesh, spread
         self._followers: set[str] = set()
         """Names of those whose link belongs to `spread`."""
-        self.joins: dict[str, str] = {}
+        self.joins = discovery.given
         """Address at which to find the mesh -> why nobody answered there last; "" where somebody did, or not yet."""
-        self._discovered, discovered.given = discovered, self.joins
+        self._discovery = discovery
         _, self._last = unpack_view(recovered.view)
 
     def join(self, addresses: Iterable[str]) -> None:
@@ -46,7 +46,7 @@ class LinkRouter:
             if self.follow:  # it picks one at a time: see `Overlay`
                 self._world.transport.undial(address)
                 self._spread.seed([address])
-        self._discovered.named(self._last)
+        self._discovery.named(self._last)
 
     def accept(self, peer: Identity, dialed: bool) -> str | None:
         """As `Receiver.accept`."""

@@ -1,0 +1,498 @@
+"""Builds the parts of one replica and connects them.
+
+The layers are built in order: storage, mesh, guards, tasks, features. A constructor receives only finished parts, and
+calls go down. A part reaches a later one in two ways, and `Parts.connect` lists every use of either:
+
+- it emits an `Event`, whose subscribers run synchronously in the order of subscription;
+- it asks a named protocol, such as `LoadSource`, whose provider is registered with it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+
+from actonce.core.errors import ActonceError
+from actonce.core.journal import Recovered
+from actonce.core.ownership import Member, View
+from actonce.core.payloads import pack_payload
+from actonce.core.settings import Settings
+from actonce.core.world import Cancel, World
+from actonce.engine.services import HandlerServices
+from actonce.features.effects.api import EffectServices
+from actonce.features.effects.doubts import Doubts
+from actonce.features.effects.endpoints import EndpointPools
+from actonce.features.effects.outbox import Outbox
+from actonce.features.memory.merges import Merges
+from actonce.features.memory.service import Memory
+from actonce.features.quotas.api import QuotaServices
+from actonce.features.quotas.service import Quotas
+from actonce.features.sources.listeners import Listeners, SourceServices
+from actonce.features.sources.polls import Polls
+from actonce.features.sources.scheduler import Scheduler, mesh_wall
+from actonce.features.steps.api import StepServices
+from actonce.features.steps.service import Steps
+from actonce.guards.electorate import Electorate
+from actonce.guards.fenced import Fenced
+from actonce.guards.guard import Available, Guards
+from actonce.guards.majority import Majority
+from actonce.guards.voting import Voting
+from actonce.mesh.catch_up import Settled
+from actonce.mesh.compaction import Compactor
+from actonce.mesh.followers.dissemination import Dissemination
+from actonce.mesh.followers.link_router import LinkRouter
+from actonce.mesh.gossip import Gossip
+from actonce.mesh.membership import Membership
+from actonce.mesh.peer_metadata import PeerMetadata
+from actonce.mesh.routes import Routes
+from actonce.mesh.texts import Texts
+from actonce.mesh.views import Views
+from actonce.mesh.wire.messages import unpack_view
+from actonce.model.agent import Agent
+from actonce.model.reclaim import RECLAIM
+from actonce.model.run import Gate, Run
+from actonce.storage.ledger import Ledger
+from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.children import Children
+from actonce.tasks.claims import Claims
+from actonce.tasks.commands import TaskCommands
+from actonce.tasks.control import Control
+from actonce.tasks.control_state import ActiveControls
+from actonce.tasks.executor import Executor
+from actonce.tasks.inbox import Inbox
+from actonce.tasks.poison import Poison
+from actonce.tasks.readiness import Terms
+from actonce_crdt import PRIORITY_MAX, Claim
+from actonce_transports import Identity
+
+NOTES_MAX = 1_000
+"""Remembered events of the replica's own story, newest last."""
+
+
+class Parts:
+    """The parts of one replica, each under its own attribute. `Engine` drives them."""
+
+    def __init__(
+        self,
+        *,
+        world: World,
+        agent: Agent,
+        me: Member,
+        recovered: Recovered,
+        settings: Settings,
+        new: bool,
+        address: str,
+        roster: tuple[str, ...],
+        witness: bool,
+        follow: bool,
+    ) -> None:
+        """Build every part. `Engine` describes the arguments. Call `connect` before using any part."""
+        self.world = world
+        self.agent = agent
+        self.settings = settings
+        self.me = me
+        self.follow = follow
+        self.notes: deque[tuple[float, str]] = deque(maxlen=NOTES_MAX)
+        self.gate = Gate(world.now)
+        self._guarded = any(self._needs_grants(kind) for kind in agent.tasks)
+
+        self.ledger = Ledger(world=world, name=me.name, client_id=world.rng.getrandbits(53))
+        self._build_mesh(recovered, new=new, address=address, witness=witness)
+        self._build_guards(journal=recovered.journal_id, roster=roster)
+        self._build_tasks(restarted=not recovered.new)
+        self._build_features(journal=recovered.journal_id, witness=witness)
+        # Last, because it must keep the entries of unfinished tasks.
+        self.compactor = Compactor(
+            world=world,
+            settings=settings,
+            agent=agent,
+            ledger=self.ledger,
+            membership=self.membership,
+            keeper=f"{me.name}/{recovered.journal_id}",
+            wall=partial(mesh_wall, world, self.membership),
+            unfinished=self.claims.open.keys,
+        )
+
+    def note(self, text: str) -> None:
+        """Record a line for the operator in `notes`."""
+        self.notes.append((self.world.wall(), text))
+
+    def _needs_grants(self, kind: str) -> bool:
+        spec = self.agent.tasks.get(kind)
+        return spec is None or spec.guard == "majority"  # another version of the program may know better than ours
+
+    # Construction
+
+    def _build_mesh(self, recovered: Recovered, *, new: bool, address: str, witness: bool) -> None:
+        handles_tasks = not (witness or self.follow)
+        self.metadata = PeerMetadata(
+            agent=self.agent.name,
+            journal=recovered.journal_id,
+            incarnation=recovered.incarnation,
+            client=self.ledger.client_id,
+            kinds={kind: str(spec.placement) for kind, spec in self.agent.tasks.items() if handles_tasks},
+            address=address,
+            contact_window_s=self.settings.contact_window_s,
+            process=self.world.process,
+            traits=self.me.traits,
+            replaces=recovered.replaces,
+            follows_only=self.follow,
+        )
+        self.membership = Membership(
+            me=self.me,
+            settings=self.settings,
+            kinds=self.metadata.kinds,
+            last=unpack_view(recovered.view)[0],
+            new=new and recovered.new and not self.follow,
+            now=self.world.now(),
+            note=self.note,
+        )
+        self.texts = Texts(ledger=self.ledger)
+        self.gossip = Gossip(
+            world=self.world,
+            settings=self.settings,
+            about=self.metadata,
+            ledger=self.ledger,
+            membership=self.membership,
+            texts=self.texts,
+            note=self.note,
+        )
+        self.routes = Routes(
+            world=self.world,
+            settings=self.settings,
+            me=Identity(self.me.name, self.metadata.encode()),
+            above=self.gossip,
+            note=self.note,
+        )
+        self.dissemination = Dissemination(
+            world=self.world,
+            settings=self.settings,
+            about=self.metadata,
+            ledger=self.ledger,
+            membership=self.membership,
+            gossip=self.gossip,
+            note=self.note,
+        )
+        self.link_router = LinkRouter(
+            world=self.world,
+            mesh=self.routes,
+            spread=self.dissemination,
+            discovery=self.gossip.discovery,
+            recovered=recovered,
+        )
+        self.views = Views(
+            world=self.world,
+            membership=self.membership,
+            gossip=self.gossip,
+            gate=self.gate,
+            patient=bool(recovered.damage),
+            note=self.note,
+        )
+
+    def _build_guards(self, *, journal: str, roster: tuple[str, ...]) -> None:
+        self.electorate = Electorate(
+            world=self.world,
+            ledger=self.ledger,
+            membership=self.membership,
+            journal=journal,
+            declared=roster,
+            needed=self._guarded,
+            note=self.note,
+        )
+        self.voting = Voting(
+            world=self.world,
+            ledger=self.ledger,
+            membership=self.membership,
+            electorate=self.electorate,
+            is_guarded=self._needs_grants,
+        )
+        self.available = Available(me=self.me)
+        self.majority = Majority(
+            world=self.world,
+            ledger=self.ledger,
+            membership=self.membership,
+            electorate=self.electorate,
+            voting=self.voting,
+        )
+        self.fenced = Fenced(
+            world=self.world,
+            ledger=self.ledger,
+            membership=self.membership,
+            settings=self.settings,
+            agent=self.agent,
+            me=self.me,
+            journal=journal,
+            note=self.note,
+        )
+        self.guards = Guards(
+            agent=self.agent, guards={"available": self.available, "majority": self.majority, "fenced": self.fenced}
+        )
+
+    def _build_tasks(self, *, restarted: bool) -> None:
+        self.controls = ActiveControls(self.me.name, frozenset(poll.task for poll in self.agent.polls.values()))
+        self.poison = Poison(
+            now=self.world.now, ledger=self.ledger, membership=self.membership, guards=self.guards, restarted=restarted
+        )
+        self.barrier = ReplicationBarrier(
+            ledger=self.ledger, membership=self.membership, gate=self.gate, guards=self.guards
+        )
+        self.executor = Executor(
+            world=self.world,
+            settings=self.settings,
+            agent=self.agent,
+            me=self.me,
+            ledger=self.ledger,
+            guards=self.guards,
+            poison=self.poison,
+            standing=self.controls,
+            barrier=self.barrier,
+        )
+        self.claims = Claims(
+            world=self.world,
+            ledger=self.ledger,
+            membership=self.membership,
+            executor=self.executor,
+            guards=self.guards,
+            poison=self.poison,
+            standing=self.controls,
+            kinds=self.agent.tasks,
+        )
+        self.inbox = Inbox(
+            world=self.world, agent=self.agent, ledger=self.ledger, membership=self.membership, standing=self.controls
+        )
+        self.commands = TaskCommands(ledger=self.ledger, membership=self.membership, inbox=self.inbox)
+        self.control = Control(
+            world=self.world,
+            settings=self.settings,
+            agent=self.agent,
+            ledger=self.ledger,
+            membership=self.membership,
+            gate=self.gate,
+            executor=self.executor,
+            claims=self.claims,
+            inbox=self.inbox,
+            standing=self.controls,
+            note=self.note,
+        )
+
+    def _build_features(self, *, journal: str, witness: bool) -> None:
+        self.outbox = Outbox(
+            now=self.world.now,
+            ledger=self.ledger,
+            membership=self.membership,
+            gate=self.gate,
+            guards=self.guards,
+            barrier=self.barrier,
+        )
+        self.doubts = Doubts(
+            name=self.me.name, ledger=self.ledger, inbox=self.inbox, outbox=self.outbox, executor=self.executor
+        )
+        self.memory = Memory(
+            ledger=self.ledger, texts=self.texts, name=self.me.name, journal=journal, wall=self.world.wall
+        )
+        self.merges = Merges(
+            world=self.world,
+            agent=self.agent,
+            ledger=self.ledger,
+            membership=self.membership,
+            inbox=self.inbox,
+            standing=self.controls,
+        )
+        self.quotas = Quotas(
+            world=self.world,
+            settings=self.settings,
+            agent=self.agent,
+            ledger=self.ledger,
+            membership=self.membership,
+            electorate=self.electorate,
+            journal=journal,
+            witness=witness,
+            submit=partial(_submit_reclaim, self.inbox),
+            say=self.gossip.tell,
+            note=self.note,
+        )
+        self.scheduler = Scheduler(
+            world=self.world,
+            agent=self.agent,
+            ledger=self.ledger,
+            membership=self.membership,
+            inbox=self.inbox,
+            standing=self.controls,
+            note=self.note,
+        )
+        self.services = self._build_services()
+        self.listeners = Listeners(
+            services=self.services.for_sources,
+            replica=self.me.name,
+            sources=self.agent.sources if self.metadata.kinds else {},
+            note=self.note,
+        )
+
+    def _build_services(self) -> HandlerServices:
+        steps = Steps(ledger=self.ledger, membership=self.membership, barrier=self.barrier)
+        polls = Polls(
+            world=self.world,
+            agent=self.agent,
+            ledger=self.ledger,
+            membership=self.membership,
+            inbox=self.inbox,
+            barrier=self.barrier,
+            executor=self.executor,
+            standing=self.controls,
+        )
+        endpoints = EndpointPools()
+        return HandlerServices(
+            world=self.world,
+            settings=self.settings,
+            agent=self.agent,
+            gate=self.gate,
+            barrier=self.barrier,
+            executor=self.executor,
+            steps=steps,
+            inbox=self.inbox,
+            children=Children(inbox=self.inbox, executor=self.executor),
+            quotas=self.quotas,
+            memory=self.memory,
+            polls=polls,
+            endpoints=endpoints,
+            for_effects=EffectServices(
+                world=self.world,
+                settings=self.settings,
+                gate=self.gate,
+                barrier=self.barrier,
+                executor=self.executor,
+                outbox=self.outbox,
+                doubts=self.doubts,
+                endpoints=endpoints,
+            ),
+            for_steps=StepServices(world=self.world, gate=self.gate, barrier=self.barrier, steps=steps),
+            for_quotas=QuotaServices(world=self.world, executor=self.executor, quotas=self.quotas),
+            for_sources=SourceServices(
+                world=self.world, agent=self.agent, gate=self.gate, inbox=self.inbox, polls=polls
+            ),
+        )
+
+    # Connections
+
+    def connect(
+        self,
+        *,
+        perform: Callable[[HandlerServices, Run], Cancel],
+        wake: Callable[[], None],
+        fail: Callable[[ActonceError], None],
+    ) -> None:
+        """Register every protocol provider and subscribe to every event.
+
+        Args:
+            perform: starts a handler on the handler loop.
+            wake: asks the engine for one pump in a later turn.
+            fail: stops the replica with this error.
+        """
+        self._register_providers(perform)
+        self._subscribe(wake=wake, fail=fail)
+
+    def _register_providers(self, perform: Callable[[HandlerServices, Run], Cancel]) -> None:
+        self.ledger.side_rows.register(self.texts)
+        if self.follow:
+            self.ledger.write_ban.register(self.dissemination)
+        self.gossip.load.register(self.claims)
+        self.gossip.add_heartbeat_filter(self.voting)
+        self.gossip.add_heartbeat_filter(self.quotas.leases)
+        self.fenced.local_tasks.register(self.executor)
+        self.executor.launcher.register(partial(perform, self.services))
+        self.executor.memory.register(self.memory)
+
+    def _subscribe(self, *, wake: Callable[[], None], fail: Callable[[ActonceError], None]) -> None:
+        """The subscribers of one event run in the order in which they stand here."""
+        # Storage
+        self.ledger.changed.subscribe(self._distribute_changes)
+        self.ledger.changed.subscribe(lambda keys: wake())
+        self.ledger.integrated.subscribe(self.dissemination.push)
+        self.ledger.integrated.subscribe(self._record_integrated)
+        self.ledger.persisted.subscribe(self.gossip.push)
+        self.ledger.persisted.subscribe(self._push_to_followers)
+        self.ledger.persisted.subscribe(lambda update: wake())
+
+        # Mesh
+        self.membership.view_changed.subscribe(self._found_quotas_if_new)
+        self.membership.view_changed.subscribe(self.views.changed)
+        self.membership.view_changed.subscribe(self._stand_down_for_view)
+        self.membership.unsettled.subscribe(self.views.unsettled)
+        self.gossip.peer_silent.subscribe(self.routes.seek)
+        self.gossip.view_announced.subscribe(self._stand_down)
+        self.gossip.contacted.subscribe(partial(self._wake_if_waiting, wake))
+        self.gossip.link_ended.subscribe(self.views.ended)
+        self.gossip.denied.subscribe(self.views.denied)
+        self.gossip.want_received.subscribe(self.quotas.needs.heard)
+        self.gossip.failed.subscribe(fail)
+        self.dissemination.denied.subscribe(self.views.denied)
+        self.dissemination.failed.subscribe(fail)
+        self.views.progressed.subscribe(wake)
+        self.views.failed.subscribe(fail)
+
+        # Guards
+        self.available.granted.subscribe(self.claims.granted)
+        self.majority.granted.subscribe(self.claims.granted)
+        self.fenced.granted.subscribe(self.claims.granted)
+        self.fenced.lock_lost.subscribe(lambda task: self.claims.changed([task]))
+
+        # Tasks
+        self.executor.slot_freed.subscribe(wake)
+        self.claims.taking_over.subscribe(self.poison.taken_over)
+        self.claims.taking_over.subscribe(self._note_takeover)
+
+    # Subscribers that span several parts
+
+    def _distribute_changes(self, keys: list[str]) -> None:
+        if not self.ledger.state.controls.keys().isdisjoint(keys):
+            self.control.changed()
+        if not self.ledger.state.rosters.keys().isdisjoint(keys):
+            self.electorate.changed()
+        self.voting.changed(keys)
+        self.claims.changed(keys)
+        self.majority.changed(keys)
+        self.inbox.changed(keys)
+        self.quotas.changed(keys)
+        self.merges.changed(keys)
+        self.doubts.changed()
+
+    @property
+    def _reports_durability(self) -> bool:
+        """Whether peers need to know which of their entries are on our disk."""
+        return self._guarded or self.quotas.leases.are_held
+
+    def _record_integrated(self, update: bytes, clients: tuple[int, ...]) -> None:
+        self.membership.integrated(clients, self.ledger.reach, self.world.now())
+        if self._reports_durability:
+            vector = {client: self.ledger.clock_of(client) for client in clients}
+            self.world.journal.append([], lambda: self.gossip.tell_kept(vector))
+
+    def _push_to_followers(self, update: bytes) -> None:
+        self.dissemination.push(update, (self.ledger.client_id,))
+
+    def _found_quotas_if_new(self, view: View) -> None:
+        if self.membership.settled is Settled.NEW:
+            self.quotas.found()
+
+    def _stand_down_for_view(self, view: View) -> None:
+        self._stand_down()
+
+    def _stand_down(self) -> None:
+        self.views.close_gate()
+        if self.claims.abandon_if_evicted():
+            self.note("was removed from a view as too slow: gives up what it was doing")
+
+    def _wake_if_waiting(self, wake: Callable[[], None]) -> None:
+        """A peer answered. Usually nothing waits for that, and the next tick is early enough."""
+        parts = (self.claims, self.barrier, self.inbox, self.control, self.majority, self.fenced)
+        if self.world.now() >= self.gate.until or any(part.waits for part in parts):
+            wake()
+
+    def _note_takeover(self, task: str, claim: Claim) -> None:
+        name, incarnation = claim.claimant
+        self.note(f"takes {task} over from {name} (incarnation {incarnation}, epoch {claim.epoch})")
+
+
+def _submit_reclaim(inbox: Inbox, task: str) -> None:
+    inbox.add(task, RECLAIM, pack_payload("the payload", None), Terms(PRIORITY_MAX))
