@@ -56,6 +56,9 @@ VIRTUAL_TIME = ("tests/simulation",)
 # Folders whose faults last in real time, and that look again and again whether something has come.
 REAL_FAULTS = ("tests/lab", "tests/matrix")
 
+# Files that can only poll: they see replicas of any version from outside, through HTTP.
+BLACK_BOX = ("tests/release/rig.py", "tests/release/record.py")
+
 Rule = Callable[[Path], Iterator[str]]
 
 
@@ -193,7 +196,7 @@ def sleeping_tests(root: Path) -> Iterator[str]:
     """`sleep(0)` is a yield, not a wait."""
     clocks = {"time", "asyncio", "anyio", "trio"}
     for name, tree in modules(root, ("tests",)):
-        if name.startswith(VIRTUAL_TIME + REAL_FAULTS):
+        if name.startswith(VIRTUAL_TIME + REAL_FAULTS + BLACK_BOX):
             continue
         for line, imported in imports(name, tree):
             if imported.partition(".")[0] in clocks and imported.endswith(".sleep"):

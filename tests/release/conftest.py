@@ -1,0 +1,14 @@
+import pytest
+from tests.release.rig import FORMATS, Rig
+
+
+@pytest.fixture(params=FORMATS, ids=lambda folder: folder.name)
+def fixtures(request):
+    """The folder with the fixtures of one release."""
+    return request.param
+
+
+@pytest.fixture
+def rig(fixtures, tmp_path):
+    with Rig(fixtures=fixtures, folder=tmp_path) as rig:
+        yield rig

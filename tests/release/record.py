@@ -1,0 +1,126 @@
+"""Record the fixtures of a new release from the current code: `python -m tests.release.record FOLDER`.
+
+The folder must hold `agent.py` and nothing else. The fixtures of a release are never recorded a second time.
+"""
+
+import argparse
+import importlib
+import inspect
+import json
+import re
+import tarfile
+import tempfile
+import time
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.release import surface
+from tests.release.program import ROOT
+from tests.release.rig import NAMES, WAIT_S, Rig
+
+OWN_FACTS = ("quota", "marks")
+"""The facts that differ from replica to replica."""
+
+
+@contextmanager
+def temporary_rig(fixtures):
+    with tempfile.TemporaryDirectory() as folder, Rig(fixtures=fixtures, folder=Path(folder)) as rig:
+        yield rig
+
+
+def run_workload(rig):
+    """Leave finished, failed, paused, delayed, cancelled, half-done and in-doubt tasks behind."""
+    rig.start("a", "--new", "--roster=a,b,c", KIT_MAKING="1")
+    for name in ("b", "c"):
+        rig.start(name, "--roster=a,b,c", join=NAMES, KIT_MAKING="1")
+    rig.wait_for_route("/readyz")
+    rig.until("three voters", lambda: len(rig.get("a", "/roster")["voters"]) == 3)
+    work = {f"{kind}/{number}": number for kind in ("reply", "guarded") for number in range(6)}
+    work["fail/1"] = None
+    work |= {f"remember/{word}": word for word in ("heron", "crane", "stork")}
+    work |= {f"spend/{number}": 200 for number in range(6)}
+    for number, (task, payload) in enumerate(work.items()):
+        rig.submit(task, payload, at=NAMES[number % 3])
+        rig.outcome(task)
+    rig.post("b", "/control", {"mode": "pause", "kind": "paused", "reason": "kept for later"})
+    rig.wait_for_equal_digests()
+    rig.submit("paused/1", "paused")
+    rig.submit("reply/after", "after", after=["paused/1"])
+    rig.submit("reply/delayed", "delayed", delay="7000d")
+    rig.submit("reply/cancelled", "cancelled", delay="7000d")
+    rig.post("a", "/cancel/reply/cancelled", {})
+    rig.submit("half/1")
+    rig.submit("pay/1", {"cents": 5})
+    rig.until("an in-doubt effect", lambda: "half way" in rig.trace() and rig.get("a", "/doubts"))
+    time.sleep(4)
+    time.sleep((0.6 - time.time()) % 2)  # between two occurrences of the schedule
+    rig.wait_for_equal_digests()
+
+
+def without_owner(member):
+    member.uid = 0
+    member.gid = 0
+    member.uname = ""
+    member.gname = ""
+    member.mtime = 0
+    return member
+
+
+def record_data(fixtures):
+    with temporary_rig(fixtures) as rig:
+        run_workload(rig)
+        shared = {key: value for key, value in rig.facts("a").items() if key not in OWN_FACTS}
+        rig.kill()
+        rig.start("a", KIT_MAKING="1")  # b and c stay as the crash left them; a is closed cleanly
+        rig.wait_for_route("/status")
+        rig.processes["a"].terminate()
+        rig.processes["a"].wait(WAIT_S)
+        with tarfile.open(fixtures / "data.tar.gz", "w:gz") as archive:
+            for name in NAMES:
+                archive.add(rig.folder / name, name, filter=without_owner)
+        rig.cli("journal", "export", str(fixtures / "export.actonce"), "--data=a")
+    made_at = int(time.time())
+    with temporary_rig(fixtures) as rig:
+        reopened = rig.facts_of_each_folder(made_at=made_at)
+    own = {name: {key: facts[key] for key in OWN_FACTS} for name, facts in reopened.items()}
+    expected = {"made_at": made_at, "all": shared, "own": own}
+    (fixtures / "expected.json").write_text(json.dumps(expected, indent=1) + "\n")
+
+
+def public_names():
+    """`__all__` of the packages, the contract suites, the memory types, and what the pages and examples import."""
+    found = {f"{package}.{name}" for package in surface.PACKAGES for name in importlib.import_module(package).__all__}
+    found |= {"actonce.sinks.nostr.NostrSink", "ctx.memory"}
+    found |= {f"ctx.memory.{kind}()" for kind in ("counter", "set", "map", "list", "text")}
+    for suite in surface.SUITES:
+        classes = inspect.getmembers(importlib.import_module(suite), inspect.isclass)
+        found |= {f"{suite}.{name}" for name, cls in classes if cls.__module__ == suite and not name.startswith("_")}
+    for pattern in ("*.md", "*/README.md", "runtime/docs/**/*.md", "runtime/examples/*.py"):
+        for file in ROOT.glob(pattern):
+            for module, names in re.findall(r"from (actonce[\w.]*) import (\([^)]*\)|[\w, ]+)", file.read_text()):
+                found |= {f"{module}.{name}" for name in re.findall(r"(\w+)(?: as \w+)?", names)}
+    return sorted(found)
+
+
+def record_surface(fixtures):
+    roots = public_names()
+    names = surface.names(roots)
+    if unresolved := [name for name in roots if name not in names]:
+        raise SystemExit(f"cannot be imported: {', '.join(unresolved)}")
+    with temporary_rig(fixtures) as rig:
+        recorded = {"roots": roots, "names": names, "commands": surface.commands(), **surface.served(rig)}
+    (fixtures / "surface.json").write_text(json.dumps(recorded, indent=1, sort_keys=True) + "\n")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path)
+    fixtures = parser.parse_args().folder.resolve()
+    if [path.name for path in fixtures.glob("*")] != ["agent.py"]:
+        parser.error(f"{fixtures} must hold agent.py and nothing else")
+    record_surface(fixtures)
+    record_data(fixtures)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,186 @@
+"""Replicas of a fixture's agent as real processes on the loopback interface, driven through the CLI and HTTP only."""
+
+import http.client
+import json
+import random
+import shutil
+import socket
+import subprocess
+import tarfile
+import time
+from pathlib import Path
+
+from tests.release.program import CURRENT
+
+HERE = Path(__file__).resolve().parent
+FORMATS = sorted(HERE.glob("format-*"))
+"""One folder of fixtures for each released format of stored data."""
+NAMES = ("a", "b", "c")
+MEMORY = ("register", "expiring", "counter", "set", "map", "list", "text", "answered")
+WAIT_S = 90
+POLL_S = 0.1
+
+
+def is_free(port):
+    with socket.socket() as probe:
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+    return True
+
+
+def table(rows, key, *fields):
+    return {row[key]: {field: row[field] for field in fields} for row in rows}
+
+
+class Rig:
+    """Up to three replicas of `fixtures/agent.py`, with their data and logs in `folder`."""
+
+    def __init__(self, *, fixtures, folder):
+        self.fixtures = fixtures
+        self.folder = folder
+        self.processes = {}
+        free_ports = filter(is_free, random.sample(range(24000, 25000), 200))  # below the ephemeral ports
+        self.ports = {name: next(free_ports) for name in NAMES}
+        shutil.copy(fixtures / "agent.py", folder)
+        (folder / "trace").touch()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.kill()
+        for log in sorted(self.folder.glob("*.log")):  # pytest shows them if the test failed
+            print(f"--- {log.name}\n{log.read_text()[-3000:]}")
+
+    def unpack_data(self):
+        with tarfile.open(self.fixtures / "data.tar.gz") as archive:
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
+            archive.extractall(self.folder)
+
+    def kill(self):
+        for process in self.processes.values():
+            process.kill()
+        for process in self.processes.values():
+            process.wait()
+        self.processes.clear()
+
+    def start(self, name, *flags, join=(), program=CURRENT, **variables):
+        """No replica advertises an address, so the journals hold none that a later run would dial."""
+        command = [
+            *program.command,
+            "run",
+            "agent.py:agent",
+            f"--name={name}",
+            f"--data={name}",
+            "--forget-after=7300d",
+            f"--listen=127.0.0.1:{self.ports[name]}",
+            "--advertise=",
+            *flags,
+            *(f"--join=127.0.0.1:{self.ports[other]}" for other in join if other != name),
+        ]
+        with open(self.folder / f"{name}.log", "a") as log:
+            self.processes[name] = subprocess.Popen(
+                command, cwd=self.folder, env=program.environment(**variables), stdout=log, stderr=log
+            )
+
+    def cli(self, *arguments, program=CURRENT):
+        done = subprocess.run(
+            [*program.command, *arguments],
+            cwd=self.folder,
+            env=program.environment(),
+            capture_output=True,
+            text=True,
+            timeout=WAIT_S,
+            check=False,
+        )
+        assert done.returncode == 0, f"actonce {' '.join(arguments)}: {done.stderr.strip()}"
+        return done.stdout
+
+    def call(self, name, path, body=None):
+        """The status and body of the response; status 0 if there is none. A request with a body is a POST."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.ports[name], timeout=30)
+        content_type = "application/cloudevents+json" if path.startswith("/hook/") else "application/json"
+        try:
+            connection.request(
+                method="GET" if body is None else "POST",
+                url=path,
+                body=None if body is None else json.dumps(body),
+                headers={"Content-Type": content_type},
+            )
+            response = connection.getresponse()
+            text = response.read().decode()
+            return response.status, json.loads(text) if "json" in response.getheader("Content-Type", "") else text
+        except (OSError, http.client.HTTPException):
+            return 0, None
+        finally:
+            connection.close()
+
+    def get(self, name, path):
+        status, body = self.call(name, path)
+        return body if status == 200 else None
+
+    def post(self, name, path, body):
+        status, response = self.call(name, path, body)
+        assert status in (200, 202), f"POST {path}: {status} {response}"
+        return response
+
+    def submit(self, task, payload=None, at="a", **terms):
+        kind, key = task.split("/")
+        return self.post(at, "/submit", {"kind": kind, "key": key, "payload": payload, **terms})
+
+    def outcome(self, task):
+        """Wait until every replica has the outcome of the task, and return it."""
+        for name in self.processes:
+            found = self.until(f"the outcome of {task}", lambda name=name: self.get(name, f"/result/{task}"))
+        return found
+
+    def until(self, what, condition):
+        deadline = time.monotonic() + WAIT_S
+        while not (found := condition()):
+            for name, process in self.processes.items():
+                assert process.poll() is None, f"replica {name} exited with status {process.returncode}"
+            assert time.monotonic() < deadline, f"timed out waiting for {what}"
+            time.sleep(POLL_S)
+        return found
+
+    def wait_for_route(self, path):
+        self.until(path, lambda: all(self.get(name, path) for name in self.processes))
+
+    def wait_for_equal_digests(self):
+        def digests():
+            return {self.get(name, "/status")["document"]["digest"] for name in self.processes}
+
+        self.until("equal digests", lambda: len(digests()) == 1)
+
+    def trace(self):
+        """One line for each handler run, step, poll and post of the agent."""
+        return (self.folder / "trace").read_text().splitlines()
+
+    def facts(self, name):
+        """What a replica reports of its data, without prose and without what depends on which replicas are up."""
+        tasks = table(self.get(name, "/tasks?limit=1000"), "task", "state", "result", "submitted", "retries")
+        for task, row in tasks.items():
+            row["payload"] = self.get(name, f"/explain/{task}")["payload"]
+            if row["state"] in ("open", "running", "waiting", "held"):
+                row["state"] = "not over"
+        return {
+            "tasks": tasks,
+            "posts": table(self.get(name, "/posts?limit=1000"), "effect", "state", "sink", "body", "by", "receipt"),
+            "doubts": sorted(row["effect"] for row in self.get(name, "/doubts")),
+            "dead": sorted(row["task"] for row in self.get(name, "/dead")),
+            "memory": {key: (self.get(name, f"/memory/{key}") or {}).get("value") for key in MEMORY},
+            "orders": [{key: row[key] for key in ("mode", "reason")} for row in self.get(name, "/control")],
+            "roster": table(self.get(name, "/roster")["voters"], "name", "journal"),
+            "marks": table(self.get(name, "/schedules"), "schedule", "settled_up_to"),
+            "quota": table(self.get(name, "/quota")["limits"], "limit", "held", "spent"),
+        }
+
+    def facts_of_each_folder(self, *, made_at):
+        """Open each stored folder without peers, with the clock of the day on which it was written."""
+        self.unpack_data()
+        for name in NAMES:
+            self.start(name, KIT_CLOCK=str(made_at + 5))
+        self.wait_for_route("/status")
+        return {name: self.facts(name) for name in NAMES}

@@ -1,0 +1,186 @@
+"""Describe the public surface of the current code, in the form of `surface.json`.
+
+Names come with their members, parameters and exception bases. Commands and flags come from `--help`. Routes, their JSON
+keys and metrics come from a running replica. Default values and types are not described.
+"""
+
+import contextlib
+import importlib
+import importlib.metadata
+import inspect
+import io
+import re
+import typing
+from unittest import mock
+
+import actonce
+
+PACKAGES = ("actonce", "actonce_crdt", "actonce_transports")
+SUITES = ("actonce.sinks.contract_suite", "actonce.locks.contract_suite", "actonce_transports.contract_suite")
+SPECIAL_METHODS = {
+    f"__{name}__"
+    for name in ("aenter", "aexit", "enter", "exit", "call", "getitem", "setitem", "delitem", "contains", "iter", "len")
+}
+HANDED_OUT = {f"actonce.{name}" for name in ("Child", "Context", "Handle", "SourceContext", "Spend", "SyncContext")}
+"""Only Actonce calls their constructors."""
+PAGES = (
+    "healthz",
+    "readyz",
+    "status",
+    "metrics",
+    "tasks",
+    "dead",
+    "posts",
+    "doubts",
+    "schedules",
+    "quota",
+    "memory",
+    "roster",
+    "control",
+    "report",
+    "memory/mood",
+    "memory/mood?history=1",
+    "explain/fail/1",
+)
+REQUESTS = [
+    ("/submit", {"kind": "reply", "key": "later", "payload": 1, "delay": "1h", "priority": 1, "after": ["fail/2"]}),
+    ("/hook/events", {"specversion": "1.0", "id": "1", "source": "kit", "type": "test"}),
+    ("/memory/mood", {"value": "good", "ttl": 3600}),
+    ("/control", {"mode": "pause", "kind": "paused", "reason": "test"}),
+    *((f"/{page}", None) for page in PAGES),
+    ("/result/fail/1?wait=1", None),
+    ("/cancel/reply/later", {}),
+    ("/drop/fail/1", {}),
+    ("/retry/fail/1", {}),
+    ("/doubts/pay/1/%231", {"answer": "skip"}),
+    ("/roster", {"add": "nobody"}),
+    ("/quota/found", {}),
+]
+
+
+def resolve(name):
+    """The object with this dotted name. `ctx.memory` and `ctx.memory.set()` stand for the types of their values."""
+    if not name.startswith("ctx.memory"):
+        module, _, attribute = name.rpartition(".")
+        return getattr(importlib.import_module(module), attribute)
+    memory = typing.get_type_hints(actonce.Context.memory.fget)["return"]
+    if name == "ctx.memory":
+        return memory
+    method = getattr(memory, name.removeprefix("ctx.memory.").removesuffix("()"))
+    return typing.get_type_hints(method)["return"]
+
+
+def signature(value):
+    """Such as "async (a, /, b=, *, c=)"; empty for a value that has none."""
+    if not inspect.isroutine(value) and not isinstance(value, type):
+        return ""
+    try:
+        parameters = inspect.signature(value).parameters.values()
+    except (TypeError, ValueError):
+        return ""
+    bare = [
+        parameter.replace(
+            annotation=parameter.empty, default=parameter.empty if parameter.default is parameter.empty else 0
+        )
+        for parameter in parameters
+    ]
+    prefix = "async " if inspect.iscoroutinefunction(value) else ""
+    return prefix + str(inspect.Signature(bare)).replace("=0", "=")
+
+
+def is_called_by_users(name, value):
+    return not (
+        name in HANDED_OUT
+        or name.startswith("ctx.")
+        or hasattr(value, "__members__")  # an enum
+        or getattr(value, "_is_protocol", False)
+    )
+
+
+def class_members(name, cls):
+    found = {}
+    for base in cls.__mro__:
+        if base is not cls and issubclass(base, Exception):
+            found[f"{name} is a {base.__name__}"] = ""
+        if base.__module__.startswith("actonce"):
+            for member in {*vars(base), *inspect.get_annotations(base)}:
+                if not member.startswith("_") or member in SPECIAL_METHODS:
+                    found[f"{name}.{member}"] = signature(getattr(cls, member, None))
+    return found
+
+
+def names(roots):
+    """The signature of each root and of its members. A root that cannot be imported is left out."""
+    found = {}
+    for name in roots:
+        try:
+            value = resolve(name)
+        except (ImportError, AttributeError):
+            continue
+        ours = str(getattr(value, "__module__", "")).startswith("actonce") and not name.startswith(SUITES)
+        found[name] = signature(value) if ours and is_called_by_users(name, value) else ""
+        package, _, attribute = name.partition(".")
+        if package in PACKAGES and attribute in importlib.import_module(package).__all__:
+            found[f"{name} in __all__"] = ""
+        if ours and isinstance(value, type):
+            found |= class_members(name, value)
+    return found
+
+
+def help_text(words):
+    main = importlib.metadata.entry_points(group="console_scripts")["actonce"].load()
+    with (
+        mock.patch("sys.argv", ["actonce", *words, "--help"]),
+        contextlib.redirect_stdout(io.StringIO()) as output,
+        contextlib.suppress(SystemExit),
+    ):
+        main()
+    return output.getvalue()
+
+
+def commands(*words):
+    """The flags of this command and of every command below it. A flag with choices also appears as `--flag=choice`."""
+    options, _, below = help_text(words).partition("\nOptions:\n")[2].partition("\nCommands:\n")
+    flags = set()
+    for head in re.findall(r"^  (-\S+(?: \S+)*)", options, re.MULTILINE):
+        spellings = re.findall(r"(?<!\S)--?[\w-]+", head)
+        flags.update(spellings)
+        for choices in re.findall(r"\[(\S+\|.+)\]", head):
+            flags.update(f"{spellings[-1]}={choice}" for choice in choices.split("|"))
+    found = {" ".join(("actonce", *words)): sorted(flags)}
+    for name in re.findall(r"^  ([a-z][\w-]*)", below.partition("\n\n")[0], re.MULTILINE):
+        found |= commands(*words, name)
+    return found
+
+
+def served(rig):
+    """The routes and metrics of a replica that has a peer, a dead task, an in-doubt effect and a throttled quota."""
+    rig.start("a", "--new", "--roster=a", KIT_MAKING="1")
+    rig.start("b", join=["a"], KIT_MAKING="1")
+    rig.wait_for_route("/readyz")
+    for task, payload in (("pay/1", 1), ("fail/1", 1), ("spend/1", 429)):
+        rig.submit(task, payload)
+    rig.outcome("fail/1")
+    rig.outcome("spend/1")
+    rig.until("an in-doubt effect", lambda: rig.get("a", "/doubts"))
+    return {"routes": routes(rig), "metrics": metrics(rig.get("a", "/metrics") or "")}
+
+
+def routes(rig):
+    found = {}
+    for path, body in REQUESTS:
+        status, response = rig.call("a", path, body)
+        rows = response if isinstance(response, list) else [response]
+        keys = sorted({key for row in rows if isinstance(row, dict) for key in row})
+        method = "GET" if body is None else "POST"
+        found[f"{method} {path}"] = [f"status {status}", *keys]
+    return found
+
+
+def metrics(text):
+    found = {}
+    for name, kind in re.findall(r"^# TYPE (\S+) (\S+)", text, re.MULTILINE):
+        samples = "".join(re.findall(rf"^{name}\{{.*", text, re.MULTILINE))
+        labels = set(re.findall(r'(\w+)="', samples))
+        found[name] = [f"type {kind}", *sorted(labels)]
+    return found

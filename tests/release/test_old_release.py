@@ -1,0 +1,49 @@
+"""The release itself runs beside the current code."""
+
+import subprocess
+
+import pytest
+from tests.release.old_release import SOURCE_VARIABLE, old_release
+from tests.release.program import CURRENT
+from tests.release.rig import WAIT_S
+
+
+@pytest.mark.slow
+def test_the_release_and_the_current_code_share_a_mesh(rig):
+    rig.start("a", "--new", program=old_release())
+    rig.start("b", join=["a"])
+    rig.wait_for_route("/readyz")
+    for name in ("a", "b"):
+        rig.submit(f"reply/{name}", name, at=name)
+        assert rig.outcome(f"reply/{name}")["ok"]
+    rig.wait_for_equal_digests()
+    posts = [line for line in rig.trace() if line.startswith(("post reply/a/", "post reply/b/"))]
+    assert posts == ['post reply/a/#1 "a"', 'post reply/b/#1 "b"']
+
+
+@pytest.mark.slow
+def test_the_command_of_the_release_refuses_to_run_the_current_code():
+    command = [*old_release().command, "--help"]
+    done = subprocess.run(command, env=CURRENT.environment(), capture_output=True, text=True, timeout=WAIT_S)
+    assert done.returncode == 1
+    assert f"was imported from {CURRENT.source}" in done.stderr
+
+
+@pytest.mark.slow
+def test_the_variable_may_name_unpacked_source(monkeypatch):
+    release = old_release()
+    monkeypatch.setenv(SOURCE_VARIABLE, str(release.source))
+    assert old_release().source == release.source.resolve()
+
+
+def test_a_variable_that_names_other_source_fails_the_test(monkeypatch, tmp_path):
+    monkeypatch.setenv(SOURCE_VARIABLE, str(tmp_path))
+    with pytest.raises(pytest.fail.Exception, match="neither that source nor a git repository"):
+        old_release()
+
+
+def test_a_checkout_without_history_skips_the_test(monkeypatch, tmp_path):
+    monkeypatch.delenv(SOURCE_VARIABLE, raising=False)
+    monkeypatch.setattr("tests.release.old_release.ROOT", tmp_path)
+    with pytest.raises(pytest.skip.Exception, match=f"Set {SOURCE_VARIABLE}"):
+        old_release()
