@@ -1,9 +1,10 @@
-"""All tests: fewer looks for garbage. A simulation makes many objects and few cycles, so looking for them every 700
-objects takes a tenth of its time. (Not `gc.freeze`: Hypothesis asks the collector who refers to what it is given.)
+"""Settings for all tests.
 
-No simulated engine may raise unnoticed: a real one would have stopped, whatever the test went on to see.
-
-Hypothesis has no deadlines (a busy machine is no failure), and prints how to repeat what failed.
+- Tests marked `slow` run only when `-m` selects them or their file is named on the command line.
+- A simulated engine that raises fails the test: a real one would have stopped, whatever the test saw afterwards.
+- The garbage collector runs less often. A simulation makes many objects and few cycles, so a collection every 700
+  objects takes a tenth of its time. (Not `gc.freeze`: Hypothesis asks the collector for the referrers of its inputs.)
+- Hypothesis has no deadlines, because a busy machine is no failure, and prints how to repeat a failure.
 """
 
 import gc
@@ -16,15 +17,37 @@ from hypothesis import HealthCheck, settings
 
 from actonce.lab.sim.cluster import Cluster
 
-OBJECTS_BETWEEN_LOOKS = 50_000
+OBJECTS_BETWEEN_COLLECTIONS = 50_000
 
-gc.set_threshold(OBJECTS_BETWEEN_LOOKS, 20, 20)
+gc.set_threshold(OBJECTS_BETWEEN_COLLECTIONS, 20, 20)
 
 settings.register_profile("tests", deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("tests")
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # in the background job of a shell; our children would inherit it
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_report_header(config: pytest.Config) -> list[str]:
+    if config.option.markexpr:
+        return []
+    return ["slow tests: only those of files named on the command line; `pytest -m slow` runs them all"]
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Deselect the slow tests that were not asked for. `-m "not slow"` in `addopts` would also apply to named files."""
+    if config.option.markexpr:
+        return
+    named = {(config.invocation_params.dir / argument.partition("::")[0]).resolve() for argument in config.args}
+    selected = []
+    deselected = []
+    for item in items:
+        if item.get_closest_marker("slow") is None or item.path.resolve() in named:
+            selected.append(item)
+        else:
+            deselected.append(item)
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = selected
 
 
 @pytest.fixture

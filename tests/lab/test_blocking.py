@@ -14,7 +14,7 @@ BLOCK_S = float(os.environ.get("ACTONCE_LAB_BLOCK_S", "3"))
 """60 by hand: ACTONCE_LAB_BLOCK_S=60 pytest tests/lab/test_blocking.py"""
 assert LAN.suspicion_s + LAN.grace_s < BLOCK_S
 LOOK_S = 0.1
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 
 async def test_a_blocking_handler_looks_alive(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ DEATH_S = LAN.suspicion_s + LAN.grace_s
 """What a message waits at least if its replica is taken for dead. That nobody waits for one that leaves is shown in
 virtual time, in `test_crashes.py`; here other work of this host may hold up one restart or another, but not all."""
 WAIT_S = 30.0
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 
 def sent_more(stage: Loaded, than: float) -> bool:

@@ -32,7 +32,7 @@ LONG_S = GIVEN_UP_S + 1.4
 """Long enough for all of its tasks to begin elsewhere before it wakes, on a busy machine too: a few dozen at once."""
 UNANSWERED_S = Timings().handshake_s + 1.0
 """Long enough for the others to have dialled it in vain."""
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 
 @dataclass(frozen=True, slots=True)

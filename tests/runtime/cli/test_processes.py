@@ -18,6 +18,8 @@ from click.testing import CliRunner
 from actonce.cli.main import commands
 from actonce.lab.demo.mesh import free_port
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parents[3]
 SOURCES = [str(ROOT / name) for name in ("crdt", "transports", "runtime")]
 WAIT_S = 30.0

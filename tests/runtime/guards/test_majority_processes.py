@@ -8,8 +8,12 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from actonce.lab.demo.mesh import Mesh, Replica
 from actonce.lab.demo.wire import Wire
+
+pytestmark = pytest.mark.slow
 
 AGENT = Path(__file__).with_name("pay_agent.py")
 WAITS_S = 3.0

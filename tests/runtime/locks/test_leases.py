@@ -54,7 +54,9 @@ class Late(Lossy):
             await super().put(*self.on_its_way)
 
 
-@pytest.fixture(params=["simulated", "nats", "etcd"])
+@pytest.fixture(
+    params=["simulated", pytest.param("nats", marks=pytest.mark.slow), pytest.param("etcd", marks=pytest.mark.slow)]
+)
 def bench(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LockBench]:
     if request.param == "simulated":
         yield SimBench(1)

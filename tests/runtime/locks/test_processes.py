@@ -16,6 +16,8 @@ import httpx
 import pytest
 from tests.runtime.locks.servers import Server, etcd_server, free_port, nats_server, running
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parents[3]
 SOURCES = [str(ROOT / name) for name in ("crdt", "transports", "runtime")]
 WAIT_S = 60.0

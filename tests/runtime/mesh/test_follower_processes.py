@@ -6,11 +6,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import pytest
 from click.testing import CliRunner
 from tests.runtime.cli.test_processes import WAIT_S, Process, actonce
 
 from actonce.cli.client import Client
 from actonce.cli.main import commands
+
+pytestmark = pytest.mark.slow
 
 AGENT = """
 from actonce import Agent, Context

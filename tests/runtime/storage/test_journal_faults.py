@@ -26,6 +26,8 @@ from actonce.storage.sqlite.high_water_mark import read_mark
 from actonce.storage.sqlite.journal import open_journal
 from actonce_crdt import Document
 
+pytestmark = pytest.mark.slow
+
 ROUNDS = int(os.environ.get("JOURNAL_ROUNDS", "1"))
 SYNCS_AT_START = 17
 """Up to so many syncs come before the first commit."""

@@ -6,11 +6,14 @@ from pathlib import Path
 from typing import Any
 
 import httpx
+import pytest
 from click.testing import CliRunner
 from tests.lab.support import wait_until
 from tests.runtime.cli.test_processes import WAIT_S, Process, replica_of
 
 from actonce.cli.main import commands
+
+pytestmark = pytest.mark.slow
 
 AGENT = """
 import anyio, os

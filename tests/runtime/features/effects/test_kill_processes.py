@@ -24,6 +24,8 @@ from tests.simulation.outbox_table import POINTS, documented
 from actonce.lab.demo.wire import Wire
 from actonce.model.agent import OnDoubt
 
+pytestmark = pytest.mark.slow
+
 AGENT = Path(__file__).with_name("kill_agent.py")
 LIMIT_S = 60.0
 SLOTS = 32

@@ -2,7 +2,10 @@
 
 import asyncio
 
+import pytest
 from benchmarks.quota import measure
+
+pytestmark = pytest.mark.slow
 
 
 def test_no_answer_429() -> None:

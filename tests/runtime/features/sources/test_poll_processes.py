@@ -14,7 +14,10 @@ from pathlib import Path
 from typing import Any
 
 import httpx
+import pytest
 from tests.runtime.cli.test_processes import Process, actonce
+
+pytestmark = pytest.mark.slow
 
 KILLS = int(os.environ.get("POLL_KILLS", "2"))
 ITEMS_A_KILL = 12

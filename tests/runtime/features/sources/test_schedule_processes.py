@@ -9,11 +9,14 @@ from collections import Counter
 from datetime import datetime
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 from tests.lab.support import wait_until
 from tests.runtime.cli.test_processes import Process, actonce
 
 from actonce.cli.main import commands
+
+pytestmark = pytest.mark.slow
 
 SLOTS, SLOTS_AFTER = 10, 4
 """Slots to see, one a second; and how many of them after the leave at least."""
