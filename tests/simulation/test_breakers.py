@@ -17,7 +17,7 @@ from actonce.core.settings import LAN
 from actonce.core.sink import Sink
 from actonce.engine.context import Context
 from actonce.engine.status import reporting
-from actonce.features.effects.breaker import REST_S_MAX, Breaker
+from actonce.features.effects.breaker import BACKOFF_S_MAX, Breaker
 from actonce.features.effects.endpoints import Endpoint
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed, FeedSink
@@ -86,7 +86,7 @@ def late(cluster: Cluster, is_well: Callable[[str, str], bool]) -> Iterator[str]
             yield f"{task}: over on {name} {event.at - asked[task]:.1f} s after it was submitted"
 
 
-def played(seed: int, ill_at: str, drain_s: float = 2 * REST_S_MAX) -> list[str]:
+def played(seed: int, ill_at: str, drain_s: float = 2 * BACKOFF_S_MAX) -> list[str]:
     """What the checkers say; the last of them is `late`."""
 
     async def scenario() -> list[str]:

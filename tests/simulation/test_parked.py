@@ -251,7 +251,7 @@ def test_who_leaves_does_not_wait_for_a_sink_that_asked_for_an_hour(rests: bool)
             for _ in range(FAILURES_MAX):
                 breaker.failed(lab.loop.time(), "429", HOUR_S)
         lab.put("post", ["x"])
-        await lab.sure(lambda: any(engine.executor._line for engine in lab.live()))
+        await lab.sure(lambda: any(engine.executor._long_waits for engine in lab.live()))
         [leaver] = [engine.me.name for engine in lab.live() if engine.executor.running]
         asked = lab.loop.time()
         await lab.leave(leaver)
@@ -267,7 +267,7 @@ def test_who_leaves_waits_for_a_sink_that_will_be_back_in_time() -> None:
         lab = make_lab(Room(SinkRefused("429", LAN.drain_s / 2)), "ab")
         await lab.form()
         lab.put("post", ["x"])
-        await lab.sure(lambda: any(engine.executor._line for engine in lab.live()))
+        await lab.sure(lambda: any(engine.executor._long_waits for engine in lab.live()))
         [leaver] = [engine for engine in lab.live() if engine.executor.running]
         await lab.leave(leaver.me.name)
         [other] = lab.live()

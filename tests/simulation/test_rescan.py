@@ -68,7 +68,7 @@ class Audit:
         self.counts["skipped"] += len(skipped)
         before = facts(claims)
         for task in skipped:
-            claims._look(task, states[task])
+            claims._scan(task, states[task])
         if facts(claims) != before:
             self.wrong.append(f"{claims._membership.me.name}: one of {skipped}")
 

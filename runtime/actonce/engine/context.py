@@ -37,8 +37,10 @@ class Context:
     """The first argument of an async handler. Valid while that handler runs."""
 
     def __init__(self, services: HandlerServices, run: Run) -> None:
-        self._services, self._run, self.patience = services, run, AttemptDeadline()
-        self._steps = StepRunner(services=services.for_steps, run=run, patience=self.patience)
+        self._services = services
+        self._run = run
+        self.deadline = AttemptDeadline()
+        self._steps = StepRunner(services=services.for_steps, run=run, deadline=self.deadline)
         self._steps.lead()
         self._children = Counter[str]()
         self._asked: dict[str, bytes] = {}
@@ -48,7 +50,7 @@ class Context:
         self._keys: set[str] = set()
         self._raised: dict[tuple[str | None, str, bytes], str] = {}
         """Posts that raised (step or effect, sink, body) -> effect: whoever posts the same again means the same one."""
-        self._recall = MemoryView(services.memory, run, services.world.wall, services.agent.merges)
+        self._memory = MemoryView(services.memory, run, services.world.wall, services.agent.merges)
 
     @property
     def task(self) -> str:
@@ -72,7 +74,7 @@ class Context:
     @property
     def memory(self) -> MemoryView:
         """What the agent remembers; see `MemoryView`."""
-        return self._recall
+        return self._memory
 
     def step(self, name: str, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         """`fn(*args, **kwargs)`, remembered: a handler that runs again, here or elsewhere, gets the first result.
@@ -135,14 +137,16 @@ class Context:
             KeyReused: this handler has used the key for another payload.
             GateClosed: another replica has the task, or it was cancelled.
         """
-        services, run = self._services, self._run
+        services = self._services
+        run = self._run
         check_kind(services.agent, kind)
         if services.agent.tasks[kind].placement.way is Way.LOCAL:
             raise ConfigError(f"{kind!r} has placement='local', and nobody receives a child: use 'spread' or 'primary'")
         ids = _ids("after", [after] if isinstance(after, str | Child) else after)
         terms = make_terms(services.world.wall(), priority=priority, delay=delay, after=ids)
         name = self._place(self._children) if key is None else key
-        task, packed = task_id(kind, child_key(self.task, name)), pack_payload("the payload", payload)
+        task = task_id(kind, child_key(self.task, name))
+        packed = pack_payload("the payload", payload)
         if self._asked.setdefault(task, packed) != packed:
             raise KeyReused(f"key {name!r} names another child of this handler: give each its own key")
 
@@ -169,7 +173,7 @@ class Context:
         if self.task in ids:
             raise PayloadInvalid(f"task {self.task!r} waits for itself: it would never end")
         check_run(self._run)
-        with self.patience.waiting():
+        with self.deadline.waiting():
             done: list[Done] = await self._services.ask_unless(
                 lambda reply: self._services.children.gather(self._run, ids, reply)
             )
@@ -206,10 +210,10 @@ class Context:
         if sink not in self._services.agent.sinks:
             known = ", ".join(sorted(self._services.agent.sinks)) or "none"
             raise ConfigError(f"agent {self._services.agent.name!r} has no sink {sink!r}; it has: {known}")
-        there = self._services.agent.sinks[sink]
+        target = self._services.agent.sinks[sink]
         asked = packed = pack_payload("the body", body)
-        if isinstance(there, Stamping):
-            packed = pack_payload("the body", there.stamped(body, self._services.world.wall()))
+        if isinstance(target, Stamping):
+            packed = pack_payload("the body", target.stamped(body, self._services.world.wall()))
         if key is not None:
             effect = task_id(self.task, key)
             return await self._perform((effect, sink, asked), packed, effect)
@@ -262,7 +266,7 @@ class Context:
         return Spending(
             self._services.for_quotas,
             self._run,
-            self.patience,
+            self.deadline,
             pool,
             units,
             timeout_s=timeout_s,
@@ -285,16 +289,16 @@ class Context:
             raise KeyReused(f"effect {key!r} was already posted by this handler: give each post its own key")
         self._keys.add(key)
         _, sink, _ = post
-        there = self._services.agent.sinks[sink]
+        target = self._services.agent.sinks[sink]
         try:
             return await Effect(
                 services=self._services.for_effects,
                 run=self._run,
                 key=key,
                 sink_name=sink,
-                sink=there,
+                sink=target,
                 body=packed,
-                patience=self.patience,
+                deadline=self.deadline,
             ).perform()
         except BaseException:
             self._raised[post] = key
@@ -305,7 +309,8 @@ class SyncContext:
     """The first argument of a plain function, which runs in a worker thread. See `Context`."""
 
     def __init__(self, context: Context, run: RunAsync) -> None:
-        self._context, self._run = context, run
+        self._context = context
+        self._run = run
         context._steps.lead()
 
     def _ask(self, call: Callable[[], Awaitable[Any]]) -> Any:

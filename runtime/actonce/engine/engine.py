@@ -188,7 +188,8 @@ class Engine(Parts):
             self.claims.pump()
         if self.membership.settled_durably:
             self.listeners.begin()
-            settled, self._wait_settled = self._wait_settled, []
+            settled = self._wait_settled
+            self._wait_settled = []
             for reply in settled:
                 reply()
         self.barrier.pump()

@@ -63,8 +63,8 @@ def _finish(services: HandlerServices, run: Run, how: Finished, until: float) ->
     services.steps.forget(run)
     if how.result is None and how.ends(run) and not run.revoked:
         again = f"`actonce dead list` shows it, `actonce dead retry {run.task}` tries it again"
-        said = ("task %s failed for good, at attempt %d: %s", run.task, run.attempt, again)
-        services.world.runner.post(lambda: log.error(*said))  # a log that sends mail must not hold up the engine
+        report = partial(log.error, "task %s failed for good, at attempt %d: %s", run.task, run.attempt, again)
+        services.world.runner.post(report)  # a log that sends mail must not hold up the engine
     services.executor.finished(run, how)
 
 
@@ -99,8 +99,9 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
 
 
 async def _call(services: HandlerServices, run: Run, scope: anyio.CancelScope) -> Json:
-    context, payload = Context(services, run), unpack_value(run.payload)
-    context.patience.scope = scope
+    context = Context(services, run)
+    payload = unpack_value(run.payload)
+    context.deadline.scope = scope
     if run.spec.poll is not None:
         return await poll_forever(services.for_sources, run, run.spec.poll)
     if run.spec.merge is not None:

@@ -152,7 +152,7 @@ class Parts:
         self.gossip = Gossip(
             world=self.world,
             settings=self.settings,
-            about=self.metadata,
+            metadata=self.metadata,
             ledger=self.ledger,
             membership=self.membership,
             texts=self.texts,
@@ -245,7 +245,7 @@ class Parts:
             ledger=self.ledger,
             guards=self.guards,
             poison=self.poison,
-            standing=self.controls,
+            controls=self.controls,
             barrier=self.barrier,
         )
         self.claims = Claims(
@@ -255,11 +255,11 @@ class Parts:
             executor=self.executor,
             guards=self.guards,
             poison=self.poison,
-            standing=self.controls,
+            controls=self.controls,
             kinds=self.agent.tasks,
         )
         self.inbox = Inbox(
-            world=self.world, agent=self.agent, ledger=self.ledger, membership=self.membership, standing=self.controls
+            world=self.world, agent=self.agent, ledger=self.ledger, membership=self.membership, controls=self.controls
         )
         self.commands = TaskCommands(ledger=self.ledger, membership=self.membership, inbox=self.inbox)
         self.control = Control(
@@ -272,7 +272,7 @@ class Parts:
             executor=self.executor,
             claims=self.claims,
             inbox=self.inbox,
-            standing=self.controls,
+            controls=self.controls,
             note=self.note,
         )
 
@@ -297,7 +297,7 @@ class Parts:
             ledger=self.ledger,
             membership=self.membership,
             inbox=self.inbox,
-            standing=self.controls,
+            controls=self.controls,
         )
         self.quotas = Quotas(
             world=self.world,
@@ -318,7 +318,7 @@ class Parts:
             ledger=self.ledger,
             membership=self.membership,
             inbox=self.inbox,
-            standing=self.controls,
+            controls=self.controls,
             note=self.note,
         )
         self.services = self._build_services()
@@ -339,7 +339,7 @@ class Parts:
             inbox=self.inbox,
             barrier=self.barrier,
             executor=self.executor,
-            standing=self.controls,
+            controls=self.controls,
         )
         endpoints = EndpointPools()
         return HandlerServices(

@@ -79,8 +79,8 @@ class _Sent:
 class _Side:
     """One link: what we said on it, and what the peer did."""
 
-    line: PeerSession
-    said: int = 0
+    session: PeerSession
+    last_sent: int = 0
     """Our statements."""
     basis: int = 0
     """The one that our heartbeats add to; 0: they say it all. Above `said` while we owe it."""
@@ -97,7 +97,7 @@ class _Side:
     heard_basis: int = -1
     """The one that its newest heartbeat adds to; -1 before the first that came."""
     sent: deque[_Sent] = field(default_factory=lambda: deque[_Sent](maxlen=SENT_MAX))
-    asking: bool = False
+    requesting: bool = False
     """We want what we lack, and have not said so in a statement yet."""
 
     def answered(self, moment: int) -> _Sent | None:
@@ -124,8 +124,13 @@ class AntiEntropy:
             stated: called with all that a peer has read: a part that we had, too (ours to keep), and the rest. None:
                 nobody counts on it.
         """
-        self._world, self._settings, self._ledger, self._transfer = world, settings, ledger, transfer
-        self._send, self._refuse, self._stated = transfer.send, transfer.refuse, stated
+        self._world = world
+        self._settings = settings
+        self._ledger = ledger
+        self._transfer = transfer
+        self._send = transfer.send
+        self._refuse = transfer.refuse
+        self._stated = stated
         self._sides: dict[str, _Side] = {}
         self._moment = 0
 
@@ -134,38 +139,38 @@ class AntiEntropy:
         """Whether our document has too many chains to name them all."""
         return self._ledger.document.client_count > CLIENTS_FEW
 
-    def _side(self, line: PeerSession) -> _Side:
-        side = self._sides.get(line.name)
-        if side is None or side.line is not line:
-            side = self._sides[line.name] = _Side(line, basis=1 if self.many else 0)
+    def _side(self, session: PeerSession) -> _Side:
+        side = self._sides.get(session.name)
+        if side is None or side.session is not session:
+            side = self._sides[session.name] = _Side(session, basis=1 if self.many else 0)
         return side
 
-    def link_down(self, line: PeerSession) -> None:
+    def link_down(self, session: PeerSession) -> None:
         """This link is gone: nothing of it is kept, for its peer may never come back."""
-        if (side := self._sides.get(line.name)) is not None and side.line is line:
-            del self._sides[line.name]
+        if (side := self._sides.get(session.name)) is not None and side.session is session:
+            del self._sides[session.name]
 
     # What we lack
 
-    def ask(self, line: PeerSession) -> None:
+    def ask(self, session: PeerSession) -> None:
         """Ask for all that we lack; and for a statement, where the peer owes us one."""
-        side = self._side(line)
-        if self.many or self.owes(line):
-            side.asking = True
+        side = self._side(session)
+        if self.many or self.owes(session):
+            side.requesting = True
             self._send_sums(side, back=True)
         else:
-            self._send(line, Ask(self._ledger.document.encoded_state_vector()))
+            self._send(session, Ask(self._ledger.document.encoded_state_vector()))
 
     def _send_sums(self, side: _Side, *, back: bool) -> None:
         document = self._ledger.document
         width = width_for(document.client_count)
         self._moment += 1
-        if self._send(side.line, Sums(self._moment, encode_sums(document.sums(width)), back)):
+        if self._send(side.session, Sums(self._moment, encode_sums(document.sums(width)), back)):
             side.sent.append(_Sent(self._moment, document.table(), width, self._world.now()))
 
-    def take(self, line: PeerSession, message: CompareMessage) -> None:
+    def take(self, session: PeerSession, message: CompareMessage) -> None:
         """A peer compares its document with ours."""
-        side = self._side(line)
+        side = self._side(session)
         try:
             if isinstance(message, Sums):
                 self._state(side, message.moment, parse_sums(message.sums))
@@ -175,24 +180,27 @@ class AntiEntropy:
             elif (sent := side.answered(message.moment)) is not None:
                 self._read(side, message, Standing(sent.table, sent.width, *self._rows(message.rows, sent.width)))
         except StateVectorInvalid as error:
-            self._refuse(line, str(error))
+            self._refuse(session, str(error))
 
     def _rows(self, data: bytes, width: int) -> tuple[frozenset[int], dict[int, Row]]:
         return parse_rows(data, width, self._ledger.document.limits.known_clients_max)
 
     def _state(self, side: _Side, moment: int, theirs: tuple[int, ...]) -> None:
         """Say all that we hold, beside what the peer held at that moment; of our own entries only those on disk."""
-        document, ledger, width = self._ledger.document, self._ledger, len(theirs)
+        document = self._ledger.document
+        ledger = self._ledger
+        width = len(theirs)
         buckets = differing(document.sums(width), theirs)
         rows = document.rows(width, buckets)
         if ledger.client_id in rows:
             _, removed = rows.pop(ledger.client_id)
             if ledger.durable_clock:
                 rows[ledger.client_id] = ledger.durable_clock, min(removed, ledger.durable_clock)
-        number = side.said + 1
-        if self._send(side.line, Rows(moment, number, encode_rows(width, buckets, rows), side.asking)):
-            side.said = side.basis = number
-            side.version, side.asking = document.version, False
+        number = side.last_sent + 1
+        if self._send(side.session, Rows(moment, number, encode_rows(width, buckets, rows), side.requesting)):
+            side.last_sent = side.basis = number
+            side.version = document.version
+            side.requesting = False
             side.told = {ledger.client_id: ledger.durable_clock}
 
     def _read(self, side: _Side, message: Rows, standing: Standing) -> None:
@@ -200,50 +208,52 @@ class AntiEntropy:
             side.heard = message.number
             if self._stated is not None:
                 equal = self._ledger.document.equal_part(standing)
-                self._stated(side.line, equal, {client: clock for client, (clock, _) in standing.rows.items()})
-        if message.ask and not self._transfer.repeats(side.line, Push):
+                self._stated(side.session, equal, {client: clock for client, (clock, _) in standing.rows.items()})
+        if message.ask and not self._transfer.repeats(side.session, Push):
             self._ledger.lacking(standing, lambda update: self._answer(side, update))
 
     def _answer(self, side: _Side, update: bytes) -> None:
-        if self._sides.get(side.line.name) is side:
-            self._transfer.give(side.line, Push(update))
+        if self._sides.get(side.session.name) is side:
+            self._transfer.give(side.session, Push(update))
 
     # What we have read, in heartbeats
 
-    def news(self, line: PeerSession) -> tuple[dict[int, int], int, bool]:
+    def news(self, session: PeerSession) -> tuple[dict[int, int], int, bool]:
         """For a heartbeat: what we have read since the peer was told; the statement that this adds to; or whether it is
         all."""
-        side, ledger = self._side(line), self._ledger
-        if side.basis > side.said:
+        side = self._side(session)
+        ledger = self._ledger
+        if side.basis > side.last_sent:
             return {}, side.basis, False
-        document, own = ledger.document, ledger.client_id
+        document = ledger.document
+        own = ledger.client_id
         clocks = {client: document.clock_of(client) for client in document.changed_since(side.version)}
         clocks.pop(own, None)
         if ledger.durable_clock:
             clocks[own] = ledger.durable_clock
         fresh = {client: clock for client, clock in clocks.items() if side.told.get(client) != clock}
         if len(fresh) > NEWS_MAX and self.many:
-            side.basis = side.said + 1
-            self.ask(line)
+            side.basis = side.last_sent + 1
+            self.ask(session)
             return {}, side.basis, False
         return fresh, side.basis, not side.basis and not side.began
 
-    def told(self, line: PeerSession, news: Mapping[int, int]) -> None:
+    def told(self, session: PeerSession, news: Mapping[int, int]) -> None:
         """That heartbeat, which was just made, is on its way."""
-        side = self._side(line)
-        if side.basis <= side.said:
+        side = self._side(session)
+        if side.basis <= side.last_sent:
             side.began = True
             side.told.update(news)
             side.version = self._ledger.document.version
 
-    def heard(self, line: PeerSession, basis: int, first: bool) -> bool:
+    def heard(self, session: PeerSession, basis: int, first: bool) -> bool:
         """A heartbeat of the peer adds to this statement of it, or to its first one. Whether that is missing here."""
-        side = self._side(line)
+        side = self._side(session)
         side.heard_basis = basis
         side.heard_first |= first
-        return self.owes(line)
+        return self.owes(session)
 
-    def owes(self, line: PeerSession) -> bool:
+    def owes(self, session: PeerSession) -> bool:
         """Whether we do not know all that the peer has read."""
-        side = self._side(line)
+        side = self._side(session)
         return side.heard_basis > side.heard or (side.heard_basis == side.heard == 0 and not side.heard_first)

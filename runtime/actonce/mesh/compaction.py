@@ -87,9 +87,15 @@ class Compactor:
             wall: what time it is by the replicas together.
             unfinished: the tasks without an outcome.
         """
-        self._world, self._settings, self._agent, self._ledger = world, settings, agent, ledger
-        self._membership, self._keeper, self._wall, self._unfinished = membership, keeper, wall, unfinished
-        self._look_at = world.now()
+        self._world = world
+        self._settings = settings
+        self._agent = agent
+        self._ledger = ledger
+        self._membership = membership
+        self._keeper = keeper
+        self._wall = wall
+        self._unfinished = unfinished
+        self._scan_at = world.now()
         self._pass: Pass | None = None
         self._size: dict[str, int] = {}
         """Log -> its length after the last pass."""
@@ -118,8 +124,8 @@ class Compactor:
         now = self._world.now()
         if self._pass is not None:
             self._go_on(self._pass)
-        elif now >= self._look_at:
-            self._look_at = now + min(60.0, self._settings.forget_after_s / STEPS_A_FORGET / 4)
+        elif now >= self._scan_at:
+            self._scan_at = now + min(60.0, self._settings.forget_after_s / STEPS_A_FORGET / 4)
             self._watch(now)
             if acting:
                 time = self._time(now)
@@ -152,14 +158,20 @@ class Compactor:
         ledger = self._ledger
         tasks = (_unfinished(ledger.state.tasks[task]) for task in self._unfinished())
         floor = next_floor(
-            *(self._stamp(time), ledger.name, self._keeper, until), (one for one in tasks if one), ledger.state.floors
+            stamp=self._stamp(time),
+            author=ledger.name,
+            keeper=self._keeper,
+            until=until,
+            unfinished=(one for one in tasks if one),
+            floors=ledger.state.floors,
         )
         if floor is not None:
             ledger.write(floor)
 
     def _is_anything_older(self, until: int) -> bool:
         """Whether any log begins with an entry below it: a floor under all that there is would change nothing."""
-        state, document = self._ledger.state, self._ledger.document
+        state = self._ledger.state
+        document = self._ledger.document
         first = (state.get(entry) for log in document.logs() for entry in document.front(log, 1))
         return any(record.stamp <= until for record in first if record is not None)
 
@@ -177,15 +189,17 @@ class Compactor:
 
     def _take_expired_away(self, time: float) -> None:
         """What has expired is read no more, and takes its place until something replaces it: a removal does."""
-        ledger, cells = self._ledger, self._ledger.state.cells
+        ledger = self._ledger
+        cells = self._ledger.state.cells
         if ledger.state.cell_bytes < EXPIRED_BYTES_MIN or not self._is_ours("expired"):
             return
         now_ms = int((time - EXPIRED_S) * 1000)
         over = (key for key, state in cells.items() if _has_expired(state, now_ms))
         for key in list(islice(over, FRONT_MAX)):
-            there, task = cells[key], cells[key].live[0].task
-            stamp = there.later(ledger.name, ledger.stamp())
-            ledger.write(Cell(key, stamp, ledger.name, b"", there.context(), 0, task))
+            present = cells[key]
+            task = cells[key].live[0].task
+            stamp = present.later(ledger.name, ledger.stamp())
+            ledger.write(Cell(key, stamp, ledger.name, b"", present.context(), 0, task))
 
     # Logs
 
@@ -224,9 +238,9 @@ class Compactor:
         return silent or absent_s >= self._settings.forget_after_s
 
     def _go_on(self, under_way: Pass) -> None:
-        there = self._ledger.document.count(under_way.log)
-        keep_up = min(KEEP_UP * max(0, there - under_way.seen), FRONT_MAX)
-        count = min(max(FRONT, keep_up), under_way.left, there)
+        present = self._ledger.document.count(under_way.log)
+        keep_up = min(KEEP_UP * max(0, present - under_way.seen), FRONT_MAX)
+        count = min(max(FRONT, keep_up), under_way.left, present)
         if count:
             rules = Rules(self._retention, self._is_needed)
             cut = Cut(under_way.log, self._ledger.stamp(), self._ledger.name)

@@ -10,7 +10,7 @@ from actonce.core.world import World
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce_transports import Reach, TransportError
 
-LOOKS_S = (0.0, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4)
+CHECK_DELAYS_S = (0.0, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4)
 """Waits before each look at the process table: a killed process closes its sockets before it is gone."""
 
 
@@ -31,23 +31,26 @@ class DeathProver:
             on_proof: this member's process is certainly gone.
             on_refused: the address of the replica of this name refuses connections.
         """
-        self._world, self._is_back, self._on_proof, self._on_refused = world, is_back, on_proof, on_refused
+        self._world = world
+        self._is_back = is_back
+        self._on_proof = on_proof
+        self._on_refused = on_refused
 
-    def ended(self, about: PeerMetadata, name: str) -> None:
+    def ended(self, metadata: PeerMetadata, name: str) -> None:
         """The link to this replica was read to its end, or lost."""
-        self._look(about, Member(name, about.incarnation), 0)
+        self._check(metadata, Member(name, metadata.incarnation), 0)
 
-    def _look(self, about: PeerMetadata, member: Member, look: int) -> None:
+    def _check(self, metadata: PeerMetadata, member: Member, attempt: int) -> None:
         if self._is_back(member):
             return
-        if self._world.process_gone(about.process):
-            self._on_proof(member, f"process {about.process.pid} on this host has ended")
+        if self._world.process_gone(metadata.process):
+            self._on_proof(member, f"process {metadata.process.pid} on this host has ended")
             return
-        if about.address:
+        if metadata.address:
             with contextlib.suppress(TransportError):  # an address of its invention, or one that we may not dial
-                self._world.transport.probe(about.address, lambda reach: self._probed(member, reach))
-        if look + 1 < len(LOOKS_S):
-            self._world.call_later(LOOKS_S[look + 1], lambda: self._look(about, member, look + 1))
+                self._world.transport.probe(metadata.address, lambda reach: self._probed(member, reach))
+        if attempt + 1 < len(CHECK_DELAYS_S):
+            self._world.call_later(CHECK_DELAYS_S[attempt + 1], lambda: self._check(metadata, member, attempt + 1))
 
     def _probed(self, member: Member, reach: Reach) -> None:
         if reach is Reach.REFUSED and not self._is_back(member):

@@ -24,7 +24,9 @@ class Discovery:
     """Those of one replica."""
 
     def __init__(self, world: World, membership: Membership, own: str) -> None:
-        self._world, self._membership, self._own = world, membership, own
+        self._world = world
+        self._membership = membership
+        self._own = own
         self.known: dict[str, None] = {}
         """Whoever was named longest ago comes first."""
         self.given: dict[str, str] = {}

@@ -54,7 +54,8 @@ class Membership:
         self.durable = 0
         """Number of the newest view on disk. Only then is a view announced and acted under."""
         self.announced = self.view
-        self._last, self._new = last, new
+        self._last = last
+        self._new = new
         self._note = note
         self.view_changed: Event[[View]] = Event()
         """A view was installed. It must be stored before it is announced."""
@@ -83,19 +84,22 @@ class Membership:
 
     # What others say
 
-    def met(self, name: str, about: PeerMetadata) -> None:
+    def met(self, name: str, metadata: PeerMetadata) -> None:
         """A link to `name` came up. A later incarnation proves that the earlier one ended (it held the journal)."""
-        member = Member(name, about.incarnation, about.traits)
+        member = Member(name, metadata.incarnation, metadata.traits)
         peer = self.peers.get(name)
         if peer is None or peer.member != member:
             if peer is not None:
-                same = peer.metadata is not None and about.follows(peer.metadata)
+                same = peer.metadata is not None and metadata.follows(peer.metadata)
                 self.died(peer.member, "it was restarted", proved=same)
-            peer = self.peers[name] = Peer(member, about).after(peer)
-        peer.metadata = about
+            peer = self.peers[name] = Peer(member, metadata).after(peer)
+        peer.metadata = metadata
         self._dead -= {member} - self.proved  # what had refused our connections stands between us
         self._reconsider()
-        peer.linked, peer.ended, peer.hidden, peer.refuses = True, False, peer.hidden or peer.refuses, False
+        peer.linked = True
+        peer.ended = False
+        peer.hidden = peer.hidden or peer.refuses
+        peer.refuses = False
         peer.heard = self._active
 
     def lost(self, name: str, *, ended: bool) -> None:
@@ -110,11 +114,14 @@ class Membership:
         peer.heard = self._active
         return peer
 
-    def announce(self, name: str, word: Announce) -> None:
+    def announce(self, name: str, announcement: Announce) -> None:
         """`name` announces a view."""
-        peer, in_play = self.hear(name), self._in_play
-        same = peer.view is not None and peer.view.has_those_of(word.view)  # most announcements are of other things
-        peer.announce(word)
+        peer = self.hear(name)
+        in_play = self._in_play
+        same = peer.view is not None and peer.view.has_those_of(
+            announcement.view
+        )  # most announcements are of other things
+        peer.announce(announcement)
         peer.remember(self.me)
         self._reconsider()
         self._in_play = in_play if same else None
@@ -181,10 +188,14 @@ class Membership:
         up, acted, and died before we woke: then we settle anew, as after a restart (rule 0). Who is cut off alone needs
         no contact, so there naps do not add up: one that is only busy goes on.
         """
-        passed, most = now - self._ticked, 2 * self.settings.tick_s
+        passed = now - self._ticked
+        most = 2 * self.settings.tick_s
         slept = max(0.0, passed - most)
-        self._active, self._missed, self._ticked = self._active + min(passed, most), self._missed + slept, now
-        self._started, self.denied_at = self._started + slept, min(now, self.denied_at + slept)
+        self._active = self._active + min(passed, most)
+        self._missed = self._missed + slept
+        self._ticked = now
+        self._started = self._started + slept
+        self.denied_at = min(now, self.denied_at + slept)
         if self._missed and self.settled:
             if passed - most >= 3 * self.settings.heartbeat_s and self._is_cut_off_alone():
                 self._unsettle(f"slept for {passed - most:.1f} s while it was cut off")
@@ -205,8 +216,12 @@ class Membership:
 
     def _unsettle(self, why: str) -> None:
         self._note(f"{why}: acts again once it has synced")
-        self._missed, self.vouches = 0.0, False
-        self.settled, self._last, self._new, self._started = None, self.view, False, self._ticked
+        self._missed = 0.0
+        self.vouches = False
+        self.settled = None
+        self._last = self.view
+        self._new = False
+        self._started = self._ticked
         self.version += 1
         self.unsettled.emit()
 
@@ -255,7 +270,8 @@ class Membership:
         return late if late and suspicion.may_accuse(self.in_play(), frozenset(late)) else set()
 
     def _is_over(self, member: Member) -> bool:
-        number, peer = self._accused.get(member), self.peers.get(member.name)
+        number = self._accused.get(member)
+        peer = self.peers.get(member.name)
         knows = number is not None and peer is not None and peer.member == member and peer.has_heard >= number
         return knows or self._silence(member) >= self._suspicion_s(member) + self.settings.grace_s
 

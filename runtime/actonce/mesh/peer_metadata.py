@@ -54,24 +54,24 @@ class PeerMetadata:
         Raises:
             MessageInvalid: it is none of ours; why, as a sentence for its user.
         """
-        about = PeerMetadata.decode(peer.about)
+        metadata = PeerMetadata.decode(peer.about)
         if not name_is_valid(peer.name):
             raise MessageInvalid(f"{peer.name!r} cannot name a replica")
-        if about.agent != self.agent:
-            raise MessageInvalid(f"this is agent {self.agent!r}, not {about.agent!r}")
+        if metadata.agent != self.agent:
+            raise MessageInvalid(f"this is agent {self.agent!r}, not {metadata.agent!r}")
         if peer.name == name:
-            later = max(self.incarnation, about.incarnation)
+            later = max(self.incarnation, metadata.incarnation)
             raise MessageInvalid(f"name taken: another live replica is called {peer.name!r}{LATER}{later}")
-        return about
+        return metadata
 
     @classmethod
     def of(cls, link: Link) -> PeerMetadata:
         """What the peer on a link says of itself, with the host at which we see it where it does not know its own."""
-        about = cls.decode(link.peer.about)
-        if not about.address.startswith(":"):
-            return about
+        metadata = cls.decode(link.peer.about)
+        if not metadata.address.startswith(":"):
+            return metadata
         host = f"[{link.host}]" if ":" in link.host else link.host
-        return replace(about, address=host and host + about.address[:PORT_CHARS_MAX])
+        return replace(metadata, address=host and host + metadata.address[:PORT_CHARS_MAX])
 
     def encode(self) -> bytes:
         """For the handshake.
@@ -111,10 +111,21 @@ class PeerMetadata:
                     str(replaces),
                     bool(only),
                 ] if all(isinstance(text, str) for row in kinds for text in row):
-                    rest = ProcessId(host, pid, started), Traits(weight, priority, region), replaces, only
-                    about = cls(agent, journal, incarnation, client, dict(kinds), address, window, *rest)
-                    if about._is_sound():
-                        return about
+                    metadata = cls(
+                        agent=agent,
+                        journal=journal,
+                        incarnation=incarnation,
+                        client=client,
+                        kinds=dict(kinds),
+                        address=address,
+                        contact_window_s=window,
+                        process=ProcessId(host, pid, started),
+                        traits=Traits(weight, priority, region),
+                        replaces=replaces,
+                        follows_only=only,
+                    )
+                    if metadata._is_sound():
+                        return metadata
         except (ValueError, TypeError, ConfigError):
             pass
         raise MessageInvalid("the peer speaks another protocol, or another version of this one")

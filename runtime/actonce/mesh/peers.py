@@ -96,30 +96,34 @@ class Peer:
     hidden: bool = False
     """Its address refused us although it lived: that it does so later proves no death."""
 
-    def announce(self, word: Announce) -> None:
+    def announce(self, announcement: Announce) -> None:
         """A new view. Its promise counts again only after a heartbeat sent under this view was flushed.
 
         An older one than it announced before went another way, and came late: it says nothing any more. So may an older
         word on the same view. Under one in which it counts itself, a replica vouches after it settled, may leave after
         that, and once it unsettles, never acts again: whatever the order in which they come, the later word holds.
         """
-        if self.view is not None and word.view.number < self.view.number:
+        if self.view is not None and announcement.view.number < self.view.number:
             return
-        again = word.view == self.view
-        unsettled = again and not self.settled and self.member in word.view.members
-        self.settled = word.settled and not unsettled
-        self.vouches = self.settled and (word.vouches or (again and self.vouches))
-        self.view, self.leaving = word.view, word.leaving or (again and self.leaving)
-        self.accused = word.accused
+        again = announcement.view == self.view
+        unsettled = again and not self.settled and self.member in announcement.view.members
+        self.settled = announcement.settled and not unsettled
+        self.vouches = self.settled and (announcement.vouches or (again and self.vouches))
+        self.view = announcement.view
+        self.leaving = announcement.leaving or (again and self.leaving)
+        self.accused = announcement.accused
         self.contact = self.confirmed = -math.inf
 
     def heartbeat(self, beat: Heartbeat, mine: Mapping[int, int], now: float) -> None:
         """Take a heartbeat; `mine` is our own state vector."""
         self.their_sent = max(self.their_sent, beat.sent)
         self.beat_at = now
-        self.refused, self.throttled = frozenset(beat.refused), frozenset(beat.throttled)
-        self.has_heard, self.free = max(self.has_heard, beat.heard), beat.free
-        self.wall_s, self.wall_at = beat.wall_s, now
+        self.refused = frozenset(beat.refused)
+        self.throttled = frozenset(beat.throttled)
+        self.has_heard = max(self.has_heard, beat.heard)
+        self.free = beat.free
+        self.wall_s = beat.wall_s
+        self.wall_at = now
         if self.echoed < beat.echo <= now:
             self.echoed = beat.echo
             self.round_trips += 1
@@ -173,19 +177,21 @@ class Peer:
         self.their_sent = -math.inf
         self.confirmed = self.contact  # what was not flushed yet never will be: from here on we forget what we lack
         self.behind.clear()
-        self.behind_since, self.summary_pending = math.inf, False
+        self.behind_since = math.inf
+        self.summary_pending = False
 
-    def refusal_reason(self, about: PeerMetadata, *, live: bool) -> str | None:
+    def refusal_reason(self, metadata: PeerMetadata, *, live: bool) -> str | None:
         """Why another process may not link under its name, as a sentence for whoever started that one.
 
         Args:
             live: it is linked, or counts as a member.
         """
-        name, known = self.member.name, self.metadata
-        if known is not None and live and not about.follows(known):
+        name = self.member.name
+        known = self.metadata
+        if known is not None and live and not metadata.follows(known):
             return f"name taken: a replica called {name!r} with another journal is live, or was a moment ago"
-        twin = known is not None and about.client != known.client  # with a copy of its journal
-        if about.incarnation < self.member.incarnation + twin:
+        twin = known is not None and metadata.client != known.client  # with a copy of its journal
+        if metadata.incarnation < self.member.incarnation + twin:
             return f"name taken: {name!r} was started elsewhere since, or the clock of its host is behind"
         return None
 

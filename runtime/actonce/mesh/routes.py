@@ -210,7 +210,8 @@ class Routes:
             self.forward(link, back)
 
     def _take(self, via: Link, envelope: Envelope) -> None:
-        name, number = envelope.source, envelope.number
+        name = envelope.source
+        number = envelope.number
         used = self.used.get(name)
         if isinstance(used, RelayedLink) and used.number == number and used.via is via:
             self._continue(used, envelope)
@@ -293,18 +294,20 @@ class Routes:
 
     def beat(self) -> None:
         """Each heartbeat: the leader tries the direct links that are not in use."""
-        now, window_s = self.world.now(), self.settings.contact_window_s
+        now = self.world.now()
+        window_s = self.settings.contact_window_s
         for name, trial in sorted(self._trials.items()):
             if self.me.name < name and not (trial.number and now - trial.sent_at < window_s):
                 trial.fast = 0 if trial.number else trial.fast
-                trial.number, trial.sent_at = self.world.rng.getrandbits(53), now
-                self._say(name, Kind.TRY, trial.number)
+                trial.number = self.world.rng.getrandbits(53)
+                trial.sent_at = now
+                self._send_signal(name, Kind.TRY, trial.number)
 
     def _return_to(self, link: Link) -> None:
-        self._say(link.peer.name, Kind.USE, 0)
+        self._send_signal(link.peer.name, Kind.USE, 0)
         self._use(link)
 
-    def _say(self, name: str, kind: Kind, number: int) -> None:
+    def _send_signal(self, name: str, kind: Kind, number: int) -> None:
         self.forward(self.direct[name], Envelope(kind, self.me.name, name, number, 0, b""))
 
     def _tried(self, link: Link, envelope: Envelope) -> None:
@@ -313,9 +316,10 @@ class Routes:
         trial = self._trials.get(name)
         match envelope.kind:
             case Kind.TRY:
-                self._say(name, Kind.ANSWER, envelope.number)
+                self._send_signal(name, Kind.ANSWER, envelope.number)
             case Kind.ANSWER if trial is not None and trial.number == envelope.number:
-                trial.number, trial.answered_at = 0, self.world.now()
+                trial.number = 0
+                trial.answered_at = self.world.now()
                 fast = trial.answered_at - trial.sent_at < self._fast_s / 2
                 trial.fast = trial.fast + 1 if fast else 0
                 if trial.fast >= TRIES_TO_RETURN:

@@ -124,9 +124,11 @@ class PeerSession:
 
     def _assemble(self, chunk: Chunk) -> bytes | None:
         if chunk.index == 0:
-            self._parts, self._parts_bytes = [], 0
+            self._parts = []
+            self._parts_bytes = 0
         if chunk.index != len(self._parts):
-            self._parts, self._parts_bytes = [], 0  # the rest of a message whose start was dropped from a full queue
+            self._parts = []
+            self._parts_bytes = 0  # the rest of a message whose start was dropped from a full queue
             return None
         self._parts.append(chunk.part)
         self._parts_bytes += len(chunk.part)
@@ -135,7 +137,8 @@ class PeerSession:
         if chunk.index + 1 < chunk.count:
             return None
         whole = b"".join(self._parts)
-        self._parts, self._parts_bytes = [], 0
+        self._parts = []
+        self._parts_bytes = 0
         return whole
 
 

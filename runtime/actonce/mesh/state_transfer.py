@@ -48,7 +48,9 @@ STALLS = 3.0
 PACE = 0.1
 """Part of a contact window that one request may take: some round trips, and less than the window by far."""
 
-FIRST_BYTES, LEAST_BYTES, MOST_BYTES = 64 * 1024, 16 * 1024, 4 * 1024 * 1024
+FIRST_BYTES = 64 * 1024
+LEAST_BYTES = 16 * 1024
+MOST_BYTES = 4 * 1024 * 1024
 """Of one request. A peer that sends less than the first in that time is slow."""
 
 PART_BYTES = CHUNK_BYTES - 64
@@ -76,7 +78,7 @@ class _Kept:
 class _Coming:
     """What we take."""
 
-    line: PeerSession
+    session: PeerSession
     digest: bytes
     size: int
     heard: float
@@ -109,10 +111,14 @@ class StateTransfer:
             refuse: drop the link, for this reason.
             arrived: called with a large message that is whole.
         """
-        self._world, self._ledger = world, ledger
+        self._world = world
+        self._ledger = ledger
         self._stall_s = settings.ask_again_s * STALLS
         self._pace_s = settings.contact_window_s * PACE
-        self.send, self.refuse, self._arrived, self._note = send, refuse, arrived, note
+        self.send = send
+        self.refuse = refuse
+        self._arrived = arrived
+        self._note = note
         self._kept: dict[tuple[int, type[Message]], _Kept] = {}
         """By the client id of who asked: another process of its name remembers no part of it."""
         self._coming: dict[bytes, _Coming] = {}
@@ -121,39 +127,40 @@ class StateTransfer:
 
     # What we give
 
-    def asked(self, line: PeerSession, state_vector: bytes) -> None:
+    def asked(self, session: PeerSession, state_vector: bytes) -> None:
         """A peer asks for all that a replica with this state vector lacks."""
         try:
             theirs = parse_state_vector(state_vector)
         except StateVectorInvalid as error:
-            self.refuse(line, str(error))
+            self.refuse(session, str(error))
             return
-        if not self.repeats(line, Push):
-            self._ledger.difference(theirs, lambda difference: self.give(line, Push(difference)))
+        if not self.repeats(session, Push):
+            self._ledger.difference(theirs, lambda difference: self.give(session, Push(difference)))
 
-    def repeats(self, line: PeerSession, kind: type[Push | Edit]) -> bool:
+    def repeats(self, session: PeerSession, kind: type[Push | Edit]) -> bool:
         """Whether the answer to an earlier question is on its way still, or is offered once more."""
-        if line.backlog:
+        if session.backlog:
             return True
-        kept = self._kept.get((line.metadata.client, kind))
+        kept = self._kept.get((session.metadata.client, kind))
         if kept is None or not kept.taken:
             return False  # it had another offer: what it lacks now is less
         kept.until = self._world.now() + KEEP_S
-        self.send(line, Offer(kept.digest, len(kept.data)))
+        self.send(session, Offer(kept.digest, len(kept.data)))
         return True
 
-    def give(self, line: PeerSession, message: Push | Edit) -> None:
+    def give(self, session: PeerSession, message: Push | Edit) -> None:
         """Answer: at once, or with an offer. An earlier one stands, unless much less is missing by now: on a slow link
         the next question is here before the word that the first answer is taken."""
-        size, key = sum(map(len, _bytes_of(message))), (line.metadata.client, type(message))
+        size = sum(map(len, _bytes_of(message)))
+        key = (session.metadata.client, type(message))
         if size < OFFER_BYTES_MIN:
-            self.send(line, message)
+            self.send(session, message)
             return
         kept = self._kept.get(key)
         if kept is None or size < len(kept.data) / 2:
             kept = self._keep(key, encode(message))
         kept.until = self._world.now() + KEEP_S
-        self.send(line, Offer(kept.digest, len(kept.data)))
+        self.send(session, Offer(kept.digest, len(kept.data)))
 
     def _keep(self, key: tuple[int, type[Message]], data: bytes) -> _Kept:
         kept = self._kept[key] = _Kept(_checksum(data), data, self._world.now() + KEEP_S)
@@ -169,17 +176,18 @@ class StateTransfer:
         else:
             del self._kept[key]
 
-    def _send_parts(self, line: PeerSession, wanted: Take) -> None:
+    def _send_parts(self, session: PeerSession, wanted: Take) -> None:
         for key, kept in list(self._kept.items()):
-            if key[0] != line.metadata.client or kept.digest != wanted.digest:
+            if key[0] != session.metadata.client or kept.digest != wanted.digest:
                 continue
             if not wanted.count:
                 del self._kept[key]
                 continue
-            kept.until, kept.taken = self._world.now() + KEEP_S, True
+            kept.until = self._world.now() + KEEP_S
+            kept.taken = True
             end = min(wanted.offset + wanted.count, len(kept.data))
             for at in range(wanted.offset, end, PART_BYTES):
-                line.send(Part(kept.digest, at, kept.data[at : min(at + PART_BYTES, end)]))
+                session.send(Part(kept.digest, at, kept.data[at : min(at + PART_BYTES, end)]))
 
     # What we take
 
@@ -191,45 +199,47 @@ class StateTransfer:
         return any(map(self._goes_on, fast))
 
     def _goes_on(self, coming: _Coming) -> bool:
-        return self._world.now() - coming.heard < self._stall_s and coming.line.is_live(coming.line)
+        return self._world.now() - coming.heard < self._stall_s and coming.session.is_live(coming.session)
 
-    def take(self, line: PeerSession, message: TransferMessage) -> None:
+    def take(self, session: PeerSession, message: TransferMessage) -> None:
         """A peer offers, takes or sends."""
         match message:
             case Offer(digest, size):
-                self._offered(line, digest, size)
+                self._offered(session, digest, size)
             case Take():
-                self._send_parts(line, message)
+                self._send_parts(session, message)
             case Part(digest, offset, data):
-                self._part(line, digest, offset, data)
+                self._part(session, digest, offset, data)
 
-    def _offered(self, line: PeerSession, digest: bytes, size: int) -> None:
-        coming, now = self._coming.get(digest), self._world.now()
+    def _offered(self, session: PeerSession, digest: bytes, size: int) -> None:
+        coming = self._coming.get(digest)
+        now = self._world.now()
         if digest in self._over:
             del self._over[digest]
-            self.send(line, Take(digest, 0, 0))  # it did not hear that we have it, or the like of it
+            self.send(session, Take(digest, 0, 0))  # it did not hear that we have it, or the like of it
             return
-        if self.busy or (coming is not None and coming.line is line and self._goes_on(coming)):
+        if self.busy or (coming is not None and coming.session is session and self._goes_on(coming)):
             return
         if coming is not None:
-            line.counts["state_transfers_resumed"] += 1
-            self._note(f"resuming at {len(coming.data):,} of {size:,} bytes from {line.name}")
-            coming.line, coming.heard = line, now
+            session.counts["state_transfers_resumed"] += 1
+            self._note(f"resuming at {len(coming.data):,} of {size:,} bytes from {session.name}")
+            coming.session = session
+            coming.heard = now
         else:
-            line.counts["state_transfers"] += 1
-            self._note(f"fetching {size:,} bytes from {line.name}")
-            others = {one.digest: one for one in self._coming.values() if one.line.name != line.name}
+            session.counts["state_transfers"] += 1
+            self._note(f"fetching {size:,} bytes from {session.name}")
+            others = {one.digest: one for one in self._coming.values() if one.session.name != session.name}
             # Who did not keep to what it offered before, must show first that it does: nobody waits for it meanwhile.
             count = FIRST_BYTES if len(others) == len(self._coming) else LEAST_BYTES
             self._coming = others
-            coming = self._coming[digest] = _Coming(line, digest, size, now, count)
+            coming = self._coming[digest] = _Coming(session, digest, size, now, count)
             self._drop_later(coming, KEEP_S)
         self._request(coming)
 
     def _drop_later(self, coming: _Coming, wait_s: float) -> None:
         """When nothing of it has come for so long, whoever offered it is gone, or keeps it no more."""
 
-        def look() -> None:
+        def check_stalled() -> None:
             if self._coming.get(coming.digest) is coming:
                 left_s = coming.heard + KEEP_S - self._world.now()
                 if left_s > 0:
@@ -237,18 +247,21 @@ class StateTransfer:
                 else:
                     del self._coming[coming.digest]
 
-        self._world.call_later(wait_s, look)
+        self._world.call_later(wait_s, check_stalled)
 
     def _request(self, coming: _Coming) -> None:
-        coming.asked_at, coming.until = self._world.now(), min(len(coming.data) + coming.count, coming.size)
-        self.send(coming.line, Take(coming.digest, len(coming.data), coming.until - len(coming.data)))
+        coming.asked_at = self._world.now()
+        coming.until = min(len(coming.data) + coming.count, coming.size)
+        self.send(coming.session, Take(coming.digest, len(coming.data), coming.until - len(coming.data)))
 
-    def _part(self, line: PeerSession, digest: bytes, offset: int, data: bytes) -> None:
-        coming, now = self._coming.get(digest), self._world.now()
+    def _part(self, session: PeerSession, digest: bytes, offset: int, data: bytes) -> None:
+        coming = self._coming.get(digest)
+        now = self._world.now()
         if coming is None or offset != len(coming.data):
             return  # of an offer that was left for another one
         coming.data += data
-        coming.heard, coming.line = now, line
+        coming.heard = now
+        coming.session = session
         if len(coming.data) >= coming.size:
             self._whole(coming)
         elif len(coming.data) >= coming.until:
@@ -258,20 +271,22 @@ class StateTransfer:
 
     def _whole(self, coming: _Coming) -> None:
         """It is applied, if it is what was offered; whatever else is under way is given up."""
-        line, digest, others = coming.line, coming.digest, self._coming
+        session = coming.session
+        digest = coming.digest
+        others = self._coming
         for one in others.values():
-            self.send(one.line, Take(one.digest, 0, 0))
+            self.send(one.session, Take(one.digest, 0, 0))
         self._coming = {}
         if len(coming.data) > coming.size or _checksum(coming.data) != digest:
-            self.refuse(line, f"{len(coming.data)} bytes that are not the {coming.size} bytes that it offered")
+            self.refuse(session, f"{len(coming.data)} bytes that are not the {coming.size} bytes that it offered")
             return
         self._over = dict.fromkeys([*self._over, *others][-OVER_MAX:])
         try:
             message = decode_large(bytes(coming.data))
         except MessageInvalid as error:
-            self.refuse(line, str(error))
+            self.refuse(session, str(error))
             return
-        self._arrived(line, message)
+        self._arrived(session, message)
 
 
 def _bytes_of(message: Push | Edit) -> tuple[bytes, ...]:

@@ -21,7 +21,7 @@ from actonce_crdt import EMPTY_UPDATE, StateVectorInvalid, parse_state_vector
 
 @dataclass(slots=True)
 class _Peer:
-    line: PeerSession
+    session: PeerSession
     told: bytes = b""
     """Our digest that it was told."""
     digest: bytes = b""
@@ -41,34 +41,39 @@ class TextSync:
         texts: Texts,
         transfer: StateTransfer,
     ) -> None:
-        self._world, self._settings, self._ledger, self.texts = world, settings, ledger, texts
+        self._world = world
+        self._settings = settings
+        self._ledger = ledger
+        self.texts = texts
         self._transfer = transfer
         self._peers: dict[str, _Peer] = {}
 
-    def link_up(self, line: PeerSession) -> None:
+    def link_up(self, session: PeerSession) -> None:
         """A new link: whatever we lack comes first."""
-        self._peers[line.name] = _Peer(line)
+        self._peers[session.name] = _Peer(session)
         if not self.texts.document.is_empty:
-            self.ask(line)
-        self.beat(line)
+            self.ask(session)
+        self.beat(session)
 
-    def link_down(self, line: PeerSession) -> None:
+    def link_down(self, session: PeerSession) -> None:
         """This link is gone: nothing of it is kept, for its peer may never come back."""
-        if (peer := self._peers.get(line.name)) is not None and peer.line is line:
-            del self._peers[line.name]
+        if (peer := self._peers.get(session.name)) is not None and peer.session is session:
+            del self._peers[session.name]
 
-    def ask(self, line: PeerSession) -> None:
+    def ask(self, session: PeerSession) -> None:
         """Ask for all that we lack, unless we just did."""
-        peer, now = self._peer(line), self._world.now()
+        peer = self._peer(session)
+        now = self._world.now()
         if now - peer.asked_at >= self._settings.ask_again_s:
             peer.asked_at = now
-            line.counts["text asks"] += 1
-            line.send(TextAsk(self.texts.document.encoded_state_vector()))
+            session.counts["text asks"] += 1
+            session.send(TextAsk(self.texts.document.encoded_state_vector()))
 
-    def beat(self, line: PeerSession) -> None:
+    def beat(self, session: PeerSession) -> None:
         """With each heartbeat: our digest, if it is another than the one that we told; and a look at the peer's."""
-        peer, document = self._peer(line), self.texts.document
-        if not document.is_empty and peer.told != document.digest and line.send(TextDigest(document.digest)):
+        peer = self._peer(session)
+        document = self.texts.document
+        if not document.is_empty and peer.told != document.digest and session.send(TextDigest(document.digest)):
             peer.told = document.digest
         if peer.digest in (b"", document.digest):
             peer.differs_since = math.inf
@@ -76,27 +81,27 @@ class TextSync:
         peer.differs_since = min(peer.differs_since, self._world.now())
         if self._world.now() - peer.differs_since >= self._settings.ask_again_s:
             peer.told = b""  # it hears ours again, and asks if it is the side that lacks something
-            self.ask(line)
+            self.ask(session)
 
-    def digest(self, line: PeerSession, theirs: bytes) -> None:
+    def digest(self, session: PeerSession, theirs: bytes) -> None:
         """A peer said what it has."""
-        self._peer(line).digest = theirs
+        self._peer(session).digest = theirs
 
-    def answer(self, line: PeerSession, state_vector: bytes) -> None:
+    def answer(self, session: PeerSession, state_vector: bytes) -> None:
         """A peer asks."""
         try:
             theirs = parse_state_vector(state_vector)
         except StateVectorInvalid as error:
-            self._transfer.refuse(line, str(error))
+            self._transfer.refuse(session, str(error))
             return
-        if self.texts.document.is_empty or self._transfer.repeats(line, Edit):
+        if self.texts.document.is_empty or self._transfer.repeats(session, Edit):
             return
         difference = self.texts.document.diff(theirs)
         # It may hold edits of ours that are not on disk yet.
-        self._ledger.when_durable(lambda: self._transfer.give(line, Edit(EMPTY_UPDATE, difference)))
+        self._ledger.when_durable(lambda: self._transfer.give(session, Edit(EMPTY_UPDATE, difference)))
 
-    def _peer(self, line: PeerSession) -> _Peer:
-        peer = self._peers.get(line.name)
-        if peer is None or peer.line is not line:
-            peer = self._peers[line.name] = _Peer(line)
+    def _peer(self, session: PeerSession) -> _Peer:
+        peer = self._peers.get(session.name)
+        if peer is None or peer.session is not session:
+            peer = self._peers[session.name] = _Peer(session)
         return peer

@@ -48,7 +48,8 @@ class Texts:
 
     def rows_for_update(self, update: bytes) -> list[Row]:
         """Return the text edits of this turn as one row, to be journaled with `update`."""
-        fresh, self._fresh = self._fresh, []
+        fresh = self._fresh
+        self._fresh = []
         if not fresh:
             return []
         text = merge_text_updates(fresh).update

@@ -34,7 +34,10 @@ class Views:
         patient: bool,
         note: Callable[[str], None],
     ) -> None:
-        self._world, self._membership, self._gossip, self._gate = world, membership, gossip, gate
+        self._world = world
+        self._membership = membership
+        self._gossip = gossip
+        self._gate = gate
         self._note = note
         self.progressed: Event[[]] = Event()
         """A view reached the disk or a peer's death was established, which may let us act."""
@@ -77,9 +80,9 @@ class Views:
         self._gossip.announce()
         self.progressed.emit()
 
-    def ended(self, about: PeerMetadata, name: str) -> None:
+    def ended(self, metadata: PeerMetadata, name: str) -> None:
         """The link to this replica was read to its end, or lost."""
-        self._deaths.ended(about, name)
+        self._deaths.ended(metadata, name)
 
     def _is_linked(self, member: Member) -> bool:
         peer = self._membership.peers.get(member.name)

@@ -181,7 +181,8 @@ class Ledger:
         return [((self.client_id, clock), data) for clock, data in enumerate(self._batch, first)]
 
     def _flush(self) -> None:
-        batch, self._batch = self._batch, []
+        batch = self._batch
+        self._batch = []
         if batch:
             self._keep(self.document.append(batch))
 
@@ -225,7 +226,8 @@ class Ledger:
         whole = self.document.diff({})
         side = self.side_rows.provider
         beside = side.rows_for_snapshot() if side is not None else []
-        self.journal_bytes, self.snapshot_bytes = 0, len(whole) + sum(len(row.data) for row in beside)
+        self.journal_bytes = 0
+        self.snapshot_bytes = len(whole) + sum(len(row.data) for row in beside)
         if len(whole) <= self.document.limits.update_bytes_max:
             self._world.journal.snapshot(whole, nothing, beside)
 
@@ -267,7 +269,9 @@ class Ledger:
 
     def _fold(self, change: Change) -> list[str]:
         keys: dict[str, None] = {}
-        wall, add, newest = self._world.wall(), self.state.add, 0
+        wall = self._world.wall()
+        add = self.state.add
+        newest = 0
         limit = self.clock.limit(wall)
         for entry in change.added:
             try:

@@ -23,7 +23,8 @@ class Children:
     """Children of the tasks that run here."""
 
     def __init__(self, inbox: Inbox, executor: Executor) -> None:
-        self._inbox, self._executor = inbox, executor
+        self._inbox = inbox
+        self._executor = executor
 
     def gather(self, run: Run, tasks: Sequence[str], reply: Callable[[list[Done]], None]) -> Callable[[], None]:
         """Reply with the outcomes of these tasks, in their order, once all have one and a slot is free.

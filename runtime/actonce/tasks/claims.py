@@ -16,7 +16,7 @@ from actonce.model.agent import TaskSpec
 from actonce.storage.ledger import Ledger
 from actonce.tasks.contenders import Contenders, stand_in_s
 from actonce.tasks.control_state import ActiveControls
-from actonce.tasks.delegation import DELEGATE_PATIENCE_S, is_any_able, is_delegated_to, may_start, pick
+from actonce.tasks.delegation import DELEGATE_TIMEOUT_S, is_any_able, is_delegated_to, may_start, pick
 from actonce.tasks.executor import Executor
 from actonce.tasks.poison import Poison
 from actonce.tasks.readiness import Readiness, waits
@@ -26,7 +26,7 @@ from actonce_crdt import Claim, TaskState
 RETRY_WAIT_S_MAX = 60.0
 """How long a survivor waits at most for the retry time that a dead replica wrote down."""
 
-READY_LOOK_MAX = 256
+READY_SCAN_MAX = 256
 """Ready tasks that one `pump` may claim or delegate; the rest follow in the next."""
 
 EPOCH_MAX = 2**50
@@ -44,18 +44,24 @@ class Claims:
         executor: Executor,
         guards: Guards,
         poison: Poison,
-        standing: ActiveControls,
+        controls: ActiveControls,
         kinds: Mapping[str, TaskSpec],
     ) -> None:
         """
         Args:
             kinds: what has a handler here.
         """
-        self._world, self._ledger, self._membership, self._executor = world, ledger, membership, executor
-        self._guards, self._poison, self._kinds = guards, poison, kinds
+        self._world = world
+        self._ledger = ledger
+        self._membership = membership
+        self._executor = executor
+        self._guards = guards
+        self._poison = poison
+        self._kinds = kinds
         self.taking_over: Event[[str, Claim]] = Event()
         """We are about to claim this task, which the given claim left unfinished."""
-        self._standing, self._contenders = standing, Contenders(membership)
+        self._controls = controls
+        self._contenders = Contenders(membership)
         self.open: dict[str, None] = {}
         """Tasks without an outcome, in the order in which they came."""
         self._ready = Readiness(world, self.changed)
@@ -89,7 +95,7 @@ class Claims:
                 self._over(key)  # forgotten by somebody, though we never heard that it is over: it will be, or it was
                 self._executor.revoke(key)
             elif state is not None:
-                self._look(key, state)
+                self._scan(key, state)
             elif self._apart:
                 self._brought_on(key)
 
@@ -97,8 +103,8 @@ class Claims:
         """A step or an effect of a task came: it may show that its last claimant did not die of it."""
         state = self._ledger.state
         effect = state.effects.get(key)
-        about = effect.intent if effect is not None else state.steps.get(key)
-        if about is not None and about.task in self._apart:
+        record = effect.intent if effect is not None else state.steps.get(key)
+        if record is not None and record.task in self._apart:
             self._apart_from = None
 
     def _over(self, task: str) -> None:
@@ -109,7 +115,7 @@ class Claims:
         self._poison.over(task)
         self._ready.over(task)
 
-    def _look(self, task: str, state: TaskState) -> None:
+    def _scan(self, task: str, state: TaskState) -> None:
         if self._executor.has(task):
             if not self._executor.holds(task, state):
                 self._executor.revoke(task)
@@ -147,7 +153,7 @@ class Claims:
         if ours:
             self._delegated.pop(task, None)
         elif delegated:
-            self._delegated.setdefault(task, self._world.now() + DELEGATE_PATIENCE_S)
+            self._delegated.setdefault(task, self._world.now() + DELEGATE_TIMEOUT_S)
         if has or delegated or task in self._given_up or task in self._granted:
             self._rescan.mark_dirty(task)
         else:
@@ -172,7 +178,7 @@ class Claims:
     @property
     def free(self) -> int:
         """How many more tasks could start now."""
-        if not self.enabled or self._standing.on_standby or self._standing.all_held:
+        if not self.enabled or self._controls.on_standby or self._controls.all_held:
             return 0
         return max(0, self._executor.free - len(self._ready) - len(self._delegated))
 
@@ -194,7 +200,7 @@ class Claims:
         me = self._membership.me
         placements, able = self._contenders.of(kind)
         if kind in self._kinds and self._kinds[kind].guard != "available":
-            able = [member for member in able if not self._standing.is_on_standby(member.name)]
+            able = [member for member in able if not self._controls.is_on_standby(member.name)]
         return me in able and all(is_first(me, task, able, placement) for placement in placements)
 
     def controls_changed(self) -> None:
@@ -220,7 +226,7 @@ class Claims:
         return self._guards.of(kind).may_ask() and not self._is_held(kind)
 
     def _is_held(self, kind: str) -> bool:
-        return self._standing.held(kind) or (kind in self._executor.throttled and not self._standing.on_standby)
+        return self._controls.held(kind) or (kind in self._executor.throttled and not self._controls.on_standby)
 
     def abandon_if_evicted(self) -> bool:
         """If others are about to take over what runs here, as we are too slow: stop it. Whether there was anything."""
@@ -259,9 +265,10 @@ class Claims:
         self._take_delegated()
         if not self.enabled:
             return
-        if self._standing.on_standby:
+        if self._controls.on_standby:
             self._stand_by()
-        apart, self._apart = self._apart, {}
+        apart = self._apart
+        self._apart = {}
         due = self._apart_is_due(apart)
         if due:
             self.changed(apart)
@@ -277,24 +284,28 @@ class Claims:
     def _apart_is_due(self, apart: Mapping[str, None]) -> bool:
         """Whether anything that `Executor.must_wait` looks at has changed since the last look, but for these tasks
         themselves: when entries about one of them come, it is looked at anyway."""
-        before, self._apart_from = self._apart_from, None
+        before = self._apart_from
+        self._apart_from = None
         if apart:
-            room = not self._standing.on_standby and self._executor.free - self._guards.asking() > 0
-            members, deaths = self._membership.version, len(self._membership.proved)
+            room = not self._controls.on_standby and self._executor.free - self._guards.asking() > 0
+            members = self._membership.version
+            deaths = len(self._membership.proved)
             self._apart_from = (self._executor.running_suspects(), room, members, deaths)
         return self._apart_from is None or before != self._apart_from
 
     def _take_ready(self) -> None:
         """By priority and age; what cannot be taken now keeps its place."""
-        kept, stuck = [], set[str]()
-        for _ in range(READY_LOOK_MAX):
+        kept = []
+        stuck = set[str]()
+        for _ in range(READY_SCAN_MAX):
             if not len(self._ready):
                 break
             place = self._ready.pop()
             task = place[2]
             self._rescan.mark_dirty(task)
-            kind, state = self._kind(task), self._ledger.state.tasks[task]
-            out = self._standing.on_standby
+            kind = self._kind(task)
+            state = self._ledger.state.tasks[task]
+            out = self._controls.on_standby
             if self._is_held(kind) and state.cancel is None:  # one that was called off only gets its outcome
                 self._barred.setdefault(kind, {})[task] = None
             elif not out and self._executor.has_room(kind, self._guards.asking()):
@@ -320,7 +331,8 @@ class Claims:
             self._granted[task] = (epoch, fence)
 
     def _may_start(self, task: str) -> bool:
-        kind, state = self._kind(task), self._ledger.state.tasks[task]
+        kind = self._kind(task)
+        state = self._ledger.state.tasks[task]
         if state.cancel is not None:  # it only gets its outcome
             return True
         return self._executor.may_begin(kind) and not self._executor.must_wait(state)
@@ -352,7 +364,8 @@ class Claims:
             if self._executor.has(task) or task in self._granted:  # its guard has said yes since
                 del self._delegated[task]
                 continue
-            state, kind = self._ledger.state.tasks[task], self._kind(task)
+            state = self._ledger.state.tasks[task]
+            kind = self._kind(task)
             assert state.standing is not None
             trusted = kind in self._kinds and may_start(self._membership.view, state.standing)
             # When it may begin, the owner said by its clock. What it comes after, its handler may have to look at.
@@ -400,6 +413,15 @@ class Claims:
             return None  # a faulty replica burnt the epochs of this task: it stays open, and nobody fails over it
         if state.standing is not None and Member(*state.standing.claimant) != me:
             self.taking_over.emit(task, state.standing)
-        to = (holder.name, holder.incarnation) if holder is not None else ("", 0)
-        self._ledger.write(Claim(task, self._ledger.stamp(), me.name, epoch, me.incarnation, *to))
+        self._ledger.write(
+            Claim(
+                key=task,
+                stamp=self._ledger.stamp(),
+                author=me.name,
+                epoch=epoch,
+                incarnation=me.incarnation,
+                holder=holder.name if holder is not None else "",
+                holder_incarnation=holder.incarnation if holder is not None else 0,
+            )
+        )
         return epoch

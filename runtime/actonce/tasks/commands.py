@@ -45,11 +45,13 @@ class TaskCommands:
         able = any(map(self.membership.able(kind), self.membership.in_play()))
         if able and kind.startswith(POLLER):
             raise WrongState(f"a source is never over: hold it by `actonce pause --kind {kind}`")
-        me, stamp, epoch = self.membership.me.name, self.ledger.stamp(), state.epoch + 1
-        order: Record = Cancel(task, stamp, me, epoch)
+        me = self.membership.me.name
+        stamp = self.ledger.stamp()
+        epoch = state.epoch + 1
+        command: Record = Cancel(task, stamp, me, epoch)
         if not able:  # nobody would write its outcome
-            order = Done(task, stamp, me, epoch, False, pack_value("it was cancelled"), "cancelled")
-        self._write(order, "cancelled", reply)
+            command = Done(task, stamp, me, epoch, False, pack_value("it was cancelled"), "cancelled")
+        self._write(command, "cancelled", reply)
 
     def retry(self, task: str, reply: Reply) -> None:
         """A task that failed, was set aside, cancelled or dropped gets as many attempts as it had at first.
@@ -62,9 +64,10 @@ class TaskCommands:
         """
         state, done = self._failed(task)  # the last failure of a handler is its outcome, and no attempt of its own
         epoch = max(state.epoch, done.epoch, state.cancel.epoch if state.cancel else 0)
-        attempts, deaths = state.attempt + (not done.how), state.passed.deaths if state.passed else 0
-        order = Reopen(task, self.ledger.stamp(), self.membership.me.name, epoch, attempts, deaths)
-        self._write(order, "retried", reply)
+        attempts = state.attempt + (not done.how)
+        deaths = state.passed.deaths if state.passed else 0
+        command = Reopen(task, self.ledger.stamp(), self.membership.me.name, epoch, attempts, deaths)
+        self._write(command, "retried", reply)
 
     def drop(self, task: str, reply: Reply) -> None:
         """A task that failed is not listed among the dead any more.
@@ -74,7 +77,9 @@ class TaskCommands:
             WrongState: it did not fail.
         """
         state, done = self._failed(task)
-        me, stamp, epoch = self.membership.me.name, self.ledger.stamp(), max(state.epoch, done.epoch) + 1
+        me = self.membership.me.name
+        stamp = self.ledger.stamp()
+        epoch = max(state.epoch, done.epoch) + 1
         self._write(Done(task, stamp, me, epoch, False, done.result, "dropped"), "dropped", reply)
 
     def _failed(self, task: str) -> tuple[TaskState, Done]:
@@ -89,6 +94,6 @@ class TaskCommands:
             raise NoSuchTask(f"no task {task!r} is known here")
         return state
 
-    def _write(self, record: Record, word: str, reply: Reply) -> None:
+    def _write(self, record: Record, outcome: str, reply: Reply) -> None:
         clock = self.ledger.write(record)
-        self.inbox.when_kept(clock, lambda: reply(word))
+        self.inbox.when_kept(clock, lambda: reply(outcome))

@@ -73,12 +73,20 @@ class Control:
         executor: Executor,
         claims: Claims,
         inbox: Inbox,
-        standing: ActiveControls,
+        controls: ActiveControls,
         note: Callable[[str], None],
     ) -> None:
-        self._world, self._settings, self._agent, self._ledger = world, settings, agent, ledger
-        self._membership, self._gate, self._executor, self._claims = membership, gate, executor, claims
-        self._inbox, self._note, self.standing = inbox, note, standing
+        self._world = world
+        self._settings = settings
+        self._agent = agent
+        self._ledger = ledger
+        self._membership = membership
+        self._gate = gate
+        self._executor = executor
+        self._claims = claims
+        self._inbox = inbox
+        self._note = note
+        self.standing = controls
         self._me = membership.me.name
         self._cut_at: dict[Switch, float] = {}
         """Stops in force -> when what runs is cancelled."""
@@ -131,8 +139,8 @@ class Control:
             for peer in self._membership.peers.values():
                 kinds |= set(peer.metadata.kinds) if peer.metadata is not None else set()
             if target.kind not in kinds:
-                there = ", ".join(sorted(kinds)) or "none"
-                raise NoSuchTarget(f"no replica has a handler for {target.kind!r}; there are: {there}")
+                known = ", ".join(sorted(kinds)) or "none"
+                raise NoSuchTarget(f"no replica has a handler for {target.kind!r}; there are: {known}")
         if target.replica is not None and target.key not in self._ledger.state.controls:
             names = {self._me, *self._membership.peers, *self._ledger.document.logs()}
             if target.replica not in names:
@@ -241,7 +249,8 @@ class Control:
 
     def _cut(self) -> None:
         """Cancel what may not go on."""
-        now, mine = self._world.now(), replica_target(self._me)
+        now = self._world.now()
+        mine = replica_target(self._me)
         for run in list(self._executor.running.values()):
             if run.revoked:
                 continue
@@ -269,7 +278,8 @@ class Control:
 
     def open_tasks(self, target: Target) -> int:
         """Tasks of this target without an outcome: what a drain still has to do. Of a replica: what runs on it."""
-        tasks, known = self._ledger.state.tasks, self._claims.open
+        tasks = self._ledger.state.tasks
+        known = self._claims.open
         if target.replica is not None:
             return sum(self._holds(target.replica, task) for task in known)
         states = (tasks[task].task for task in known)

@@ -26,7 +26,7 @@ from actonce_crdt import AGENT, ControlState, Switch, kind_target, replica_targe
 
 Mode = Literal["run", "drain", "pause", "stop", "halt"]
 BEGINS_NOT = frozenset({"pause", "stop", "halt"})
-WORDS = {"drain": "draining", "pause": "paused", "stop": "stopped", "halt": "stopped at once"}
+MODE_LABELS = {"drain": "draining", "pause": "paused", "stop": "stopped", "halt": "stopped at once"}
 """What a target in this mode is."""
 
 
@@ -64,7 +64,7 @@ def describe(switch: Switch) -> str:
     """`kind reply is paused by a since 2026-11-21 12:00:00Z (wrong prompt)`; by whom says at which replica."""
     since = datetime.fromtimestamp(stamp_wall_s(switch.stamp), UTC).strftime("%Y-%m-%d %H:%M:%SZ")
     why = f" ({switch.reason})" if switch.reason else ""
-    return f"{name_of(switch.key)} is {WORDS[switch.mode]} by {switch.author} since {since}{why}"
+    return f"{name_of(switch.key)} is {MODE_LABELS[switch.mode]} by {switch.author} since {since}{why}"
 
 
 class ActiveControls:
@@ -76,28 +76,30 @@ class ActiveControls:
             sources: kinds whose one task never ends and only takes in others. What begins nothing, and what takes
                 nothing in, holds them.
         """
-        self._me, self.sources = me, sources
-        self._orders: dict[str, tuple[Switch, ...]] = {}
+        self._me = me
+        self.sources = sources
+        self._switches: dict[str, tuple[Switch, ...]] = {}
 
     def refresh(self, controls: Mapping[str, ControlState]) -> bool:
         """Read them anew. Whether anything changed."""
         found = {key: controls[key].in_force for key in sorted(controls)}
         found = {key: switches for key, switches in found.items() if switches}
-        changed, self._orders = found != self._orders, found
+        changed = found != self._switches
+        self._switches = found
         return changed
 
     @property
     def all(self) -> list[Switch]:
         """Every order in force, also those that do not concern this replica."""
-        return [switch for switches in self._orders.values() for switch in switches]
+        return [switch for switches in self._switches.values() for switch in switches]
 
     def for_kind(self, kind: str) -> Iterable[Switch]:
         """The orders that concern tasks of this kind on this replica."""
         for key in (AGENT, kind_target(kind), replica_target(self._me)):
-            yield from self._orders.get(key, ())
+            yield from self._switches.get(key, ())
 
     def _has(self, key: str, modes: Iterable[str]) -> bool:
-        return bool(self._orders) and any(switch.mode in modes for switch in self._orders.get(key, ()))
+        return bool(self._switches) and any(switch.mode in modes for switch in self._switches.get(key, ()))
 
     def held(self, kind: str) -> bool:
         """Nobody may begin a task of this kind."""
@@ -111,11 +113,11 @@ class ActiveControls:
 
     def concerns(self, kind: str) -> bool:
         """Whether a task of this kind may have to wait, on whichever replica it is."""
-        return self.held(kind) or any(key.startswith(replica_target("")) for key in self._orders)
+        return self.held(kind) or any(key.startswith(replica_target("")) for key in self._switches)
 
     def is_on_standby(self, replica: str) -> bool:
         """This replica may begin nothing, whoever may."""
-        return replica_target(replica) in self._orders
+        return replica_target(replica) in self._switches
 
     @property
     def on_standby(self) -> bool:
@@ -124,7 +126,7 @@ class ActiveControls:
 
     def may_start(self, kind: str) -> bool:
         """Whether a task of this kind, or another attempt of it, may begin on this replica."""
-        return not self._orders or not (self.on_standby or self.held(kind))
+        return not self._switches or not (self.on_standby or self.held(kind))
 
     def accepts(self, kind: str) -> bool:
         """Whether new tasks of this kind are accepted."""
@@ -132,13 +134,13 @@ class ActiveControls:
 
     def cancelled_by(self, kind: str, wall_s: float, drain_s: float) -> bool:
         """Whether what ran of this kind, on whichever replica, has been cancelled by this time, unless it cannot be."""
-        shared = [*self._orders.get(AGENT, ()), *self._orders.get(kind_target(kind), ())]
+        shared = [*self._switches.get(AGENT, ()), *self._switches.get(kind_target(kind), ())]
         stopped = any(one.mode == "stop" and stamp_wall_s(one.stamp) + drain_s < wall_s for one in shared)
         return stopped or any(one.mode == "halt" for one in shared)
 
     def hold_reason(self, kind: str, replica: str) -> str | None:
         """Why a task of this kind does not begin on that replica; None when it may, by what was ordered."""
-        shared = [*self._orders.get(AGENT, ()), *self._orders.get(kind_target(kind), ())]
+        shared = [*self._switches.get(AGENT, ()), *self._switches.get(kind_target(kind), ())]
         found = [switch for switch in shared if switch.mode in BEGINS_NOT]
-        found += self._orders.get(replica_target(replica), ())
+        found += self._switches.get(replica_target(replica), ())
         return "; ".join(describe(switch) for switch in found) or None

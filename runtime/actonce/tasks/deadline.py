@@ -33,7 +33,8 @@ class AttemptDeadline:
             return
         self._waiting += 1
         if self._waiting == 1:
-            self._left_s, scope.deadline = scope.deadline - anyio.current_time(), math.inf
+            self._left_s = scope.deadline - anyio.current_time()
+            scope.deadline = math.inf
         try:
             yield
         finally:

@@ -1,7 +1,7 @@
 """An owner without a free slot has another replica do the task: it writes the claim in that one's name.
 
 The owner stays the only one who decides, so there is no race: nobody helps himself. A delegate that cannot start the
-task within DELEGATE_PATIENCE_S hands it back, by a claim with a higher epoch in the owner's name.
+task within DELEGATE_TIMEOUT_S hands it back, by a claim with a higher epoch in the owner's name.
 
 A delegate starts only what a member of its present view gave it. A claim that a dead replica wrote may come late, when
 its successor has acted on our promise that we had read everything; such a task is handed to its owner instead.
@@ -16,7 +16,7 @@ from actonce.mesh.membership import Membership
 from actonce.mesh.peers import Peer
 from actonce_crdt import Claim
 
-DELEGATE_PATIENCE_S = 0.5
+DELEGATE_TIMEOUT_S = 0.5
 
 
 def is_delegated_to(me: Member, claim: Claim | None) -> bool:
@@ -31,7 +31,8 @@ def may_start(view: View, claim: Claim) -> bool:
 
 def _free(membership: Membership) -> list[Peer]:
     """The members that could start something at once, by name."""
-    members, me = membership.view.members, membership.me
+    members = membership.view.members
+    me = membership.me
     peers = (membership.peers[name] for name in sorted(membership.peers))
     return [peer for peer in peers if peer.linked and peer.free > 0 and peer.member in members and peer.promises(me)]
 

@@ -73,12 +73,18 @@ class Executor:
         ledger: Ledger,
         guards: Guards,
         poison: Poison,
-        standing: ActiveControls,
+        controls: ActiveControls,
         *,
         barrier: ReplicationBarrier,
     ) -> None:
-        self._world, self._settings, self._agent, self._me, self._ledger = world, settings, agent, me, ledger
-        self._guards, self._poison, self._standing = guards, poison, standing
+        self._world = world
+        self._settings = settings
+        self._agent = agent
+        self._me = me
+        self._ledger = ledger
+        self._guards = guards
+        self._poison = poison
+        self._controls = controls
         self._barrier = barrier
         self.slot_freed: Event[[]] = Event()
         """A worker slot came free."""
@@ -93,7 +99,7 @@ class Executor:
         self._parked: dict[Run, int] = {}
         """Runs that wait for other tasks, or that others wait for: they hold no slot. How many waits of each: the last
         one that is over takes a slot again, or what the others wait for might never get one."""
-        self._line: dict[Run, int] = {}
+        self._long_waits: dict[Run, int] = {}
         """Runs that have waited long for a quota or a sink, and with how many calls: they hold no slot either."""
         self.throttled: set[str] = set()
         """Kinds of which so many are in that line that no more of them begin here: they would only wait, too."""
@@ -107,17 +113,17 @@ class Executor:
     @property
     def free(self) -> int:
         """Slots without a handler."""
-        in_line = sum(run not in self._parked for run in self._line)
-        return max(0, self._settings.slots - len(self.running) + len(self._parked) + in_line)
+        waiting = sum(run not in self._parked for run in self._long_waits)
+        return max(0, self._settings.slots - len(self.running) + len(self._parked) + waiting)
 
-    def has_room(self, kind: str, asking: int = 0) -> bool:
+    def has_room(self, kind: str, awaiting_grant: int = 0) -> bool:
         """Whether a task of this kind may begin beside so many that are asked for. Taking the rights of the dead needs
         no slot: handlers in all of them may wait for these rights."""
-        return kind == RECLAIM or self.free - asking > 0
+        return kind == RECLAIM or self.free - awaiting_grant > 0
 
     def may_begin(self, kind: str) -> bool:
         """Whether a task of this kind that is ours, or another attempt of it, may begin here now."""
-        return self.has_room(kind) and kind not in self.throttled and self._standing.may_start(kind)
+        return self.has_room(kind) and kind not in self.throttled and self._controls.may_start(kind)
 
     @property
     def idle(self) -> bool:
@@ -137,12 +143,14 @@ class Executor:
         spec = self._agent.tasks[state.task.kind]
         verdict = self._verdict(state, spec)
         if verdict is not None:
-            self._write_done(task, epoch, *verdict)
+            how, why = verdict
+            self._write_done(task, epoch, how=how, why=why)
             return
         attempt = state.attempt + 1
         last = state.reopen.attempts if state.reopen else 0
         run = Run(task, spec, state.task.payload, epoch, attempt, self._world.now(), fence)
-        run.last_attempt, run.reopened = last + spec.retries + 1, state.reopen is not None
+        run.last_attempt = last + spec.retries + 1
+        run.reopened = state.reopen is not None
         run.until = self._guards.of(spec.kind).until(run)
         before = self.running.get(task)
         if before is not None:  # it was taken from us, has not ended, and is not heard of any more
@@ -227,27 +235,28 @@ class Executor:
     def begin_long_wait(self, run: Run) -> None:
         """Its handler has waited for a quota or a sink for a while: meanwhile others may have its slot."""
         if self.running.get(run.task) is run:
-            self._line[run] = self._line.get(run, 0) + 1
+            self._long_waits[run] = self._long_waits.get(run, 0) + 1
             self._world.call_later(WAITED_LONG_S, lambda: self._waited_long(run))
             self._count(run.spec.kind)
             self._freed()
 
     def _waited_long(self, run: Run) -> None:
-        if run in self._line and not run.revoked:
+        if run in self._long_waits and not run.revoked:
             self._poison.waiting(run.task)
 
     def end_long_wait(self, run: Run, *, ended: bool = False) -> None:
         """One of its calls waits no longer; nor for a slot, or the rights that it got would wait with it."""
-        waits = self._line.pop(run, 0)
+        waits = self._long_waits.pop(run, 0)
         if waits > 1 and not ended:
-            self._line[run] = waits - 1
+            self._long_waits[run] = waits - 1
         elif waits:
             self._count(run.spec.kind)
 
     def _count(self, kind: str) -> None:
         """As many in line as there are slots are enough. Half of them go on before others of their kind begin: whenever
         some may begin, all that are ready are looked at."""
-        count, slots = sum(run.spec.kind == kind for run in self._line), self._settings.slots
+        count = sum(run.spec.kind == kind for run in self._long_waits)
+        slots = self._settings.slots
         if count >= slots:
             self.throttled.add(kind)
         elif 2 * count <= slots:
@@ -260,7 +269,8 @@ class Executor:
         del self.running[run.task]
         self._parked.pop(run, None)
         self.end_long_wait(run, ended=True)  # a thread that outlives its attempt may still wait
-        superseded, run.revoked = run.revoked, True  # a thread that outlived its attempt must not post any more
+        superseded = run.revoked
+        run.revoked = True  # a thread that outlived its attempt must not post any more
         if not superseded:
             if how.again:
                 (self._left if self.leaving else self._due)[run.task] = run
@@ -353,7 +363,8 @@ class Executor:
 
     def leave(self) -> None:
         """No further attempts here: whoever takes the tasks over will make them."""
-        self.leaving, self._waits_until = True, self._world.now() + WAITS_S
+        self.leaving = True
+        self._waits_until = self._world.now() + WAITS_S
         self._left.update({run.task: run for run in self.revoke_deferred()})
         self.slot_freed.emit()
 
@@ -361,9 +372,11 @@ class Executor:
         """As we leave: what is due, and nobody may begin while our claim of it stands. Each task is named once."""
         if self.leaving:
             self._end_waits()
-        found, now_ms = [], self._world.wall() * 1000
+        found = []
+        now_ms = self._world.wall() * 1000
         for run in list(self._left.values()):
-            state, guard = self._ledger.task(run.task), self._guards.of(run.spec.kind)
+            state = self._ledger.task(run.task)
+            guard = self._guards.of(run.spec.kind)
             if self.has(run.task) or (state.tries is not None and state.tries.retry_at_ms > now_ms):
                 continue  # a call has not ended yet, or the next attempt is later
             del self._left[run.task]
@@ -375,7 +388,8 @@ class Executor:
 
     def _end_waits(self) -> None:
         """If all handlers that are left wait for other tasks, a person, or a sink that wants more time than we have."""
-        now, runs = self._world.now(), self.running.values()
+        now = self._world.now()
+        runs = self.running.values()
         idle = {run for run in runs if run.backoff_until > now + self._settings.drain_s and len(run.doing) == 1}
         if any(run not in idle and (run not in self._parked or run.doing or run.spec.kind == RECLAIM) for run in runs):
             self._waits_until = now + WAITS_S
@@ -385,7 +399,8 @@ class Executor:
 
     def _retry(self, run: Run, error: str) -> None:
         wait_s = self._backoff_s(run.attempt)
-        at_ms, told = int((self._world.wall() + wait_s) * 1000), printable(error[:ERROR_CHARS_MAX])
+        at_ms = int((self._world.wall() + wait_s) * 1000)
+        told = printable(error[:ERROR_CHARS_MAX])
         self._ledger.write(Try(run.task, self._ledger.stamp(), self._me.name, run.epoch, run.attempt, at_ms, told))
         if self.leaving:
             self._left[run.task] = run

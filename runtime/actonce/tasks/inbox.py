@@ -63,10 +63,13 @@ class Inbox:
     """Submissions that wait to be safe, and callers that wait for outcomes."""
 
     def __init__(
-        self, world: World, agent: Agent, ledger: Ledger, membership: Membership, standing: ActiveControls
+        self, world: World, agent: Agent, ledger: Ledger, membership: Membership, controls: ActiveControls
     ) -> None:
-        self._standing = standing
-        self._world, self._agent, self._ledger, self._membership = world, agent, ledger, membership
+        self._controls = controls
+        self._world = world
+        self._agent = agent
+        self._ledger = ledger
+        self._membership = membership
         self._declared = frozenset(agent.tasks)
         self._pending: list[tuple[int, Callable[[], None]]] = []
         self._waiting: dict[str, list[Callable[[Done], None]]] = {}
@@ -105,7 +108,7 @@ class Inbox:
             # Perhaps from a peer, and on its way to our disk: wait for all that is queued there.
             known = Submitted(task, new=False)
             self._world.journal.append([], lambda: self.when_kept(self._ledger.next_clock, lambda: reply(known)))
-        elif not self._standing.accepts(kind):
+        elif not self._controls.accepts(kind):
             raise Draining(f"{kind} takes no new tasks: somebody ordered to drain; submit it after `actonce resume`")
         else:
             clock = self.add(task, kind, payload, terms or Terms())
@@ -125,11 +128,20 @@ class Inbox:
         state = self._ledger.state.tasks.get(task)
         if state is not None and (state.task is not None or state.done is not None):
             return self._ledger.next_clock
-        me, stamp = self._membership.me.name, self._ledger.stamp()
+        me = self._membership.me.name
+        stamp = self._ledger.stamp()
         return self._ledger.write(
             Task(
-                *(task, stamp, me, kind, payload, terms.priority, terms.not_before_ms),
-                *(terms.after, terms.needs_ok, terms.parent),
+                key=task,
+                stamp=stamp,
+                author=me,
+                kind=kind,
+                payload=payload,
+                priority=terms.priority,
+                not_before_ms=terms.not_before_ms,
+                after=terms.after,
+                needs_ok=terms.needs_ok,
+                parent=terms.parent,
             )
         )
 
@@ -187,7 +199,8 @@ class Inbox:
 
     def _safe_clock(self) -> int:
         """Our entries below this clock are on disk here, and read by one live peer where there is one."""
-        client, peers = self._ledger.client_id, self._membership.peers
+        client = self._ledger.client_id
+        peers = self._membership.peers
         live = [member for member in self._membership.view.members if member != self._membership.me]
         read = [peers[member.name].read.get(client, 0) for member in live if member.name in peers]
         return min(self._ledger.durable_clock, max(read)) if read else self._ledger.durable_clock

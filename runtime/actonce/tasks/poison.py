@@ -64,9 +64,13 @@ class Poison:
     def __init__(
         self, now: Callable[[], float], ledger: Ledger, membership: Membership, guards: Guards, *, restarted: bool
     ) -> None:
-        self._now, self._ledger, self._membership, self._guards = now, ledger, membership, guards
+        self._now = now
+        self._ledger = ledger
+        self._membership = membership
+        self._guards = guards
         self._restarted = restarted
-        self._alert_until, self._leaving_since = -math.inf, math.inf
+        self._alert_until = -math.inf
+        self._leaving_since = math.inf
         self._members: frozenset[Member] = frozenset()
         self._left: set[Member] = set()
         self._suspects: set[str] = set()
@@ -79,7 +83,8 @@ class Poison:
         if any(not self._membership.only_silent(member) for member in lost) or self._restarted:
             self._suspects.update(tasks)
             self._alert_until = self._now() + ALERT_S
-        self._members, self._restarted = members, False
+        self._members = members
+        self._restarted = False
 
     def is_suspect(self, task: str) -> bool:
         """Whether its claim must be known to all before its handler starts."""
@@ -112,7 +117,8 @@ class Poison:
 
     def _brought_on(self, claim: Claim) -> bool:
         """Whether an attempt failed, a step was finished, or an effect intended, under this claim."""
-        view, mine = self._ledger.state, (claim.epoch, claim.claimant[0])
+        view = self._ledger.state
+        mine = (claim.epoch, claim.claimant[0])
         found: list[Try | Step | Intent | None] = [self._ledger.task(claim.key).tries, *view.steps_of(claim.key)]
         found += [view.effects[key].intent for key in view.effects_of(claim.key)]
         return any(one is not None and (one.epoch, one.author) == mine for one in found)

@@ -20,7 +20,7 @@ from actonce_crdt import AFTER_MAX, PRIORITY_MAX, Task, TaskState
 
 STALE_MAX = 1_000
 """Entries of the heap that mean nothing any more, beside as many as there are others."""
-LOOK_S_MAX = 60.0
+SCAN_S_MAX = 60.0
 """A task that waits for a time is looked at again at least this often: wall clocks are set."""
 LATEST_S = datetime(9999, 12, 31, tzinfo=UTC).timestamp()
 """Later times cannot be written as a date. Whoever gives milliseconds for seconds means none of them."""
@@ -118,19 +118,20 @@ def failed_before(task: Task, tasks: Mapping[str, TaskState]) -> str | None:
 class Readiness:
     """The tasks of one replica that may begin now, by priority and age; and those that wait, until they need not."""
 
-    def __init__(self, world: World, look: Callable[[list[str]], None]) -> None:
+    def __init__(self, world: World, rescan: Callable[[list[str]], None]) -> None:
         """
         Args:
-            look: these tasks may have to wait no more: look at them again.
+            rescan: these tasks may have to wait no more: look at them again.
         """
-        self._world, self._look = world, look
+        self._world = world
+        self._rescan = rescan
         self._heap: list[Place] = []
         self._ready: dict[str, int] = {}
         self._count = 0
         self._timers: dict[str, Cancel] = {}
         self._far: dict[str, int] = {}
-        """Task -> when it may begin, if that was more than `LOOK_S_MAX` away at the last look at all of these."""
-        self._looks_far = False
+        """Task -> when it may begin, if that was more than `SCAN_S_MAX` away at the last look at all of these."""
+        self._far_scan_scheduled = False
         self._on: dict[str, dict[str, None]] = {}
         """Task -> those that wait for it."""
         self._waiting: dict[str, str] = {}
@@ -176,30 +177,30 @@ class Readiness:
             self._waiting[task] = wait.on
         elif task not in self._timers:
             wait_s = max(0.0, wait.until_ms / 1000 - self._world.wall())
-            if wait_s > LOOK_S_MAX:
+            if wait_s > SCAN_S_MAX:
                 self._far[task] = wait.until_ms
-                self._look_far_later()
+                self._schedule_far_scan()
             else:
                 self._timers[task] = self._world.call_later(wait_s, lambda: self._due(task))
 
-    def _look_far_later(self) -> None:
+    def _schedule_far_scan(self) -> None:
         """One timer for all tasks that are far from due, however many."""
-        if self._far and not self._looks_far:
-            self._looks_far = True
-            self._world.call_later(LOOK_S_MAX, self._look_far)
+        if self._far and not self._far_scan_scheduled:
+            self._far_scan_scheduled = True
+            self._world.call_later(SCAN_S_MAX, self._scan_far)
 
-    def _look_far(self) -> None:
-        near_ms = (self._world.wall() + LOOK_S_MAX) * 1000
+    def _scan_far(self) -> None:
+        near_ms = (self._world.wall() + SCAN_S_MAX) * 1000
         near = [task for task, until_ms in self._far.items() if until_ms <= near_ms]
         for task in near:
             del self._far[task]
-        self._looks_far = False
-        self._look_far_later()
-        self._look(near)
+        self._far_scan_scheduled = False
+        self._schedule_far_scan()
+        self._rescan(near)
 
     def _due(self, task: str) -> None:
         del self._timers[task]
-        self._look([task])
+        self._rescan([task])
 
     def ended(self, task: str) -> None:
         """It has an outcome: look at what waited for it."""
@@ -207,7 +208,7 @@ class Readiness:
         if waiting is not None:
             for one in waiting:
                 self._waiting.pop(one, None)
-            self._look(list(waiting))
+            self._rescan(list(waiting))
 
     def over(self, task: str) -> None:
         """It will never begin: it has an outcome, or was forgotten."""

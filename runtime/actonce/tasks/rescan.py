@@ -15,7 +15,7 @@ from collections.abc import Collection
 
 from actonce.mesh.membership import Membership
 
-LOOK_MAX = 5_000
+SCAN_MAX = 5_000
 """Tasks that one turn looks at: some 40 ms. Nothing is claimed until all have been, and heartbeats go between."""
 
 
@@ -64,15 +64,18 @@ class RescanTracker:
 
     def next_batch(self) -> list[str]:
         """Those to be looked at in this turn."""
-        some, self.remaining = self.remaining[:LOOK_MAX], self.remaining[LOOK_MAX:]
+        some = self.remaining[:SCAN_MAX]
+        self.remaining = self.remaining[SCAN_MAX:]
         return some
 
     def dirty(self, tasks: Collection[str], wall_ms: float) -> list[str]:
         """Those of these open tasks that have to be looked at. Takes work proportional to them, but for when the
         replicas are others, or the time of some task has come: then to all."""
-        replicas, self._version = self._who(), self._membership.version
+        replicas = self._who()
+        self._version = self._membership.version
         if replicas != self._replicas or wall_ms < self._last_ms:
-            self._replicas, self._last_ms = replicas, 0
+            self._replicas = replicas
+            self._last_ms = 0
             self._loose = {task: None for task in tasks if task not in self._waiting}
         if wall_ms >= self._first_ms:
             due = [task for task, until_ms in self._waiting.items() if until_ms <= wall_ms]

@@ -40,7 +40,7 @@ def test_posts_that_wait_are_not_looked_through_for_each_one_more(monkeypatch: p
 
 def test_open_tasks_are_looked_at_some_at_a_time_when_a_replica_is_gone(monkeypatch: pytest.MonkeyPatch) -> None:
     looks, turns = list[str](), list[int]()
-    look, pump = Claims._look, Claims.pump
+    look, pump = Claims._scan, Claims.pump
 
     def counted(self: Claims, task: str, state: TaskState) -> None:
         looks.append(task)
@@ -58,8 +58,8 @@ def test_open_tasks_are_looked_at_some_at_a_time_when_a_replica_is_gone(monkeypa
         for number in range(20):
             lab.put("echo", key=f"k{number}")
         await lab.sure(lab.converged)
-        monkeypatch.setattr(rescan, "LOOK_MAX", 6)
-        monkeypatch.setattr(Claims, "_look", counted)
+        monkeypatch.setattr(rescan, "SCAN_MAX", 6)
+        monkeypatch.setattr(Claims, "_scan", counted)
         monkeypatch.setattr(Claims, "pump", turn)
         lab.kill("b")
         await lab.sure(lambda: len(engine.membership.view.members) == 1 and len(set(looks)) == 20)

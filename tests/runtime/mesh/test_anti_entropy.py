@@ -155,14 +155,14 @@ def test_nobody_counts_on_a_heartbeat_that_adds_to_what_is_unsaid(few: None) -> 
         lab = await lab_of("ab")
         a, b = lab.engine("a"), lab.engine("b")
         side = b.gossip.anti_entropy._side(b.gossip.sessions["a"])
-        side.basis = side.said + 1
+        side.basis = side.last_sent + 1
         b.gossip.beat()
         await lab.sure(lambda: a.membership.peers["b"].summary_pending)
         contact = a.membership.peers["b"].contact
         await lab.until(lambda: False, 0.15)
         assert a.membership.peers["b"].contact == contact
         await lab.sure(lambda: knows(a, "b"))  # it asked
-        assert side.said >= side.basis
+        assert side.last_sent >= side.basis
 
     run(scenario)
 

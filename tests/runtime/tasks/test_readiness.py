@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from tests.runtime.harness import Lab, run
 from tests.runtime.tasks.test_commands import Flaky
 
-from actonce.tasks.readiness import LOOK_S_MAX, STALE_MAX, Readiness, Wait
+from actonce.tasks.readiness import SCAN_S_MAX, STALE_MAX, Readiness, Wait
 
 
 async def made(looked: list[list[str]]) -> tuple[Lab, Readiness]:
@@ -76,15 +76,15 @@ def test_what_is_far_from_due_shares_a_timer_and_is_looked_at_in_time() -> None:
         for task, wait in waits.items():
             ready.hold(task, wait)
         assert not ready._timers
-        assert await lab.until(lambda: len(looked) == 1, LOOK_S_MAX + 1.0)
+        assert await lab.until(lambda: len(looked) == 1, SCAN_S_MAX + 1.0)
         assert looked == [["a", "b"]], "near by now: from here on each has its own"
         for task in looked.pop():
             ready.hold(task, waits[task])
         for task in ("a", "b"):
-            assert await lab.until(lambda: len(looked) == 1, LOOK_S_MAX)
+            assert await lab.until(lambda: len(looked) == 1, SCAN_S_MAX)
             assert looked.pop() == [task]
             assert at[task] - 0.1 <= lab.loop.time() - began <= at[task] + 0.1
-        assert await lab.until(lambda: len(looked) == 1, LOOK_S_MAX)
+        assert await lab.until(lambda: len(looked) == 1, SCAN_S_MAX)
         assert looked.pop() == ["c"]
         assert list(ready._far) == ["d"]
         ready.over("d")
@@ -99,6 +99,6 @@ def test_a_wall_clock_that_is_set_is_noticed() -> None:
         lab, ready = await made(looked)
         ready.hold("t", Wait(until_ms=int((lab.world().wall() + 86_400.0) * 1000)))
         lab.world().wall_offset_s += 86_400.0
-        assert await lab.until(lambda: looked == [["t"]], LOOK_S_MAX + 1.0)
+        assert await lab.until(lambda: looked == [["t"]], SCAN_S_MAX + 1.0)
 
     run(scenario)

@@ -56,7 +56,7 @@ class Effect:
     sink_name: str
     sink: Sink
     body: bytes
-    patience: AttemptDeadline = field(default_factory=AttemptDeadline)
+    deadline: AttemptDeadline = field(default_factory=AttemptDeadline)
     in_doubt: bool = False
     """Whether it may have been done before, by anybody."""
     slot_kept_s: float = SLOT_KEPT_S
@@ -77,9 +77,10 @@ class Effect:
             self.run.doing.discard(self.key)
 
     async def _perform(self) -> Json:
-        services, attempt = self.services, 0
+        services = self.services
+        attempt = 0
         while True:
-            with self.patience.for_others(services.gate, self.run):
+            with self.deadline.for_others(services.gate, self.run):
                 plan: Plan = await services.ask(self._prepare)
             try:
                 match plan:
@@ -91,9 +92,9 @@ class Effect:
                         return None if receipt is None else unpack_value(receipt)
                     case Publish(body, settled):
                         self.in_doubt = settled is not None
-                        if self._line.is_backing_off:
+                        if self._pool.is_backing_off:
                             self._put_off()
-                            await self._left_alone(self._line.wait_for_backoff)
+                            await self._await_backoff(self._pool.wait_for_backoff)
                             continue
                         return await self._publish(body, settled)
                     case Settle():
@@ -105,14 +106,14 @@ class Effect:
                 if self.run.revoked:
                     raise
                 # Out of contact, or short of lease: nothing left. Wait for the gate, and ask again what is known then.
-                with self.patience.waiting():
+                with self.deadline.waiting():
                     await services.wait(lambda reply: services.barrier.when_open(self.run, reply))
             except (SinkRefused, SinkUnknown) as error:
                 attempt += 1
                 await self._pause(error, attempt)
 
     @property
-    def _line(self) -> EndpointPool:
+    def _pool(self) -> EndpointPool:
         return self.services.endpoints.to(self.sink_name, self.sink)
 
     def _prepare(self, reply: Callable[[Plan], None]) -> None:
@@ -123,25 +124,29 @@ class Effect:
         log.warning(
             "effect %s, try %d, sink %s: %s", self.key, attempt, self.sink_name, error.reason, exc_info=error.__cause__
         )
-        settings, asked_s, failure = self.services.settings, 0.0, ""
+        settings = self.services.settings
+        asked_s = 0.0
+        failure = ""
         if isinstance(error, SinkRefused):
             asked_s = error.retry_after_s or 0.0
             failure = f"{self.sink_name} refused effect {self.key!r}: {error.reason}" if error.permanent else ""
         if not failure and attempt >= settings.effect_attempts_max:
             failure = f"effect {self.key!r} failed {attempt} times: {error.reason}"
         if failure:
-            given_up, doubt = self.services.outbox.given_up, self.in_doubt
+            given_up = self.services.outbox.given_up
+            doubt = self.in_doubt
             await self.services.wait(lambda reply: given_up(self.run, self.key, in_doubt=doubt, reply=reply))
             raise EffectFailed(failure) from error
         self._put_off()
         cap_s = min(settings.retry_wait_max_s, settings.retry_wait_s * 2.0**attempt)
         ends = anyio.current_time() + asked_s + await self.services.draw(cap_s)
-        await self._left_alone(lambda: anyio.sleep_until(ends), asked_s)
+        await self._await_backoff(lambda: anyio.sleep_until(ends), asked_s)
 
-    async def _left_alone(self, wait: Callable[[], Awaitable[None]], asked_s: float = 0.0) -> None:
+    async def _await_backoff(self, wait: Callable[[], Awaitable[None]], asked_s: float = 0.0) -> None:
         """Wait for the sink. It may have asked for an hour, or be gone: that is not the time of the handler."""
-        executor, backoff_until = self.services.executor, self.services.world.now() + max(asked_s, self._line.backoff_s)
-        with self.patience.waiting():
+        executor = self.services.executor
+        backoff_until = self.services.world.now() + max(asked_s, self._pool.backoff_s)
+        with self.deadline.waiting():
             with anyio.move_on_after(self.slot_kept_s):
                 return await wait()
             self.slot_kept_s = 0.0
@@ -160,8 +165,11 @@ class Effect:
 
     async def _publish(self, body: bytes, settled: str | None, doubt: Settle | None = None) -> Json:
         """Through the gate and out. `doubt`: what is settled by that."""
-        services, run, key = self.services, self.run, self.key
-        left, effect = False, object()
+        services = self.services
+        run = self.run
+        key = self.key
+        left = False
+        effect = object()
 
         def gate() -> None:
             nonlocal left
@@ -173,7 +181,7 @@ class Effect:
                 services.tell(lambda: services.outbox.leaving(run, key))
 
         try:
-            receipt = await self._line.publish(unpack_value(body), key, run.fence, gate)
+            receipt = await self._pool.publish(unpack_value(body), key, run.fence, gate)
         except (SinkRefused, GateClosed):
             if left:
                 services.tell(lambda: services.outbox.refused(run, key))
@@ -189,7 +197,9 @@ class Effect:
         repeated only then, since many services refuse it only once they have done what came with it first:
         `publish_timeout_s` after whoever tried before had stopped.
         """
-        sink, world, rule = self.sink, self.services.world, self.run.spec.on_doubt
+        sink = self.sink
+        world = self.services.world
+        rule = self.run.spec.on_doubt
         quiet_at = doubt.quiet_from + sink.publish_timeout_s
         if sink.can_lookup:
             asked_at = world.now()
@@ -208,7 +218,7 @@ class Effect:
             def ask(reply: Callable[[None], None]) -> Callable[[], None]:
                 return self.services.doubts.ask(self.run, self.key, reply)
 
-            with self.patience.waiting():
+            with self.deadline.waiting():
                 self.run.doing.discard(self.key)  # it is the turn of a person, who may take days
                 await self.services.ask_unless(ask)
                 self.run.doing.add(self.key)
@@ -219,22 +229,22 @@ class Effect:
 
     async def _look_up(self) -> Json | None:
         """What the sink knows of it, asked once it need not be left alone any more."""
-        await self._left_alone(self._line.wait_for_backoff)
-        return await self._line.lookup(self.key)
+        await self._await_backoff(self._pool.wait_for_backoff)
+        return await self._pool.lookup(self.key)
 
     async def _is_answered(self) -> bool:
         """Whether somebody has answered while it waited for its sink: a person, or a replica that is back."""
         while True:
-            await self._left_alone(self._line.wait_for_backoff)
+            await self._await_backoff(self._pool.wait_for_backoff)
             answered: bool = await self.services.ask(lambda reply: reply(self.services.outbox.is_answered(self.key)))
             if (
-                answered or not self._line.is_backing_off
+                answered or not self._pool.is_backing_off
             ):  # else another effect was sent first, to see whether the sink is back
                 return answered
 
     async def _wait_until(self, time: float) -> None:
         """On our clock; the time limit of the handler stands still meanwhile."""
-        with self.patience.waiting():
+        with self.deadline.waiting():
             await anyio.sleep(max(0.0, time - self.services.world.now()))
 
     def _is_refused_again(self, doubt: Settle, in_s: float = 0.0) -> bool:

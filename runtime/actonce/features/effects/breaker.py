@@ -15,8 +15,8 @@ from dataclasses import dataclass
 
 FAILURES_MAX = 5
 """So many in a row open it."""
-REST_S = 1.0
-REST_S_MAX = 30.0
+BACKOFF_S = 1.0
+BACKOFF_S_MAX = 30.0
 SHY_S = 30.0
 """Longer than most sinks take before an effect that they left in doubt may be sent again: then to another endpoint."""
 
@@ -47,18 +47,24 @@ class Breaker:
 
     def succeeded(self) -> None:
         """The other side answered."""
-        self.failures, self.rests, self.probing, self.why = 0, 0, False, ""
+        self.failures = 0
+        self.rests = 0
+        self.probing = False
+        self.why = ""
         self.backoff_until = self.shy_until = -math.inf
 
     def failed(self, now: float, why: str, asked_s: float = 0.0) -> None:
         """It did not, or asked to be left alone for so long."""
-        self.failures, self.why = self.failures + 1, why
+        self.failures = self.failures + 1
+        self.why = why
         if self.probing or (self.failures >= FAILURES_MAX and now >= self.backoff_until):
-            rest_s = min(REST_S_MAX, REST_S * 2.0 ** min(self.rests, 30))
-            self.backoff_until, self.rests = now + rest_s, self.rests + 1
+            backoff_s = min(BACKOFF_S_MAX, BACKOFF_S * 2.0 ** min(self.rests, 30))
+            self.backoff_until = now + backoff_s
+            self.rests = self.rests + 1
         if self.rests:  # also what began before it opened, and failed only now, may ask for a longer one
             self.backoff_until = max(self.backoff_until, now + asked_s)
-        self.shy_until, self.probing = max(now + SHY_S, self.backoff_until), False
+        self.shy_until = max(now + SHY_S, self.backoff_until)
+        self.probing = False
 
     def left(self) -> None:
         """The request ended without a word about the other side, as when its task was taken over."""

@@ -42,8 +42,12 @@ class Doubts:
     """Questions to people, and their answers, at one replica."""
 
     def __init__(self, name: str, ledger: Ledger, inbox: Inbox, outbox: Outbox, executor: Executor) -> None:
-        self._name, self._ledger, self._inbox, self._outbox, self._executor = name, ledger, inbox, outbox, executor
-        self._asking: list[tuple[Run, str, Callable[[], None]]] = []
+        self._name = name
+        self._ledger = ledger
+        self._inbox = inbox
+        self._outbox = outbox
+        self._executor = executor
+        self._waiters: list[tuple[Run, str, Callable[[], None]]] = []
 
     def ask(self, run: Run, key: str, reply: Callable[[None], None]) -> Callable[[], None]:
         """Reply once somebody knows, and a slot is free; or when the task was taken over.
@@ -52,13 +56,13 @@ class Doubts:
         """
         self._outbox.opened(run, key)
         self._executor.park(run)
-        asking = (run, key, lambda: reply(None))
-        self._asking.append(asking)
+        waiter = (run, key, lambda: reply(None))
+        self._waiters.append(waiter)
         self.changed()
 
         def stop() -> None:
-            if asking in self._asking:
-                self._asking.remove(asking)
+            if waiter in self._waiters:
+                self._waiters.remove(waiter)
                 self._executor.unpark(run, nothing)
 
         return stop
@@ -66,9 +70,9 @@ class Doubts:
     def changed(self) -> None:
         """Entries came, or a task was taken over."""
         effects = self._ledger.state.effects
-        over = [one for one in self._asking if one[0].revoked or not is_open(effects.get(one[1]))]
+        over = [one for one in self._waiters if one[0].revoked or not is_open(effects.get(one[1]))]
         if over:
-            self._asking = [one for one in self._asking if one not in over]
+            self._waiters = [one for one in self._waiters if one not in over]
             for run, _, reply in over:
                 if run.revoked:
                     reply()
@@ -78,7 +82,7 @@ class Doubts:
     def of(self, task: str) -> list[str]:
         """Effects that this task waits for a person with: as it runs here, or else as the entries tell."""
         if self._executor.has(task):
-            return sorted(key for run, key, _ in self._asking if run.task == task)
+            return sorted(key for run, key, _ in self._waiters if run.task == task)
         state = self._ledger.state
         if task not in state.tasks or state.tasks[task].done is not None:
             return []
@@ -95,14 +99,14 @@ class Doubts:
     def _waits(self, effect: EffectState) -> str:
         if effect.receipt is not None or effect.intent is None:
             return ""
-        word = effect.doubt.settled if effect.doubt is not None else None
+        resolution = effect.doubt.settled if effect.doubt is not None else None
         state = self._ledger.state.tasks.get(effect.intent.task)
         over = state is not None and state.done is not None
-        if word == "resend":
+        if resolution == "resend":
             return "retry" if over else "sending"
-        if word == "open":
+        if resolution == "open":
             return "person"
-        return "person" if over and word in SENT else ""
+        return "person" if over and resolution in SENT else ""
 
     def resolve(self, key: str, answer: str, reply: Callable[[str], None]) -> None:
         """A person says: it was posted; send it again, once; or give it up. Replies as `TaskCommands` do, with the
@@ -115,13 +119,15 @@ class Doubts:
         effect = self._ledger.state.effects.get(key)
         if effect is None or effect.intent is None:
             raise NoSuchTask(f"no effect {key!r} is known here: see `actonce doubts list`")
-        waits, task = self._waits(effect), effect.intent.task
+        waits = self._waits(effect)
+        task = effect.intent.task
         if waits != "person" and not (waits and answer != "resend"):
             raise WrongState(f"effect {key!r} is not in doubt: {described(effect)}")
         state = self._ledger.state.tasks.get(task)
         if answer == "resend" and state is not None and state.done is not None and state.done.ok:
             raise WrongState(f"task {task!r} is done: nobody would send its effect {key!r}")
-        known, stamp = effect.doubt, self._ledger.stamp()
+        known = effect.doubt
+        stamp = self._ledger.stamp()
         epoch, count = (known.epoch, known.round) if known is not None else (effect.intent.epoch, 0)
         clock = self._ledger.write(Doubt(key, stamp, self._name, epoch, ANSWERS[answer], count))
         self._inbox.when_kept(clock, lambda: reply(ANSWERS[answer]))
@@ -131,5 +137,5 @@ def described(effect: EffectState) -> str:
     """The state of an effect, for people."""
     if effect.receipt is not None:
         return "posted"
-    word = effect.doubt.settled if effect.doubt is not None else "sending"
-    return {"open": "in doubt", "sending": "under way", "resend": "to be sent again"}.get(word, word)
+    resolution = effect.doubt.settled if effect.doubt is not None else "sending"
+    return {"open": "in doubt", "sending": "under way", "resend": "to be sent again"}.get(resolution, resolution)

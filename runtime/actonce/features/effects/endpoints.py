@@ -31,21 +31,22 @@ class Failover:
     def __init__(self, *sinks: Sink, one_store: bool = False) -> None:
         if not sinks:
             raise ConfigError("Failover() needs at least one sink")
-        self.sinks, self.one_store = sinks, one_store
+        self.sinks = sinks
+        self.one_store = one_store
         windows = [sink.dedupe_window_s for sink in sinks]
         self.dedupe_window_s = min(windows) if one_store or len(sinks) == 1 else 0.0
         self.publish_timeout_s = max(sink.publish_timeout_s for sink in sinks)
         asked = [sink.can_lookup for sink in sinks]
         self.can_lookup = any(asked) if one_store else all(asked)
-        self._line = endpoint_pool(self)
+        self._pool = endpoint_pool(self)
 
     async def publish(self, body: Json, key: str, fence: int, gate: Gate) -> Json:
         """As `Sink.publish`."""
-        return await self._line.publish(body, key, fence, gate)
+        return await self._pool.publish(body, key, fence, gate)
 
     async def lookup(self, key: str) -> Json | None:
         """As `Sink.lookup`."""
-        return await self._line.lookup(key)
+        return await self._pool.lookup(key)
 
     def stamped(self, body: Json, wall_s: float) -> Json:
         """As `Stamping.stamped`: the same for all of them."""
@@ -79,7 +80,8 @@ class EndpointPool:
     """Publishes and looks up through the endpoints of one sink. Over at the hands only."""
 
     def __init__(self, sinks: Iterable[Sink], *, one_store: bool) -> None:
-        self.endpoints, self._one_store = [Endpoint(sink) for sink in sinks], one_store
+        self.endpoints = [Endpoint(sink) for sink in sinks]
+        self._one_store = one_store
         self._moved = anyio.Event()
 
     async def publish(self, body: Json, key: str, fence: int, gate: Gate) -> Json:
@@ -121,7 +123,8 @@ class EndpointPool:
 
     async def _chosen(self, among: Sequence[Endpoint]) -> Endpoint:
         """The first that may be tried; one that failed lately only if no other may."""
-        free, now = await self._free(among), anyio.current_time()
+        free = await self._free(among)
+        now = anyio.current_time()
         chosen = min(free, key=lambda endpoint: endpoint.breaker.shy_until > now)
         chosen.breaker.enter()
         return chosen
@@ -149,20 +152,23 @@ class EndpointPool:
 
     def moved(self) -> None:
         """A breaker changed: whoever waits looks again."""
-        moved, self._moved = self._moved, anyio.Event()
+        moved = self._moved
+        self._moved = anyio.Event()
         moved.set()
 
 
 class _Told:
     """Tells the breaker of an endpoint how a request ended; any strange error becomes SinkUnknown."""
 
-    def __init__(self, line: EndpointPool, endpoint: Endpoint) -> None:
-        self._line, self._endpoint = line, endpoint
+    def __init__(self, pool: EndpointPool, endpoint: Endpoint) -> None:
+        self._pool = pool
+        self._endpoint = endpoint
 
     def __enter__(self) -> None: ...
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        breaker, now = self._endpoint.breaker, anyio.current_time()
+        breaker = self._endpoint.breaker
+        now = anyio.current_time()
         match error:
             case None | SinkRefused(permanent=True):
                 breaker.succeeded()
@@ -174,11 +180,11 @@ class _Told:
                 breaker.left()
             case Exception():  # a sink that breaks its contract may have done anything
                 breaker.failed(now, told(error))
-                self._line.moved()
+                self._pool.moved()
                 raise SinkUnknown(breaker.why) from error
             case _:
                 breaker.left()
-        self._line.moved()
+        self._pool.moved()
 
 
 def _wait_s(endpoint: Endpoint) -> float:
@@ -196,21 +202,21 @@ class EndpointPools:
     """The ways of one replica to all of its sinks. None is ever shared: see `breaker`."""
 
     def __init__(self) -> None:
-        self._lines: dict[str, EndpointPool] = {}
+        self._pools: dict[str, EndpointPool] = {}
 
     def to(self, name: str, sink: Sink) -> EndpointPool:
         """The one way to this sink. Over at the hands."""
-        if name not in self._lines:
-            self._lines[name] = endpoint_pool(sink)
-        return self._lines[name]
+        if name not in self._pools:
+            self._pools[name] = endpoint_pool(sink)
+        return self._pools[name]
 
     def backing_off(self) -> list[str]:
         """For people: which endpoints are left alone, and why. From any thread."""
         return [
             f"sink {name} ({endpoint.label}) is left alone after {endpoint.breaker.failures} failures in a row: "
             f"{endpoint.breaker.why}"
-            for name, line in sorted(self._lines.copy().items())
-            for endpoint in line.endpoints
+            for name, pool in sorted(self._pools.copy().items())
+            for endpoint in pool.endpoints
             if endpoint.breaker.rests
         ]
 
@@ -219,7 +225,7 @@ class EndpointPools:
         return [
             f"sink {name} ({endpoint.label}) refuses for good whatever this replica posts: {reasons[-1]}; mend that, "
             "and then `actonce dead retry --all`"
-            for name, line in sorted(self._lines.copy().items())
-            for endpoint in line.endpoints
+            for name, pool in sorted(self._pools.copy().items())
+            for endpoint in pool.endpoints
             if len(reasons := [*endpoint.rejected.copy().values()]) >= FAILURES_MAX
         ]

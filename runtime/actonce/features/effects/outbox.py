@@ -70,7 +70,7 @@ class Refuse:
 
 Plan = Replay | Publish | Settle | Refuse
 
-_NO_WORD: tuple[int, str | None] = (0, None)
+_NO_RESEND: tuple[int, str | None] = (0, None)
 
 
 class Outbox:
@@ -86,13 +86,17 @@ class Outbox:
         guards: Guards,
         barrier: ReplicationBarrier,
     ) -> None:
-        self._now, self._ledger, self._membership, self._gate, self._guards = now, ledger, membership, gate, guards
+        self._now = now
+        self._ledger = ledger
+        self._membership = membership
+        self._gate = gate
+        self._guards = guards
         self._barrier = barrier
         self._tried: Counter[tuple[str, int]] = Counter()
         """(effect, epoch) -> publishes of this process whose outcome is not known."""
         self._adopted: dict[tuple[str, int], int] = {}
         """(effect, epoch) -> clock of our copy of somebody else's intent."""
-        self._words: dict[tuple[str, int], tuple[int, str | None]] = {}
+        self._resends: dict[tuple[str, int], tuple[int, str | None]] = {}
         """(effect, epoch) that we send again, on a word -> under which fence, and how the doubt ends once done."""
         self._swept = 0
         """How many notes there were left when they were last looked through."""
@@ -100,7 +104,7 @@ class Outbox:
     def prepare(self, run: Run, key: str, sink: str, body: bytes, reply: Callable[[Plan], None]) -> None:
         """What to do about this effect; `reply` comes when it may be done."""
         effect = self._ledger.state.effects.get(key)
-        word = effect.doubt.settled if effect is not None and effect.doubt is not None else None
+        resolution = effect.doubt.settled if effect is not None and effect.doubt is not None else None
         recorded = effect.intent.body if effect is not None and effect.intent is not None else None
         if run.revoked:
             reply(Refuse(GateClosed(f"task {run.task!r} was taken over, or its handler has ended")))
@@ -109,21 +113,21 @@ class Outbox:
             reply(Refuse(KeyReused(f"effect {key!r} is one of task {other!r}: leave slashes out of the keys of posts")))
         elif effect is not None and effect.receipt is not None:
             reply(Replay(effect.receipt.receipt, recorded))
-        elif word in ("skipped", "posted"):
+        elif resolution in ("skipped", "posted"):
             reply(Replay(None, recorded))
         elif effect is None or effect.intent is None:
             self._intend(run, key, sink, body, reply)
         elif effect.intent.sink != sink:  # which cannot say, or refuse, what the other one has done
             meant = f"effect {key!r} was meant for sink {effect.intent.sink!r}, which may have it"
             reply(Refuse(KeyReused(f"{meant}: a post to {sink!r} needs another key")))
-        elif word == "resend" or (word == "refused" and self._is_last_word(run, effect)):
-            self._send_again(run, key, effect, "resent" if word == "resend" else None, reply)
-        elif word == "sending" and self._is_ours(run, effect.doubt) and self._is_unsent(run, key):
-            known = Publish(effect.intent.body, self._words.get((key, run.epoch), _NO_WORD)[1])
+        elif resolution == "resend" or (resolution == "refused" and self._is_refusal_final(run, effect)):
+            self._send_again(run, key, effect, "resent" if resolution == "resend" else None, reply)
+        elif resolution == "sending" and self._is_ours(run, effect.doubt) and self._is_unsent(run, key):
+            known = Publish(effect.intent.body, self._resends.get((key, run.epoch), _NO_RESEND)[1])
             self._release(self._ledger.next_clock, run, known, reply)
         elif not self._is_ours(run, effect.intent):
             self._adopt(run, key, effect.intent, reply)
-        elif word is None and self._tried[key, run.epoch] <= 0 and self._unknown_since(run) is None:
+        elif resolution is None and self._tried[key, run.epoch] <= 0 and self._unknown_since(run) is None:
             # Surely not published so far: refused by the sink, or by the gate.
             self._release(self._ledger.next_clock, run, Publish(effect.intent.body), reply)
         else:
@@ -135,15 +139,16 @@ class Outbox:
 
     def _is_unsent(self, run: Run, key: str) -> bool:
         """Whether what is to be sent again surely was not: by this run, or by whoever had its lock since we said so."""
-        fence, _ = self._words.get((key, run.epoch), _NO_WORD)
+        fence, _ = self._resends.get((key, run.epoch), _NO_RESEND)
         return self._tried[key, run.epoch] <= 0 and (fence == run.fence or self._unknown_since(run) is None)
 
-    def _is_last_word(self, run: Run, effect: EffectState) -> bool:
+    def _is_refusal_final(self, run: Run, effect: EffectState) -> bool:
         """Whether nobody can have sent it since the sink refused it: neither this run nor another side of a cut."""
         assert effect.doubt is not None
         if self._tried[effect.doubt.key, run.epoch] > 0 or self._unknown_since(run) is not None:
             return False
-        since, mine = effect.doubt.epoch, (self._membership.me.name, run.epoch)
+        since = effect.doubt.epoch
+        mine = (self._membership.me.name, run.epoch)
         history = self._ledger.state.history_of_effect(effect.doubt.key)
         intents = [one for one in history if isinstance(one, Intent)]
         return not any(one.epoch > since and (one.author, one.epoch) != mine for one in intents)
@@ -182,7 +187,8 @@ class Outbox:
         assert effect.intent is not None
         if not self._is_ours(run, effect.intent):
             self._copy(run, key, effect.intent)
-        self._tried[key, run.epoch], self._words[key, run.epoch] = 0, (run.fence, settled)
+        self._tried[key, run.epoch] = 0
+        self._resends[key, run.epoch] = (run.fence, settled)
         clock = self._doubt(run, key, "sending", again=1)
         self._release(clock, run, Publish(effect.intent.body, settled), reply)
 
@@ -211,13 +217,13 @@ class Outbox:
         there are twice as many as after the last time, so that it costs little."""
         if self._notes() > max(SWEEP_MIN, 2 * self._swept):
             effects = self._ledger.state.effects
-            for kept in (self._tried, self._adopted, self._words):
+            for kept in (self._tried, self._adopted, self._resends):
                 for name in [name for name in kept if name[0] not in effects]:
                     kept.pop(name)
             self._swept = self._notes()
 
     def _notes(self) -> int:
-        return len(self._tried) + len(self._adopted) + len(self._words)
+        return len(self._tried) + len(self._adopted) + len(self._resends)
 
     def refused(self, run: Run, key: str) -> None:
         """The sink surely did not do what left last. What left before that, and is unknown, stays so."""
@@ -256,8 +262,8 @@ class Outbox:
     def is_answered(self, key: str) -> bool:
         """Whether its receipt is known, or a person, or a rule, has said what is to become of it."""
         effect = self._ledger.state.effects.get(key)
-        word = effect.doubt.settled if effect is not None and effect.doubt is not None else None
-        return word in ("skipped", "posted", "resend") or (effect is not None and effect.receipt is not None)
+        resolution = effect.doubt.settled if effect is not None and effect.doubt is not None else None
+        return resolution in ("skipped", "posted", "resend") or (effect is not None and effect.receipt is not None)
 
     def opened(self, run: Run, key: str) -> None:
         """Neither the sink nor a rule settles it: a person is asked."""
@@ -265,7 +271,7 @@ class Outbox:
             self._doubt(run, key, "open")
 
     def _forget(self, run: Run, key: str) -> None:
-        for kept in (self._tried, self._adopted, self._words):
+        for kept in (self._tried, self._adopted, self._resends):
             kept.pop((key, run.epoch), None)
 
     def _doubt(self, run: Run, key: str, settled: str, again: int = 0) -> int:
@@ -277,7 +283,8 @@ class Outbox:
         if settled == "open" and known is not None and known.settled == "refused":
             again = 1  # the refusal was of one side of a cut only
         count = (known.round if known is not None else 0) + again
-        me, stamp = self._membership.me.name, self._ledger.stamp()
+        me = self._membership.me.name
+        stamp = self._ledger.stamp()
         return self._ledger.write(Doubt(key, stamp, me, run.epoch, settled, count))
 
     def _release(self, clock: int, run: Run, plan: Publish | Settle, reply: Callable[[Plan], None]) -> None:

@@ -43,7 +43,9 @@ class MemoryView:
     def __init__(
         self, memory: Memory, run: Run, wall: Callable[[], float], merges: Mapping[str, Merge] | None = None
     ) -> None:
-        self._memory, self._run, self._wall = memory, run, wall
+        self._memory = memory
+        self._run = run
+        self._wall = wall
         self._merges = tuple((merges or {}).values())
         self._seen: dict[str, Context] = {}
         self._drafts: dict[str, tuple[Version, Draft]] = {}
@@ -129,7 +131,8 @@ class MemoryView:
     def _splice(self, name: str, start: int, stop: int, new: str) -> None:
         if not isinstance(new, str):
             raise MemoryInvalid(f"{new!r} cannot be written into a text: it is no str")
-        before, base = self._draft(name), self._drafts[name][0]
+        before = self._draft(name)
+        base = self._drafts[name][0]
         draft = before.fork()
         draft.splice(start, stop, new)
         rest = [one for one in self._run.writes if not (isinstance(one, Revision) and one.name == name)]
@@ -173,10 +176,10 @@ class MemoryView:
         key = place(shape, check_text("the name", name, NAME_BYTES_MAX), member)
         expires_ms = 0 if ttl is None else min(COUNT_MAX, int((self._wall() + parse_duration_s(ttl)) * 1000))
         seen = () if shape == "l" else self._seen.get(key, self._context(key))
-        there = self._memory.cells.get(key, CellState())
-        if len(there.live) >= VALUES_MAX and seen != there.context():
+        current = self._memory.cells.get(key, CellState())
+        if len(current.live) >= VALUES_MAX and seen != current.context():
             why = "`actonce dead list` shows the merges that failed"
-            raise MemoryFull(f"{name!r} has {len(there.live):,} values in conflict: {why}")
+            raise MemoryFull(f"{name!r} has {len(current.live):,} values in conflict: {why}")
         put = Put(shape, name, member, value, seen, expires_ms)
         with self._lock:
             kept = [one for one in self._run.writes if shape == "l" or not _same(one, put)]
@@ -203,7 +206,8 @@ def _only(values: Sequence[Cell], state: CellState, before: Context) -> Context:
     """What a write replaces that has read the first of these values and none of the others, after what its handler had
     seen `before`: each copy of that value, and what was replaced already (see `merges.seen_by`). Not a copy whose
     author had written another value earlier: what replaces its later write replaces the earlier one, too."""
-    read, seen = values[0].value, dict(state.seen)
+    read = values[0].value
+    seen = dict(state.seen)
     others = {one.author: one.stamp for one in values if one.value != read}  # of each author the oldest: it is last
     copies = [one for one in values if one.value == read and one.stamp < others.get(one.author, math.inf)]
     for author, stamp in (*before, *((one.author, one.stamp) for one in copies)):
@@ -219,15 +223,15 @@ def _same(a: Write, b: Put) -> bool:
 class MemoryCounter:
     """A number: every addition of every replica counts, once."""
 
-    _recall: MemoryView
+    _view: MemoryView
     name: str
 
     @property
     def value(self) -> int:
         """The sum that this replica knows, with what this handler added."""
-        known = self._recall._memory.tallies.get(place("c", self.name), TallyState()).value
+        known = self._view._memory.tallies.get(place("c", self.name), TallyState()).value
         return known + sum(
-            one.plus - one.minus for one in self._recall._run.writes if isinstance(one, Count) and one.name == self.name
+            one.plus - one.minus for one in self._view._run.writes if isinstance(one, Count) and one.name == self.name
         )
 
     def add(self, by: int = 1) -> None:
@@ -238,37 +242,39 @@ class MemoryCounter:
         """
         if type(by) is not int or abs(by) > COUNT_MAX:
             raise MemoryInvalid(f"a counter cannot add {by!r}: it must be a whole number below 2**53")
-        run = self._recall._run
-        plus, minus = max(by, 0), max(-by, 0)
-        with self._recall._lock:
+        run = self._view._run
+        plus = max(by, 0)
+        minus = max(-by, 0)
+        with self._view._lock:
             rest = [one for one in run.writes if not (isinstance(one, Count) and one.name == self.name)]
             for one in run.writes:
                 if isinstance(one, Count) and one.name == self.name:
-                    plus, minus = plus + one.plus, minus + one.minus
-            self._recall._keep([*rest, Count(self.name, plus, minus)])
+                    plus = plus + one.plus
+                    minus = minus + one.minus
+            self._view._keep([*rest, Count(self.name, plus, minus)])
 
 
 @dataclass(frozen=True, slots=True)
 class MemorySet:
     """A set of texts."""
 
-    _recall: MemoryView
+    _view: MemoryView
     name: str
 
     def add(self, member: str) -> None:
         """Put one in."""
-        self._recall._write("s", self.name, check_text("the member", member, MEMBER_BYTES_MAX), pack_memory(True))
+        self._view._write("s", self.name, check_text("the member", member, MEMBER_BYTES_MAX), pack_memory(True))
 
     def discard(self, member: str) -> None:
         """Take one out, if it is known to be in."""
         if member in self:
-            self._recall._write("s", self.name, member, b"")
+            self._view._write("s", self.name, member, b"")
 
     def __contains__(self, member: str) -> bool:
-        return self._recall._read("s", self.name, check_text("the member", member, MEMBER_BYTES_MAX)) is not None
+        return self._view._read("s", self.name, check_text("the member", member, MEMBER_BYTES_MAX)) is not None
 
     def __iter__(self) -> Iterator[str]:
-        return iter([member for member in self._recall._members("s", self.name) if member in self])
+        return iter([member for member in self._view._members("s", self.name) if member in self])
 
     def __len__(self) -> int:
         return len(list(iter(self)))
@@ -278,18 +284,18 @@ class MemorySet:
 class MemoryMap:
     """Values by text."""
 
-    _recall: MemoryView
+    _view: MemoryView
     name: str
 
     def __getitem__(self, field: str) -> Any:
-        found = self._recall._read("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX))
+        found = self._view._read("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX))
         if found is None:
             raise KeyError(field)
         return found[0]
 
     def get(self, field: str, default: object = None) -> Any:
         """The value of a field, or `default`."""
-        found = self._recall._read("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX))
+        found = self._view._read("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX))
         return default if found is None else found[0]
 
     def __setitem__(self, field: str, value: object) -> None:
@@ -297,16 +303,16 @@ class MemoryMap:
 
     def put(self, field: str, value: object, *, ttl: str | float | None = None) -> None:
         """As `MemoryView.put`, for one field."""
-        self._recall._write("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX), pack_memory(value), ttl)
+        self._view._write("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX), pack_memory(value), ttl)
 
     def __delitem__(self, field: str) -> None:
-        self._recall._remove("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX))
+        self._view._remove("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX))
 
     def __contains__(self, field: str) -> bool:
-        return self._recall._read("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX)) is not None
+        return self._view._read("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX)) is not None
 
     def __iter__(self) -> Iterator[str]:
-        return iter([field for field in self._recall._members("m", self.name) if field in self])
+        return iter([field for field in self._view._members("m", self.name) if field in self])
 
     def __len__(self) -> int:
         return len(list(iter(self)))
@@ -316,19 +322,19 @@ class MemoryMap:
 class MemoryList:
     """Values in the order in which they were appended, as their writers' clocks have it."""
 
-    _recall: MemoryView
+    _view: MemoryView
     name: str
 
     def append(self, value: object) -> None:
         """Put one at the end."""
-        self._recall._write("l", self.name, "", pack_memory(value))
+        self._view._write("l", self.name, "", pack_memory(value))
 
     def __iter__(self) -> Iterator[Any]:
-        members = [member for member in self._recall._members("l", self.name) if member]
-        known = [self._recall._read("l", self.name, member) for member in members]
+        members = [member for member in self._view._members("l", self.name) if member]
+        known = [self._view._read("l", self.name, member) for member in members]
         own = [
             unpack_value(one.value)
-            for one in self._recall._run.writes
+            for one in self._view._run.writes
             if isinstance(one, Put) and (one.shape, one.name) == ("l", self.name)
         ]
         return iter([*(found[0] for found in known if found is not None), *own])
@@ -347,11 +353,11 @@ class MemoryText:
     stand one after the other.
     """
 
-    _recall: MemoryView
+    _view: MemoryView
     name: str
 
     def __str__(self) -> str:
-        return self._recall._draft(self.name).text
+        return self._view._draft(self.name).text
 
     def __len__(self) -> int:
         return len(str(self))
@@ -370,7 +376,7 @@ class MemoryText:
 
     def append(self, new: str) -> None:
         """Put `new` to the end."""
-        with self._recall._lock:
+        with self._view._lock:
             size = len(self)
             self.replace(size, size, new)
 
@@ -380,15 +386,15 @@ class MemoryText:
 
     def replace(self, start: int, stop: int, new: str) -> None:
         """Put `new` in the place of what stands from `start` up to, not including, `stop`."""
-        with self._recall._lock:
+        with self._view._lock:
             size = len(self)
             if type(start) is not int or type(stop) is not int or not 0 <= start <= stop <= size:
                 raise MemoryInvalid(f"{self.name!r} has {size} characters: there is no place {start!r} to {stop!r}")
-            self._recall._splice(self.name, start, stop, new)
+            self._view._splice(self.name, start, stop, new)
 
     def set(self, new: str) -> None:
         """Make the text this, by the one edit that does it: what stays the same at both ends stays."""
         if not isinstance(new, str):
             raise MemoryInvalid(f"{new!r} cannot be written into a text: it is no str")
-        with self._recall._lock:
+        with self._view._lock:
             self.replace(*difference(str(self), new))

@@ -15,7 +15,7 @@ from actonce.model.run import Run
 from actonce.model.writes import Put
 from actonce_crdt import Cell, CellState, Json, parse_place, place
 
-LOOK_S = 0.2
+POLL_S = 0.2
 UNKNOWN_S = 10.0
 """How long one attempt waits for a write that the replica which began the merge has read, and this one has not."""
 
@@ -43,7 +43,8 @@ async def resolve(run: Run, *, world: World, memory: Memory, merge: Callable[[Co
         MemoryFull: a limit would be passed.
     """
     dispute = unpack_dispute(run.payload)
-    live, now_ms = CellState((), tuple(await _read(world, memory, dispute))), int(world.wall() * 1000)
+    live = CellState((), tuple(await _read(world, memory, dispute)))
+    now_ms = int(world.wall() * 1000)
     values = live.different(now_ms)
     parsed = parse_place(dispute.place)
     if parsed is None or len(values) < 2:
@@ -69,7 +70,7 @@ async def _read(world: World, memory: Memory, dispute: Dispute) -> list[Cell]:
             return live
         if world.now() >= ends:
             raise MemoryInvalid(f"a part of the conflict did not reach this replica within {UNKNOWN_S:g} s")
-        await anyio.sleep(LOOK_S)
+        await anyio.sleep(POLL_S)
 
 
 def _place(put: Put) -> str:

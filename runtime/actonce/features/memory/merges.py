@@ -35,7 +35,7 @@ SETTLE_S = 0.5
 """From the last write to a place to its merge."""
 BUSY_S = 5.0
 """From the first write to a place to its merge, if more of them keep coming."""
-LOOK_S = 0.1
+SCAN_S = 0.1
 """Between two looks at what waits."""
 
 Write = tuple[str, int]
@@ -93,31 +93,38 @@ def find_dispute(place: str, state: CellState, now_ms: int) -> Dispute | None:
 
 def still_there(dispute: Dispute, state: CellState) -> tuple[list[Cell], bool]:
     """The writes in dispute that nobody has replaced, the newest first; and whether all of them are known here."""
-    named, seen = set(dispute.writes), dict(state.seen)
+    named = set(dispute.writes)
+    seen = dict(state.seen)
     live = [cell for cell in state.live if (cell.author, cell.stamp) in named]
-    there = {(cell.author, cell.stamp) for cell in live}
-    return live, all(one in there or one[1] <= seen.get(one[0], -1) for one in dispute.writes)
+    present = {(cell.author, cell.stamp) for cell in live}
+    return live, all(one in present or one[1] <= seen.get(one[0], -1) for one in dispute.writes)
 
 
 class Merges:
     """The conflicts that wait for their tasks, on one replica."""
 
     def __init__(
-        self, world: World, agent: Agent, ledger: Ledger, membership: Membership, inbox: Inbox, standing: ActiveControls
+        self, world: World, agent: Agent, ledger: Ledger, membership: Membership, inbox: Inbox, controls: ActiveControls
     ) -> None:
-        self._world, self._agent, self._ledger = world, agent, ledger
-        self._membership, self._inbox, self._standing = membership, inbox, standing
+        self._world = world
+        self._agent = agent
+        self._ledger = ledger
+        self._membership = membership
+        self._inbox = inbox
+        self._controls = controls
         self._waiting: dict[str, tuple[float, float]] = {}
         """Places that may be in conflict -> when to look, and when at the latest, if there are more writes."""
         self._open: dict[str, set[str]] = {}
         """Place -> merges of it that have no outcome yet."""
-        self._look_at = -1.0
+        self._scan_at = -1.0
         self._begun = False
 
     def changed(self, keys: Iterable[str]) -> None:
         """Entries of these keys came."""
         if self._agent.merges:
-            cells, tasks, now = self._ledger.state.cells, self._ledger.state.tasks, self._world.now()
+            cells = self._ledger.state.cells
+            tasks = self._ledger.state.tasks
+            now = self._world.now()
             for key in keys:
                 if key in cells:
                     _, latest = self._waiting.get(key, (now, now + BUSY_S))
@@ -145,10 +152,11 @@ class Merges:
 
     def scan(self) -> None:
         """Begin the merges that are ours to begin. The caller has checked that we may act at this moment."""
-        now, state = self._world.now(), self._ledger.state
-        if not self._agent.merges or now < self._look_at:
+        now = self._world.now()
+        state = self._ledger.state
+        if not self._agent.merges or now < self._scan_at:
             return
-        self._look_at = now + LOOK_S
+        self._scan_at = now + SCAN_S
         if not self._begun:  # what the journal held
             self._begun = True
             self.changed([*state.tasks, *(key for key, cell in state.cells.items() if len(cell.live) > 1)])
@@ -158,7 +166,8 @@ class Merges:
 
     def _is_over(self, place: str) -> bool:
         """Whether this place needs no further look: nothing to merge, or its merge is known or was just begun."""
-        state, merge = self._ledger.state, self._merge_of(place)
+        state = self._ledger.state
+        merge = self._merge_of(place)
         dispute = find_dispute(place, state.cells.get(place, CellState()), int(self._world.wall() * 1000))
         if merge is None or dispute is None or self._open.get(place):
             return True
@@ -168,7 +177,7 @@ class Merges:
         able = self._membership.able(merge.kind)
         if owner(task, self._membership.in_play(), able) != self._membership.me:
             return False  # if its owner dies, it may be ours
-        if not self._standing.accepts(merge.kind):
+        if not self._controls.accepts(merge.kind):
             return False
         self._inbox.add(task, merge.kind, dispute.pack(), Terms())
         return True

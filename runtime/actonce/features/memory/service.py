@@ -110,7 +110,10 @@ class Memory:
     """
 
     def __init__(self, *, ledger: Ledger, texts: Texts, name: str, journal: str, wall: Callable[[], float]) -> None:
-        self._ledger, self._name, self._journal, self._wall = ledger, name, journal, wall
+        self._ledger = ledger
+        self._name = name
+        self._journal = journal
+        self._wall = wall
         self.texts = texts
 
     @property
@@ -153,12 +156,13 @@ class Memory:
         """
         if len(writes) > WRITES_MAX:
             raise MemoryFull(f"more than {WRITES_MAX:,} writes at once: let another task do the rest")
-        state, shapes = self._ledger.state, dict[str, str]()
+        state = self._ledger.state
+        shapes = dict[str, str]()
         for name, shape in dict.fromkeys((write.name, _shape(write)) for write in writes):
             plain = set(state.shapes(name)) <= {shape}  # mostly so, and then no place need be looked at
-            there = shapes.setdefault(name, shape if plain else self.shape(name) or shape)
-            if there != shape:
-                raise MemoryInvalid(f"{name!r} is a {SHAPES[there]}: it cannot be used as a {SHAPES[shape]}")
+            current = shapes.setdefault(name, shape if plain else self.shape(name) or shape)
+            if current != shape:
+                raise MemoryInvalid(f"{name!r} is a {SHAPES[current]}: it cannot be used as a {SHAPES[shape]}")
         puts = [write for write in writes if isinstance(write, Put)]
         for put in puts:
             if len(put.seen) > AUTHORS_MAX:
@@ -186,7 +190,8 @@ class Memory:
         grown = 0
         for one in revisions:
             try:
-                size, before = len(one.text.encode()), len(one.base.text.encode())
+                size = len(one.text.encode())
+                before = len(one.base.text.encode())
             except UnicodeEncodeError as error:
                 why = f"it has no UTF-8 form ({error.reason})"
                 raise MemoryInvalid(f"this cannot be written into a text: {why}") from None
@@ -213,8 +218,9 @@ class Memory:
         if isinstance(write, Revision):
             delta = self.texts.edit(write.name, write.base.text, write.base.number, write.pieces)
             key = place("t", write.name, self._name)
-            value, there = pack_value({"added": delta.added, "deleted": delta.taken}), self.cells.get(key, CellState())
-            return Cell(key, there.later(self._name, stamp), self._name, value, there.context(), 0, task)
+            value = pack_value({"added": delta.added, "deleted": delta.taken})
+            current = self.cells.get(key, CellState())
+            return Cell(key, current.later(self._name, stamp), self._name, value, current.context(), 0, task)
         if isinstance(write, Put):
             member = write.member or (f"{stamp:016x}.{self._name}" if write.shape == "l" else "")
             key = place(write.shape, write.name, member)
@@ -224,5 +230,6 @@ class Memory:
         words = self.tallies.get(key, TallyState()).words
         mine = next((word for word in words if (word.author, word.journal) == (self._name, self._journal)), None)
         seq, plus, minus = (mine.seq, mine.plus, mine.minus) if mine is not None else (0, 0, 0)
-        plus, minus = min(plus + write.plus, COUNT_MAX), min(minus + write.minus, COUNT_MAX)
+        plus = min(plus + write.plus, COUNT_MAX)
+        minus = min(minus + write.minus, COUNT_MAX)
         return Tally(key, stamp, self._name, self._journal, seq + 1, plus, minus, task)

@@ -37,7 +37,11 @@ class Spend:
         wall: Callable[[], float],
         tell: Callable[[LimitNotice, str], None],
     ) -> None:
-        self._pool, self._amounts, self._scope, self._wall, self._tell = pool, amounts, scope, wall, tell
+        self._pool = pool
+        self._amounts = amounts
+        self._scope = scope
+        self._wall = wall
+        self._tell = tell
         self._used = amounts
         self._sent = True
         self._refused: bool | None = None
@@ -50,7 +54,8 @@ class Spend:
         Raises:
             ConfigError: no such unit, or no count.
         """
-        spec, used = self._pool.spec, list(self._used)
+        spec = self._pool.spec
+        used = list(self._used)
         for unit, amount in units.items():
             if unit not in spec.units or type(amount) is not int or not 0 <= amount <= COUNT_MAX:
                 known = ", ".join(sorted(spec.units))
@@ -115,7 +120,7 @@ class Spending:
         self,
         services: QuotaServices,
         run: Run,
-        patience: AttemptDeadline,
+        deadline: AttemptDeadline,
         pool: Pool,
         asked: Mapping[str, int],
         *,
@@ -129,16 +134,22 @@ class Spending:
             raise ConfigError(f"priority={priority}: use -{PRIORITY_MAX} to {PRIORITY_MAX}; more is earlier")
         if not scope.isprintable() or len(scope.encode()) > KEY_BYTES_MAX:
             raise ConfigError(f"scope={scope!r}: use printable text of at most {KEY_BYTES_MAX} bytes")
-        self._services, self._run, self._patience, self._pool = services, run, patience, pool
-        self._timeout_s, self._nowait, self._priority = timeout_s, nowait, priority
-        self._scope, self._unsent = scope, unsent
+        self._services = services
+        self._run = run
+        self._deadline = deadline
+        self._pool = pool
+        self._timeout_s = timeout_s
+        self._nowait = nowait
+        self._priority = priority
+        self._scope = scope
+        self._unsent = unsent
         self._amounts = pool.spec.amounts(asked)
         self._spend: Spend | None = None
 
     async def __aenter__(self) -> Spend:
         assert self._spend is None, "a quota is entered once: call ctx.quota again"
         if not self._pool.take(self._amounts, self._scope):
-            with self._patience.waiting():
+            with self._deadline.waiting():
                 await self._wait()
         if self._run.revoked:  # a thread outlives its attempt: whoever has the task now makes this call
             self._pool.give_back(self._amounts)
@@ -153,7 +164,9 @@ class Spending:
         self._spend._end(error, self._unsent)
 
     async def _wait(self) -> None:
-        pool, name, began = self._pool, self._pool.spec.name, self._services.world.now()
+        pool = self._pool
+        name = self._pool.spec.name
+        began = self._services.world.now()
         why = pool.reason(self._amounts, self._scope)
         ends = math.inf if self._timeout_s is None else began + self._timeout_s
         parks = began + SLOT_KEPT_S
@@ -196,7 +209,8 @@ class SyncSpending:
     """The `with` of `SyncContext.quota`: waits, and counts, over at the hands."""
 
     def __init__(self, spending: Spending, run: RunAsync) -> None:
-        self._spending, self._run = spending, run
+        self._spending = spending
+        self._run = run
 
     def __enter__(self) -> Spend:
         spend: Spend = self._run(self._spending.__aenter__)

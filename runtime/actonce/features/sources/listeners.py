@@ -119,7 +119,9 @@ class Listeners:
     def __init__(
         self, services: SourceServices, replica: str, sources: Mapping[str, Source], note: Callable[[str], None]
     ) -> None:
-        self._services, self._replica, self._note = services, replica, note
+        self._services = services
+        self._replica = replica
+        self._note = note
         self._listeners = [_Listener(source) for _, source in sorted(sources.items())]
         self._began = self._stopped = False
 
@@ -159,7 +161,8 @@ class Listeners:
 
     def _start(self, listener: _Listener) -> None:
         world = self._services.world
-        listener.began_at, listener.again_at = world.now(), None
+        listener.began_at = world.now()
+        listener.again_at = None
         run = partial(run_listener, self._services, self._replica, listener.source, partial(self._ended, listener))
         listener.handle = world.runner.start(run)
 
@@ -171,7 +174,8 @@ class Listeners:
             return
         if self._is_well(listener):
             listener.failures = 0
-        listener.failures, listener.error = listener.failures + 1, how
+        listener.failures = listener.failures + 1
+        listener.error = how
         if listener.failures == 1:
             self._note(f"source {listener.source.name} failed: {how}")
         world = self._services.world

@@ -68,10 +68,16 @@ class Polls:
         inbox: Inbox,
         barrier: ReplicationBarrier,
         executor: Executor,
-        standing: ActiveControls,
+        controls: ActiveControls,
     ) -> None:
-        self._world, self._agent, self._ledger, self._membership = world, agent, ledger, membership
-        self._inbox, self._barrier, self._executor, self._standing = inbox, barrier, executor, standing
+        self._world = world
+        self._agent = agent
+        self._ledger = ledger
+        self._membership = membership
+        self._inbox = inbox
+        self._barrier = barrier
+        self._executor = executor
+        self._controls = controls
         self._orders = TaskCommands(ledger, membership, inbox)
         self._resting: list[tuple[Run, Poll, Callable[[Cursor | None], None]]] = []
         """Runs that wait for an order to be lifted."""
@@ -123,8 +129,8 @@ class Polls:
 
     def _rests(self, poll: Poll) -> bool:
         """By order: what is drained takes in nothing new, and a call is to begin as any task is."""
-        taken = self._standing.accepts(poll.task) and self._standing.accepts(poll.kind)
-        return not taken or not self._standing.may_start(poll.task)
+        taken = self._controls.accepts(poll.task) and self._controls.accepts(poll.kind)
+        return not taken or not self._controls.may_start(poll.task)
 
     def take(self, run: Run, poll: Poll, batch: Batch, reply: Callable[[bool], None]) -> None:
         """Take the items in, then move the cursor; reply whether it moved."""
@@ -147,7 +153,8 @@ class Polls:
             reply(False)  # where the other side of a partition had read further, that is where we go on
             return
         number = known.number + 1 if known is not None else 1
-        me, stamp = self._membership.me.name, self._ledger.stamp()
+        me = self._membership.me.name
+        stamp = self._ledger.stamp()
         self._ledger.write(Cursor(poll.name, stamp, me, run.epoch, number, batch.cursor))
         reply(True)
 
@@ -167,7 +174,8 @@ class Polls:
         """For `status`: by name, who polls, how far, and how many calls in a row failed here."""
         rows: dict[str, Any] = {}
         for name, poll in sorted(self._agent.polls.items()):
-            state, known = self._ledger.state.tasks.get(poll.task), self._ledger.state.cursors.get(name)
+            state = self._ledger.state.tasks.get(poll.task)
+            known = self._ledger.state.cursors.get(name)
             claim = state.standing if state is not None and state.done is None else None
             rows[name] = {
                 "poller": claim.claimant[0] if claim is not None else None,

@@ -70,11 +70,16 @@ class Scheduler:
         ledger: Ledger,
         membership: Membership,
         inbox: Inbox,
-        standing: ActiveControls,
+        controls: ActiveControls,
         note: Callable[[str], None],
     ) -> None:
-        self._standing, self._specs = standing, agent.tasks
-        self._world, self._ledger, self._membership, self._inbox, self._note = world, ledger, membership, inbox, note
+        self._controls = controls
+        self._specs = agent.tasks
+        self._world = world
+        self._ledger = ledger
+        self._membership = membership
+        self._inbox = inbox
+        self._note = note
         keep = {"skip": 0, "once": 1, "all": BACKFILL_MAX}
         self._all = [
             _Progress(schedule, missed=deque(maxlen=keep[schedule.missed]))
@@ -87,7 +92,7 @@ class Scheduler:
             wall = mesh_wall(self._world, self._membership)
             for progress in self._all:
                 kind = progress.schedule.kind
-                if self._standing.accepts(kind) and not self._standing.held(kind):  # else its slots are missed
+                if self._controls.accepts(kind) and not self._controls.held(kind):  # else its slots are missed
                     self._look(progress, wall)
 
     def _look(self, progress: _Progress, wall: float) -> None:
@@ -101,7 +106,8 @@ class Scheduler:
                 self._write_mark(progress, int(wall) if mark is None else max(mark.slot, int(wall - MISSED_AFTER_S)))
             return
         if progress.cursor < mark.slot:
-            progress.cursor, progress.ahead = mark.slot, None
+            progress.cursor = mark.slot
+            progress.ahead = None
         # What was settled while we slept may be forgotten by now, and would look as if nobody had begun it.
         del progress.open[: bisect(progress.open, mark.slot)]
         progress.unknown = [slot for slot in progress.unknown if slot > mark.slot]
@@ -126,7 +132,8 @@ class Scheduler:
             slot = progress.next_slot
             if slot > wall:
                 break
-            progress.cursor, progress.next_slot = slot, next(progress.ahead)
+            progress.cursor = slot
+            progress.next_slot = next(progress.ahead)
             if wall - slot > MISSED_AFTER_S and progress.schedule.task(slot) not in tasks:
                 progress.missed.append(slot)
             else:
@@ -143,7 +150,8 @@ class Scheduler:
 
     def _overlap(self, progress: _Progress, slot: int) -> tuple[Overlap, int | None]:
         """The rule for this slot, and an earlier one that is not over: the last, if it is to queue."""
-        schedule, overlap = progress.schedule, progress.schedule.overlap
+        schedule = progress.schedule
+        overlap = progress.schedule.overlap
         if overlap == "skip" and schedule.missed == "all" and slot <= progress.made_up_to:
             overlap = "queue"  # they all come at once: the first would be the only one
         # One that runs for months is the first of them, and all others were skipped: so it is found at once.
@@ -151,11 +159,13 @@ class Scheduler:
         return overlap, next((one for one in found if one < slot and not self._is_over(progress, one)), None)
 
     def _begin(self, schedule: Schedule, slot: int, overlap: Overlap, busy: int | None) -> None:
-        task, payload = schedule.task(slot), pack_value({"slot": slot_text(slot)})
+        task = schedule.task(slot)
+        payload = pack_value({"slot": slot_text(slot)})
         after = (schedule.task(busy),) if busy and overlap == "queue" else ()
         self._inbox.add(task, schedule.kind, payload, Terms(after=after, needs_ok=False))
         if busy and overlap == "skip":
-            me, stamp = self._membership.me.name, self._ledger.stamp()
+            me = self._membership.me.name
+            stamp = self._ledger.stamp()
             self._ledger.write(Done(task, stamp, me, 0, True, NOTHING, "skipped"))
 
     def _is_over(self, progress: _Progress, slot: int) -> bool:
@@ -177,13 +187,15 @@ class Scheduler:
 
     def _write_mark(self, progress: _Progress, slot: int) -> None:
         progress.marked_at = self._world.now()
-        schedule, me = progress.schedule, self._membership.me.name
+        schedule = progress.schedule
+        me = self._membership.me.name
         self._ledger.write(Mark(schedule.name, self._ledger.stamp(), me, slot, schedule.rhythm.describe()))
 
 
 def mesh_wall(world: World, membership: Membership) -> float:
     """Unix seconds: the median of our clock and those of the members that we hear from; of an even number the lower."""
-    now, clocks = world.now(), [world.wall()]
+    now = world.now()
+    clocks = [world.wall()]
     for member in membership.view.members:
         peer = membership.peers.get(member.name)
         if peer is not None and peer.member == member and peer.linked and peer.wall_s > 0:

@@ -43,7 +43,7 @@ class StepRunner:
 
     services: StepServices
     run: Run
-    patience: AttemptDeadline
+    deadline: AttemptDeadline
     _main: object = None
     """The asyncio task, or the thread, that runs the handler itself."""
     _before: str = NOTHING_BEFORE
@@ -89,7 +89,7 @@ class StepRunner:
             GateClosed: another replica has the task.
         """
         services = self.services
-        with self.patience.for_others(services.gate, self.run):
+        with self.deadline.for_others(services.gate, self.run):
             plan: Plan = await services.ask(lambda reply: services.steps.begin(self.run, label, before, reply))
         self._check()
         match plan:
@@ -100,7 +100,7 @@ class StepRunner:
                 return plan
             case Begin():
                 while not services.gate.is_open(self.run):  # it may have closed on the way from the engine to here
-                    with self.patience.waiting():
+                    with self.deadline.waiting():
                         await services.wait(lambda reply: services.barrier.when_open(self.run, reply))
                     self._check()
                 services.watch("step begun", self.run, label)
@@ -118,14 +118,15 @@ class StepRunner:
         """
         if _here() != self._main:
             return fingerprint(BESIDE, name)
-        before, self._before = self._before, fingerprint(self._before, name)
+        before = self._before
+        self._before = fingerprint(self._before, name)
         return before
 
     async def remember(self, label: str, before: str, value: Json) -> Json:
         """Returns the value as a later attempt would get it, once it is remembered."""
         self.services.watch("step ran", self.run, label)
         packed = pack_payload(f"the result of step {label!r}", value)
-        with self.patience.for_others(self.services.gate, self.run):
+        with self.deadline.for_others(self.services.gate, self.run):
             await self.services.wait(lambda reply: self.services.steps.finish(self.run, label, before, packed, reply))
         self._check()
         self.services.watch("step finished", self.run, label)

@@ -69,7 +69,9 @@ class Steps:
     """Steps of the runs of this replica."""
 
     def __init__(self, ledger: Ledger, membership: Membership, barrier: ReplicationBarrier) -> None:
-        self._ledger, self._membership, self._barrier = ledger, membership, barrier
+        self._ledger = ledger
+        self._membership = membership
+        self._barrier = barrier
         self._memories: dict[str, _Memory] = {}
 
     def begin(self, run: Run, name: str, before: str, reply: Callable[[Plan], None]) -> None:
@@ -82,7 +84,7 @@ class Steps:
             raise GateClosed(f"task {run.task!r} was taken over: step {name!r} does not begin")
         memory = self._memories.get(run.task)
         if memory is None or memory.run is not run:
-            memory = self._memories[run.task] = self._recall(run)
+            memory = self._memories[run.task] = self._load(run)
         if memory.is_read:
             self._decide(run, memory, name, before, reply)
         else:
@@ -131,22 +133,26 @@ class Steps:
         if memory is not None and memory.run is run:
             del self._memories[run.task]
 
-    def _recall(self, run: Run) -> _Memory:
+    def _load(self, run: Run) -> _Memory:
         mine = (run.epoch, self._membership.me.name)
         every = self._ledger.state.steps_of(run.task)
         own = [step for step in every if (step.epoch, step.author) == mine]
         steps = lineage(every, mine)
-        base, base_number = NO_BASE, 0
+        base = NO_BASE
+        base_number = 0
         if own:
             first = min(own, key=lambda step: step.number)
-            base, base_number = (first.base_epoch, first.base_author), first.base_number
+            base = (first.base_epoch, first.base_author)
+            base_number = first.base_number
         elif steps:
-            base, base_number = (steps[-1].epoch, steps[-1].author), steps[-1].number
+            base = (steps[-1].epoch, steps[-1].author)
+            base_number = steps[-1].number
         number = max((step.number for step in own), default=0)
         return _Memory(run, {step.name: step for step in steps}, base, base_number, number, is_read=not steps)
 
     def _record(self, memory: _Memory, name: str, before: str, result: bytes) -> Step:
-        run, me = memory.run, self._membership.me.name
+        run = memory.run
+        me = self._membership.me.name
         memory.number += 1
         step = Step(
             step_key(run.task, (run.epoch, me), memory.number),

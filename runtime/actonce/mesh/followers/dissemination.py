@@ -73,7 +73,13 @@ class Dissemination:
         self.views = Overlay(Contact(self.me.name, about.address, not self.follow), self._pulse_s, world.rng.random)
         self.tree = Broadcast(root=not self.follow)
         self.transfer = StateTransfer(
-            *(world, settings, ledger), send=self._send_on, refuse=self._refuse, arrived=self._arrived, note=note
+            world=world,
+            settings=settings,
+            ledger=ledger,
+            send=self._send_on,
+            refuse=self._refuse,
+            arrived=self._arrived,
+            note=note,
         )
         self.text_sync = TextSync(world, settings, ledger, gossip.text_sync.texts, self.transfer)
         self.anti_entropy = AntiEntropy(world, settings, ledger, self.transfer)

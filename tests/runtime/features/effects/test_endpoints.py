@@ -14,7 +14,7 @@ from tests.runtime.harness import run
 from tests.runtime.sinks.test_http_sink import opened
 
 from actonce.core.errors import ConfigError, GateClosed, SinkError, SinkRefused, SinkUnknown
-from actonce.features.effects.breaker import FAILURES_MAX, REST_S, REST_S_MAX, SHY_S, Breaker
+from actonce.features.effects.breaker import BACKOFF_S, BACKOFF_S_MAX, FAILURES_MAX, SHY_S, Breaker
 from actonce.features.effects.endpoints import EndpointPool, EndpointPools, Failover, endpoint_pool
 from actonce.lab.sim.cluster import simulate
 from actonce_crdt import Json
@@ -48,7 +48,7 @@ def test_a_breaker_opens_after_failures_in_a_row_and_rests_longer_each_time() ->
         breaker.enter()
         assert breaker.wait_s(now) == math.inf, "one probe at a time"
         breaker.failed(now, "busy")
-    assert rests == [REST_S * 2.0**n for n in range(5)] + [REST_S_MAX] * 3
+    assert rests == [BACKOFF_S * 2.0**n for n in range(5)] + [BACKOFF_S_MAX] * 3
     breaker.succeeded()
     assert breaker.wait_s(now) == 0.0
 
@@ -57,7 +57,7 @@ def test_requests_that_fail_together_are_one_reason_to_rest() -> None:
     breaker = Breaker()
     for _ in range(2 * FAILURES_MAX):
         breaker.failed(0.0, "busy")
-    assert breaker.wait_s(0.0) == REST_S
+    assert breaker.wait_s(0.0) == BACKOFF_S
     breaker.failed(0.5, "busy", 5.0)
     assert breaker.wait_s(0.5) == 5.0
 
@@ -84,7 +84,7 @@ def test_what_waits_at_an_open_breaker_goes_on_one_by_one_until_a_probe_succeeds
 
     ends, took_s, sent = simulate(scenario)
     assert ends == ["SinkRefused"] * 2 + ["ok"] * 4
-    assert (took_s, sent) == (REST_S * (1 + 2 + 4), FAILURES_MAX + 6)
+    assert (took_s, sent) == (BACKOFF_S * (1 + 2 + 4), FAILURES_MAX + 6)
 
 
 def test_a_closed_gate_and_a_refusal_for_good_say_nothing_bad_about_the_sink() -> None:

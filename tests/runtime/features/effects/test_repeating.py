@@ -12,7 +12,7 @@ from tests.runtime.harness import run
 
 from actonce.core.errors import SinkRefused, SinkUnknown
 from actonce.features.effects.api import CLOCK_ERROR_S
-from actonce.features.effects.breaker import FAILURES_MAX, REST_S
+from actonce.features.effects.breaker import BACKOFF_S, FAILURES_MAX
 from actonce.guards.guard import Available
 from actonce_crdt import Doubt, Intent, pack_value
 
@@ -96,7 +96,7 @@ def test_a_person_is_believed_also_while_another_effect_is_sent_first() -> None:
         engine = await lab.form()
         ledger, breaker = engine.ledger, engine.services.endpoints.to("room", room).endpoints[0].breaker
         for _ in range(FAILURES_MAX):
-            breaker.failed(lab.loop.time() - 2 * REST_S, "away")
+            breaker.failed(lab.loop.time() - 2 * BACKOFF_S, "away")
         for task in tasks:
             ledger.write(Intent(f"{task}/#1", ledger.stamp(), "gone", task, 3, "room", pack_value("x")))
             ledger.write(Doubt(f"{task}/#1", ledger.stamp(), "gone", 3, "open"))
