@@ -131,7 +131,7 @@ def test_a_seed_repeats() -> None:
 
 def not_in_the_journal(patch: Patch) -> None:
     """The entries of an edit reach the disk, the edit itself does not: here, nor where it comes to."""
-    patch.setattr(Texts, "_beside", lambda self, update: self._fresh.clear() or [])
+    patch.setattr(Texts, "rows_for_update", lambda self, update: self._fresh.clear() or [])
 
     def integrate(self: Texts, update: bytes, text: bytes) -> None:
         delta = self.document.parse(text)
