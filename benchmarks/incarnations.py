@@ -43,8 +43,15 @@ ENTRIES_A_RUN = 4
 TIMEOUT_S = 60.0
 FIGURES = ("handshake_bytes", "sync_ms", "sync_cpu_ms", "start_ms", "rss_mb")
 HEADS = (
-    *("process runs", "client ids", "handshake, bytes", "sync, ms", "CPU ms", "start, ms"),
-    *("document, bytes", "state vector, bytes", "memory of both, MB"),
+    "process runs",
+    "client ids",
+    "handshake, bytes",
+    "sync, ms",
+    "CPU ms",
+    "start, ms",
+    "document, bytes",
+    "state vector, bytes",
+    "memory of both, MB",
 )
 
 

@@ -64,8 +64,12 @@ def speed(options: Options) -> list[str]:
         waits = [spread(found, f"start_{part}_ms", 2) for part in ("p50", "p99")]
         rows.append((_versioned(rival), *figures, *waits, rival.settings))
     heads = (
-        *("", "tasks/s, enqueue while draining", "CPU s per 1,000 tasks, all processes"),
-        *("submit to start at 50/s, p50 ms", "p99 ms", "settings"),
+        "",
+        "tasks/s, enqueue while draining",
+        "CPU s per 1,000 tasks, all processes",
+        "submit to start at 50/s, p50 ms",
+        "p99 ms",
+        "settings",
     )
     return [_repeat("python -m benchmarks --only speed", where), "", *table(heads, rows)]
 
@@ -172,8 +176,13 @@ def convergence(options: Options) -> list[str]:
             wire = f"{row['idle_bytes_per_s_per_link']:,}", f"{row['bytes_per_task']:,} ({row['facts_per_task']:,})"
             rows.append((f"{row['replicas']}, {sort}", f"{row['missing_entries']:,}", heal, limit, *wire, _counts(row)))
     heads = (
-        *("replicas", "entries missing on a side", "heal to equal digests, p50 / p99 ms", "limit ms (heal / limit)"),
-        *("a link, idle, bytes/s", "a task, bytes to each other replica (its facts)", "lost, doubled (allowed)"),
+        "replicas",
+        "entries missing on a side",
+        "heal to equal digests, p50 / p99 ms",
+        "limit ms (heal / limit)",
+        "a link, idle, bytes/s",
+        "a task, bytes to each other replica (its facts)",
+        "lost, doubled (allowed)",
     )
     commands = "; ".join(f"actonce bench {' '.join(command)}" for command, _ in shapes)
     return [_repeat(commands, where), "", *table(heads, rows), *picture]
@@ -189,12 +198,22 @@ def growth(options: Options) -> list[str]:
     plot, picture = _picture(options, GROWTH_PLOT, "document, journal and memory by tasks done")
     found = _actonce(options, *command, *plot)
     heads = (
-        *("tasks done", "document, KB", "journal, KB", "tasks remembered", "memory of three replicas, MB"),
-        *("one key a task: document, KB", "its memory, three documents, MB"),
+        "tasks done",
+        "document, KB",
+        "journal, KB",
+        "tasks remembered",
+        "memory of three replicas, MB",
+        "one key a task: document, KB",
+        "its memory, three documents, MB",
     )
     units = (
-        *(("tasks", 1), ("document_bytes", 1e3), ("journal_bytes", 1e3), ("remembered", 1), ("rss_bytes", 1e6)),
-        *(("naive_bytes", 1e3), ("naive_rss_bytes", 1e6)),
+        ("tasks", 1),
+        ("document_bytes", 1e3),
+        ("journal_bytes", 1e3),
+        ("remembered", 1),
+        ("rss_bytes", 1e6),
+        ("naive_bytes", 1e3),
+        ("naive_rss_bytes", 1e6),
     )
     shown = found["rows"][:: -max(1, len(found["rows"]) // GROWTH_ROWS)][::-1]
     rows = [[f"{row[name] / unit:,.{int(unit == 1e6)}f}" for name, unit in units] for row in shown]

@@ -126,7 +126,11 @@ async def measure(limit: int, per: float, seconds: float, over: float, *, limite
         for number, name in enumerate(REPLICAS):
             start = Start(name, str(Path(folder) / name), listens[number], listens[:number], limit, per, limited, work)
             child = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-m", "benchmarks.quota", "--replica", json.dumps(asdict(start))),
+                sys.executable,
+                "-m",
+                "benchmarks.quota",
+                "--replica",
+                json.dumps(asdict(start)),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
             )
@@ -253,10 +257,13 @@ def main() -> None:
     if options.acquire:
         figures = {"": asyncio.run(acquire())}
     else:
-        run = (options.limit, options.per, options.seconds, options.over)
         figures = {
-            "with the quota": asyncio.run(measure(*run, limited=True)),
-            "without": asyncio.run(measure(*run, limited=False)),
+            "with the quota": asyncio.run(
+                measure(limit=options.limit, per=options.per, seconds=options.seconds, over=options.over, limited=True)
+            ),
+            "without": asyncio.run(
+                measure(limit=options.limit, per=options.per, seconds=options.seconds, over=options.over, limited=False)
+            ),
         }
     for what, found in figures.items():
         print(json.dumps({"run": what, **found}) if options.json else f"{what}\n" + lines(found))

@@ -8,8 +8,8 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from actonce.lab.bench.crew import Hand
 from actonce.lab.bench.figures import rank
+from actonce.lab.bench.pool import WorkerProcess
 from actonce.lab.bench.speed import spreads
 from benchmarks.rivals.catalog import Rival
 from benchmarks.rivals.record import BEGAN, ENDED, Record
@@ -45,7 +45,7 @@ async def _flood(stage: Stage, run: int, seconds: float) -> dict[str, float]:
     before, cpu = stage.ended(), await asyncio.to_thread(stage.cpu_s)
     firsts = [(run * len(stage.producers) + number) * RUN_NUMBERS for number in range(len(stage.producers))]
     orders = zip(stage.producers, firsts, strict=True)
-    told = await asyncio.gather(*(one.tell("flood", seconds=seconds, first=first) for one, first in orders))
+    told = await asyncio.gather(*(one.send("flood", seconds=seconds, first=first) for one, first in orders))
     tasks = sum(one["tasks"] for one in told)
     await stage.until_ended(before + tasks, DRAIN_LIMIT_S)
     cpu = await asyncio.to_thread(stage.cpu_s) - cpu
@@ -63,7 +63,7 @@ def throughput(records: Sequence[Record], since_ns: int, tasks: int) -> dict[str
 
 async def _trickle(stage: Stage, run: int, tasks: int, rate: float) -> dict[str, float]:
     first, before = 500_000_000 + run * 1_000_000, stage.ended()
-    handed = await stage.producers[0].tell("trickle", tasks=tasks, rate=rate, first=first)
+    handed = await stage.producers[0].send("trickle", tasks=tasks, rate=rate, first=first)
     await stage.until_ended(before + tasks, DRAIN_LIMIT_S)
     waits = start_waits(stage.reader.read(), {first + number: at_ns for number, at_ns in enumerate(handed)})
     return {"start_p50_ms": rank(waits, 0.5) * 1000, "start_p99_ms": rank(waits, 0.99) * 1000}
@@ -88,7 +88,7 @@ async def measure_takeover(rival: Rival, *, fast: bool, limit_s: float) -> dict[
     """
     async with Stage(rival, fast=fast, producers=1) as stage:
         since = time.monotonic_ns()
-        await stage.producers[-1].tell("submit", number=KILLED_TASK, seconds=LONG_TASK_S)
+        await stage.producers[-1].send("submit", number=KILLED_TASK, seconds=LONG_TASK_S)
         began = await stage.until_began(KILLED_TASK, since, DRAIN_LIMIT_S)
         if began is None:
             return {"takeover_s": None, "limit_s": limit_s, "fast": fast}
@@ -106,8 +106,8 @@ async def measure_takeover(rival: Rival, *, fast: bool, limit_s: float) -> dict[
     return {"takeover_s": took_s, "limit_s": limit_s, "fast": fast}
 
 
-async def keep_busy(producer: Hand) -> None:
+async def keep_busy(producer: WorkerProcess) -> None:
     """Submit short tasks, until cancelled."""
     for number in itertools.count(TRAFFIC_NUMBER):
-        await producer.tell("submit", number=number, seconds=0.0)
+        await producer.send("submit", number=number, seconds=0.0)
         await asyncio.sleep(TRAFFIC_EVERY_S)

@@ -16,7 +16,7 @@ from types import TracebackType
 from typing import Self
 
 from actonce.core.errors import ActonceError
-from actonce.lab.bench.crew import Hand
+from actonce.lab.bench.pool import WorkerProcess
 from benchmarks.rivals.catalog import Rival
 from benchmarks.rivals.record import BEGAN, ENDED, Reader, Record
 from benchmarks.rivals.servers import Failed, Missing, Server, cpu_s, free_port, kill_tree, start_apart
@@ -48,7 +48,7 @@ class Stage:
         self.server: Server | None = None
         self._workers: list[subprocess.Popen[bytes]] = []
         self._count = producers if rival.command is not None else WORKERS
-        self.producers: list[Hand] = []
+        self.producers: list[WorkerProcess] = []
         self._warmed = WARM_NUMBER
 
     async def __aenter__(self) -> Self:
@@ -85,7 +85,7 @@ class Stage:
         for number in range(self._count):
             environment = {**self._environment(number), "RIVAL_PORTS": ports}
             said = self.folder / f"producer{number}.log"
-            self.producers.append(Hand(f"{self.rival.key} {number}", command, environment, said))
+            self.producers.append(WorkerProcess(f"{self.rival.key} {number}", command, environment, said))
 
     def _environment(self, worker: int) -> dict[str, str]:
         return {
@@ -108,7 +108,7 @@ class Stage:
             if time.monotonic() > deadline:
                 raise Failed(f"{self.rival.name} does not get going within {WARM_LIMIT_S:g} s; see {self.folder}")
             for _ in range(WARM_BATCH):
-                await self.producers[0].tell("submit", number=self._warmed, seconds=0.05)
+                await self.producers[0].send("submit", number=self._warmed, seconds=0.05)
                 self._warmed += 1
             await asyncio.sleep(0.3)
         await self.until_ended(self._warmed - WARM_NUMBER, WARM_LIMIT_S)

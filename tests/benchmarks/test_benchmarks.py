@@ -11,7 +11,7 @@ from benchmarks.parts import PARTS, NotMeasured, Options
 from benchmarks.rivals.catalog import RIVALS
 from benchmarks.tables import conditions, insert, spread, table
 
-from actonce.lab.bench.growth import Weight, judge
+from actonce.lab.bench.growth import Footprint, summarize
 from actonce.lab.bench.healing import Healed, summary
 from actonce.lab.bench.naive import Size
 from benchmarks import __main__ as command
@@ -86,8 +86,8 @@ def found_by(command: Sequence[str]) -> list[dict[str, Any]]:
             row = {"replicas": 3, **summary([Healed(**ones)])}
             return [{**row, "sweep": [row, row]}]
         case "growth":
-            weights = [Weight(n, 10, 10, 1, 1, 10, n / 10) for n in range(1, 9)]
-            return [asdict(judge(weights, [Size(n, n, n) for n in range(1, 9)]))]
+            weights = [Footprint(n, 10, 10, 1, 1, 10, n / 10) for n in range(1, 9)]
+            return [asdict(summarize(weights, [Size(n, n, n) for n in range(1, 9)]))]
         case _:
             return [{"run": "with", "taken": 5}, {"run": "without", "taken": 9}]
 

@@ -13,7 +13,7 @@ from typing import Any
 from tests.lab.namespaces import Node
 from tests.lab.wire import Wire
 
-from actonce.lab.bench.diary import Reader
+from actonce.lab.bench.event_log import Reader
 from actonce.lab.bench.rig import until_whole
 from actonce.lab.demo.feed import Feed, as_json
 from actonce.lab.demo.mesh import Replica

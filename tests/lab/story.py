@@ -12,10 +12,10 @@ from urllib.parse import quote
 from tests.lab.stage import Stage
 from tests.lab.verdict import GUARDS, Cut, Guard, judge, posts_of
 
-from actonce.lab.bench.diary import BEGAN, elsewhere, under_way
+from actonce.lab.bench.event_log import BEGAN, elsewhere, under_way
 from actonce.lab.bench.load import Endless
 from actonce.lab.bench.rig import busy, converge, statuses, until_whole
-from actonce.lab.demo.mesh import LOOK_S
+from actonce.lab.demo.mesh import POLL_INTERVAL_S
 from actonce.lab.demo.relay import Relay
 from actonce.tasks.inbox import task_id
 
@@ -94,7 +94,7 @@ class Story:
         deadline = time.monotonic() + ROSTER_LIMIT_S
         while any(len(facts["roster"]["voters"]) < len(self.stage.replicas) for facts in await statuses(self.stage)):
             assert time.monotonic() < deadline, f"not all are voters within {ROSTER_LIMIT_S:g} s"
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     def _say(self, sentence: str) -> None:
         print(f"lab: {sentence}", flush=True)
@@ -116,7 +116,7 @@ class Story:
         limits = {task: MAJORITY_LIMIT_S if task.startswith("decide/") else TAKEOVER_LIMIT_S for task in orphans}
         began: dict[str, float] = {}
         while not set(orphans) <= set(began) and time.monotonic() < at + max(limits.values()):
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             began = elsewhere([line for line in stage.diary.read() if line.at >= at], BEGAN, pid)
         waits = [began[task] - at for task in orphans if task in began]
         self.facts.setdefault("kill_takeover_s", []).extend(round(wait_s, 3) for wait_s in waits)
@@ -173,7 +173,7 @@ class Story:
             if said_s is None and minority == ["c"]:
                 said_s = time.monotonic() - at
             self.violations += [f"{name} holds itself to be the minority" for name in minority if name != "c"]
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
         stop(load)
         stage.wire.heal()
         healed = time.monotonic()
@@ -182,7 +182,7 @@ class Story:
         if said_s is None or said_s > MINORITY_LIMIT_S:
             self.violations.append(f"the minority said so after {said_s} s, not within {MINORITY_LIMIT_S:g} s")
         while len({facts["document"]["digest"] for facts in await statuses(stage)}) > 1:
-            await asyncio.sleep(LOOK_S / 2)
+            await asyncio.sleep(POLL_INTERVAL_S / 2)
             if time.monotonic() > healed + 10 * DIGESTS_LIMIT_S:
                 break
         equal_s = time.monotonic() - healed

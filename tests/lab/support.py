@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from actonce.lab.bench.diary import Reader
+from actonce.lab.bench.event_log import Reader
 from actonce.lab.bench.load import Endless
 from actonce.lab.bench.rig import until_whole
 from actonce.lab.demo.mesh import Mesh

@@ -14,7 +14,7 @@ import pytest
 from tests.lab.support import WAIT_S, Loaded, loaded, until
 
 from actonce.core.settings import LAN
-from actonce.lab.bench.diary import BEGAN, ENDED, PASSED, REFUSED, Line, under_way
+from actonce.lab.bench.event_log import BEGAN, ENDED, PASSED, REFUSED, Line, under_way
 from actonce.lab.bench.rig import converge, statuses, until_whole
 from actonce.lab.demo.mesh import Replica
 from actonce.lab.demo.report import count_posts

@@ -161,12 +161,12 @@ class ScarceRun(Run):
     def _finished(self) -> bool:
         return super()._finished() or (self.wiped and self.cluster.loop.time() - self.healed_at > WIPED_S)
 
-    async def _carry_out(self, fault: Fault) -> None:
+    async def _inject(self, fault: Fault) -> None:
         name = type(fault).__name__
         engines = self.cluster.live()
         self.counts[name] += 1
         self.counts[f"{name} while calls waited"] += any(e.quotas.pools["llm"].waiting for e in engines)
-        await super()._carry_out(fault)
+        await super()._inject(fault)
         if isinstance(fault, Leave | Partition):
             self.counts[f"{name} ended"] += 1
 

@@ -60,7 +60,7 @@ def test_tasks_that_fail_are_counted_by_kind(capsys: pytest.CaptureFixture[str])
 def test_where_a_plain_handler_holds_up_everything_is_said(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    said, tell = Event(), plain.tell
+    said, tell = Event(), plain.report_stall
 
     def telling(thread: Thread) -> None:
         tell(thread)
@@ -69,7 +69,7 @@ def test_where_a_plain_handler_holds_up_everything_is_said(
     async def scenario() -> bool:
         return bool(await plain.hand_over(lambda run_async: said.wait(10)))
 
-    monkeypatch.setattr(plain, "STILL_S", 0.0)
-    monkeypatch.setattr(plain, "tell", telling)
+    monkeypatch.setattr(plain, "STALL_S", 0.0)
+    monkeypatch.setattr(plain, "report_stall", telling)
     assert simulate(scenario)
     assert "the simulation has stood still" in capsys.readouterr().err

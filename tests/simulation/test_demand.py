@@ -16,7 +16,7 @@ from actonce.core.errors import GateClosed, QuotaTimeout
 from actonce.engine.services import HandlerServices
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.disk import Disk
-from actonce.lab.sim.limit_checkers import Watch, conserved, over
+from actonce.lab.sim.limit_checkers import PermitMonitor, conserved, over
 from actonce.lab.sim.provider import Uses, over_window
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
@@ -62,7 +62,7 @@ async def lab_of(limit: int, per: str | float, names: str = "abc", seed: int = 1
     lab = Lab(agent, names, SETTINGS, seed)
     lab.feed.provider.delay_s = LATENCY_S
     await lab.form()
-    lab.loop.create_task(Watch(lab).run()).add_done_callback(lambda task: None)
+    lab.loop.create_task(PermitMonitor(lab).run()).add_done_callback(lambda task: None)
     await anyio.sleep(2.0)
     return lab, spec.resources[0]
 

@@ -17,7 +17,7 @@ from actonce.engine.status import quotas as quota_report
 from actonce.engine.status import reporting
 from actonce.features.quotas.demand import Need
 from actonce.features.quotas.transfers import _usable
-from actonce.lab.sim.limit_checkers import Watch, over, rights_return
+from actonce.lab.sim.limit_checkers import PermitMonitor, over, permits_return
 from actonce.lab.sim.run import run_seed
 from actonce.model.agent import Agent
 from actonce_crdt import QuotaState
@@ -45,7 +45,7 @@ async def lab_of(names: str = "abc") -> Lab:
     await lab.form()
     await lab.sure(lambda: all(engine.electorate.votes for engine in lab.live()))
     await lab.sure(lambda: all(held(lab, name) == LIMIT // len(names) for name in names))
-    lab.loop.create_task(Watch(lab).run()).add_done_callback(lambda task: None)
+    lab.loop.create_task(PermitMonitor(lab).run()).add_done_callback(lambda task: None)
     return lab
 
 
@@ -271,7 +271,7 @@ def split_and_healed() -> list[str]:
         resource = lab.engine("a").quotas.slots["llm/requests"].account.resource
         uses = [(call.at, 1) for call in sorted(lab.feed.provider.calls, key=lambda call: call.at)]
         assert lab.engine("a").quotas.leases.session("llm", "e/journal-e") == 2
-        return [*over(resource, uses), *lab.failures, *rights_return(lab)]
+        return [*over(resource, uses), *lab.failures, *permits_return(lab)]
 
     return run(scenario)
 

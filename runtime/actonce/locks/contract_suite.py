@@ -1,13 +1,13 @@
-"""The contract, as tests that every lock service must pass. Also for adapters of third parties:
+"""Contract tests that every lock service must pass, including third-party adapters:
 
     class TestMine(LockContract):
         @pytest.fixture
         def bench(self) -> Iterator[LockBench]:
             yield MyBench()
 
-A `LockBench` runs a service and does to it what a test needs. Each test runs as a coroutine in a fresh event loop,
-which the bench makes, so that a simulated service runs in virtual time. pytest is imported here and nowhere else in the
-package.
+A `LockBench` runs a service and injects the faults that a test needs. Each test runs as a coroutine in a fresh event
+loop that the bench creates, so a simulated service can run in virtual time. Only this module and the sink contract
+import pytest.
 """
 
 from __future__ import annotations
@@ -29,31 +29,31 @@ START_S = 30.0
 
 
 class LockBench(Protocol):
-    """One lock service, fresh and running, with storage that outlives it."""
+    """A fresh, running lock service, with storage that survives a restart."""
 
     def run(self, test: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """In a fresh event loop, real or virtual."""
+        """Run `test` in a fresh event loop, real or virtual."""
         ...
 
     def client(self) -> LockService:
-        """As another process reaches it."""
+        """Return a new client for the service, as another process would have."""
         ...
 
     def stop(self) -> None:
-        """kill -9."""
+        """Kill the service, as with kill -9."""
         ...
 
     def start(self) -> None:
-        """Again, on the same storage and address. It may need a while to answer."""
+        """Restart the service on the same storage and address. It may take a while to answer."""
         ...
 
     def hang(self) -> None:
-        """Accepts, and never answers."""
+        """Make the service accept connections and never answer."""
         ...
 
 
 class LockContract:
-    """Subclass it as `Test...` and give it a fixture `bench`."""
+    """The lock service contract tests. Subclass it as `Test...` and provide a `bench` fixture."""
 
     @pytest.fixture
     def bench(self) -> LockBench:
@@ -109,7 +109,8 @@ class LockContract:
     def test_of_many_writers_one_wins(self, bench: LockBench) -> None:
         async def test() -> None:
             async with _Client(bench) as one, _Client(bench) as other:
-                revision, won = 0, list[bytes]()
+                revision = 0
+                won = list[bytes]()
 
                 async def write(client: LockService, name: bytes, expected: int) -> None:
                     try:
@@ -209,7 +210,7 @@ async def put_until(client: LockService, key: str, value: bytes, expected: int) 
 
 
 class _Client:
-    """Closes it."""
+    """Provides a client and closes it at the end."""
 
     def __init__(self, bench: LockBench) -> None:
         self._client = bench.client()

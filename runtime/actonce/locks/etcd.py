@@ -1,7 +1,7 @@
 """etcd (3.4 or later) as lock service, by its JSON gateway: registers are keys, their revision is `mod_revision`.
 
-`/v3/kv/txn` compares the revision and writes in one step; reads are linearizable, which is etcd's default. A key
-hangs on an etcd lease of `RETENTION_S`, so that old ones go away; that lease decides nothing else. etcd's own history
+`/v3/kv/txn` compares the revision and writes in one step; reads are linearizable, which is etcd's default. A key is
+attached to an etcd lease of `RETENTION_S`, so that old keys expire; that lease decides nothing else. etcd's history
 grows with each write until it is compacted: run it with `--auto-compaction-retention=1h`.
 
 See https://etcd.io/docs/v3.4/dev-guide/api_grpc_gateway/.
@@ -25,10 +25,10 @@ from actonce.core.lock_service import (
     LockUnreachable,
     Register,
 )
-from actonce.locks.reasons import told
+from actonce.locks.reasons import describe_cause
 
 RETENTION_LEASE_RENEWED_S = 3_600.0
-"""How long new keys are hung on one etcd lease before the next one is asked for."""
+"""How long new keys are attached to one etcd lease before the next one is requested."""
 
 LEASE_NOT_FOUND = "requested lease not found"
 UNREACHABLE = {408, 429, 500, 502, 503, 504}
@@ -50,7 +50,7 @@ class EtcdLocks:
 
     async def get(self, key: str) -> Register | None:
         """As `LockService`."""
-        answer = await self._within({"key": self._key(key)}, "kv/range")
+        answer = await self._request_with_timeout({"key": self._key(key)}, "kv/range")
         for pair in answer.get("kvs", []):
             return Register(base64.b64decode(pair.get("value", "")), int(pair["mod_revision"]))
         return None
@@ -60,34 +60,35 @@ class EtcdLocks:
         name = self._key(key)
         compare = {"key": name, "target": "MOD", "result": "EQUAL", "mod_revision": str(expected)}
         write = {"key": name, "value": base64.b64encode(value).decode()}
-        answer = await self._within({"compare": [compare], "success": [{"request_put": write}]}, "kv/txn")
+        answer = await self._request_with_timeout({"compare": [compare], "success": [{"request_put": write}]}, "kv/txn")
         if not answer.get("succeeded"):
             raise LockConflict(key)
         return int(answer["header"]["revision"])
 
     async def aclose(self) -> None:
         """As `LockService`."""
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             await client.aclose()
 
     def _key(self, key: str) -> str:
         return base64.b64encode(f"{self._address.folder}/{key}".encode()).decode()
 
-    async def _within(self, request: dict[str, Any], path: str) -> dict[str, Any]:
+    async def _request_with_timeout(self, request: dict[str, Any], path: str) -> dict[str, Any]:
         """An answer in time. After a failure the next request begins at the next host."""
         urls = self._urls
         try:
             with anyio.fail_after(REQUEST_S):
                 if "success" in request:
-                    await self._hang(request)
+                    await self._attach_lease(request)
                 try:
                     return await self._ask(path, request)
                 except LockRefused as error:
                     if LEASE_NOT_FOUND not in str(error):
                         raise
                     self._lease_until = 0.0
-                    await self._hang(request)
+                    await self._attach_lease(request)
                     return await self._ask(path, request)
         except (TimeoutError, LockUnreachable) as error:
             if self._urls is urls:  # else one that failed beside us has moved on already
@@ -96,12 +97,13 @@ class EtcdLocks:
                 raise LockUnreachable(f"no answer within {REQUEST_S:g} s") from None
             raise
 
-    async def _hang(self, request: dict[str, Any]) -> None:
-        """On an etcd lease, so that the key goes away when nobody writes it for long."""
+    async def _attach_lease(self, request: dict[str, Any]) -> None:
+        """Attach the write to an etcd lease, so that the key expires if it is not written for a long time."""
         now = anyio.current_time()
         if now >= self._lease_until:
             granted = await self._ask("lease/grant", {"TTL": str(int(RETENTION_S + RETENTION_LEASE_RENEWED_S))})
-            self._lease, self._lease_until = granted["ID"], now + RETENTION_LEASE_RENEWED_S
+            self._lease = granted["ID"]
+            self._lease_until = now + RETENTION_LEASE_RENEWED_S
         request["success"][0]["request_put"]["lease"] = self._lease
 
     async def _ask(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
@@ -111,9 +113,9 @@ class EtcdLocks:
             try:
                 return await self._post(f"{url}/v3/{path}", request)
             except httpx.ConnectError as error:
-                failure = LockUnreachable(told(error))
+                failure = LockUnreachable(describe_cause(error))
             except (httpx.HTTPError, OSError) as error:
-                raise LockUnreachable(told(error)) from None
+                raise LockUnreachable(describe_cause(error)) from None
         raise failure
 
     async def _post(self, url: str, request: dict[str, Any], *, again: bool = True) -> dict[str, Any]:

@@ -32,7 +32,7 @@ from actonce.core.lock_service import (
     LockUnreachable,
     Register,
 )
-from actonce.locks.reasons import told
+from actonce.locks.reasons import describe_cause
 
 NO_JETSTREAM = "JetStream does not answer: it is still starting, or it is off (nats-server -js)"
 WRONG_LAST_SEQUENCE = (10071, 10164)
@@ -41,8 +41,11 @@ while another write of the same key is on its way to them."""
 
 
 class _Client(Client):
-    """Says nothing without TLS where the URL asks for it. By itself it leaves that to the server, and tells one that
-    does not ask, or whoever answers in its place, the password as plain text."""
+    """A NATS client that refuses to continue without TLS if the URL asks for it.
+
+    The stock client leaves that to the server, and sends the password in plain text to a server, or an impostor, that
+    does not require TLS.
+    """
 
     def _connect_command(self) -> bytes:
         server = self._current_server
@@ -56,7 +59,8 @@ class NatsLocks:
 
     def __init__(self, address: LockAddress) -> None:
         self.where = address.where
-        self._address, self._hosts = address, address.hosts
+        self._address = address
+        self._hosts = address.hosts
         self._stream = f"KV_{address.folder}"
         self._nats: Client | None = None
         self._jetstream: JetStreamContext | None = None
@@ -64,7 +68,7 @@ class NatsLocks:
 
     async def get(self, key: str) -> Register | None:
         """As `LockService`."""
-        async with self._asking() as jetstream:
+        async with self._connection() as jetstream:
             try:
                 found = await jetstream.get_last_msg(self._stream, self._subject(key), direct=False)
             except NotFoundError as error:
@@ -75,7 +79,7 @@ class NatsLocks:
 
     async def put(self, key: str, value: bytes, expected: int) -> int:
         """As `LockService`."""
-        async with self._asking() as jetstream:
+        async with self._connection() as jetstream:
             try:
                 headers = {"Nats-Expected-Last-Subject-Sequence": str(expected)}
                 written = await jetstream.publish(self._subject(key), value, stream=self._stream, headers=headers)
@@ -93,7 +97,7 @@ class NatsLocks:
         return f"$KV.{self._address.folder}.{key}"
 
     @asynccontextmanager
-    async def _asking(self) -> AsyncIterator[JetStreamContext]:
+    async def _connection(self) -> AsyncIterator[JetStreamContext]:
         """A connection for one request. After a failure other than a conflict the next request makes a new one."""
         hosts = self._hosts
         try:
@@ -103,17 +107,17 @@ class NatsLocks:
             raise
         except TimeoutError:
             said = self._nats.last_error if self._nats is not None else None  # as that its user lacks a permission
-            await self._move_on(hosts)
+            await self._rotate_hosts(hosts)
             raise LockUnreachable(f"no answer within {REQUEST_S:g} s{f' ({said})' if said else ''}") from None
         except APIError as error:
-            await self._move_on(hosts)
+            await self._rotate_hosts(hosts)
             if error.code is None:  # nobody but the client said so
                 raise LockUnreachable(NO_JETSTREAM) from None
             reason = f"{error.description or error} (code {error.err_code or error.code})"
             raise (LockUnreachable if error.code == 503 else LockRefused)(reason) from None
         except (nats.errors.Error, OSError) as error:
-            await self._move_on(hosts)
-            raise _judged(error) from None
+            await self._rotate_hosts(hosts)
+            raise _to_lock_error(error) from None
 
     async def _connected(self) -> JetStreamContext:
         async with self._connecting:
@@ -157,7 +161,8 @@ class NatsLocks:
         raise [*failures, *refusals][-1]
 
     def _credentials(self) -> dict[str, str]:
-        user, password = self._address.user, self._address.password
+        user = self._address.user
+        password = self._address.password
         if user and not password:
             return {"token": user}
         return {"user": user, "password": password} if user else {}
@@ -190,14 +195,16 @@ class NatsLocks:
         )
         return (await jetstream.stream_info(self._stream)).config
 
-    async def _move_on(self, hosts: tuple[str, ...]) -> None:
+    async def _rotate_hosts(self, hosts: tuple[str, ...]) -> None:
         """A request failed that began with these hosts: the next one connects to the second of them first."""
         if self._hosts is hosts:  # else one that failed beside it has moved on already
             self._hosts = (*hosts[1:], hosts[0])
             await self._drop()
 
     async def _drop(self) -> None:
-        client, self._nats, self._jetstream = self._nats, None, None
+        client = self._nats
+        self._nats = None
+        self._jetstream = None
         if client is not None:
             await _close(client)
 
@@ -211,9 +218,9 @@ def _is_refusal(error: Exception) -> bool:
     return "authorization" in str(error).lower() or "authentication" in str(error).lower()
 
 
-def _judged(error: Exception) -> LockUnreachable | LockRefused:
+def _to_lock_error(error: Exception) -> LockUnreachable | LockRefused:
     if isinstance(error, nats.errors.NoRespondersError) or "NoStreamResponse" in str(error):
         return LockUnreachable(NO_JETSTREAM)
     if _is_refusal(error):
         return LockRefused("it wants other credentials: put them before the @ of the URL, or into ACTONCE_LOCK_USER")
-    return LockUnreachable(told(error))
+    return LockUnreachable(describe_cause(error))

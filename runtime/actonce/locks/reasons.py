@@ -1,4 +1,4 @@
-"""Why a service could not be reached, in a few words."""
+"""Short descriptions of connection errors."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import ssl
 _ERRNO = re.compile(r"\[Errno (-?\d+)\]")
 
 
-def told(error: BaseException) -> str:
-    """`connection refused` of any exception that stands for it, however deep."""
+def describe_cause(error: BaseException) -> str:
+    """Describe an error by the OS error anywhere in its chain of causes, such as `connection refused`."""
     cause: BaseException | None = error
     while cause is not None:
         if isinstance(cause, ssl.SSLError):

@@ -11,7 +11,7 @@ from tests.runtime.channels.scripted import WAIT_S, Answer, Asked, http, scripte
 from tests.runtime.sinks.test_http_sink import closed, opened
 
 from actonce.channels.matrix.homeserver import SENT_BYTES_MAX
-from actonce.channels.matrix.sink import AT_ONCE, KEY_FIELD, SHARED_WINDOW_S, transaction_id
+from actonce.channels.matrix.sink import CONCURRENCY_MAX, KEY_FIELD, SHARED_WINDOW_S, transaction_id
 from actonce.core.errors import ConfigError, GateClosed, SinkError, SinkRefused, SinkUnknown
 from actonce.matrix import MatrixSink, answer
 from actonce.sinks.http import RETRY_AFTER_S_MAX
@@ -237,7 +237,7 @@ async def test_no_more_than_a_few_requests_are_under_way() -> None:
 
     def silent(one: Asked) -> Answer:
         asked.append(one)
-        if len(asked) == AT_ONCE:
+        if len(asked) == CONCURRENCY_MAX:
             full.set()
         return None
 
@@ -250,12 +250,12 @@ async def test_no_more_than_a_few_requests_are_under_way() -> None:
         using_sink(server.url, timeout_s=SHORT_S) as sink,
         anyio.create_task_group() as group,
     ):
-        for number in range(2 * AT_ONCE):
+        for number in range(2 * CONCURRENCY_MAX):
             group.start_soon(publish, sink, number)
         with anyio.fail_after(WAIT_S):
             await full.wait()
-        assert len(set(gates)) == AT_ONCE
-    assert len(asked) == len(set(gates)) == 2 * AT_ONCE
+        assert len(set(gates)) == CONCURRENCY_MAX
+    assert len(asked) == len(set(gates)) == 2 * CONCURRENCY_MAX
 
 
 async def test_what_a_sink_declares() -> None:

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from actonce.lab.bench.diary import BEGAN, ENDED, Reader, Writer, elsewhere, under_way
+from actonce.lab.bench.event_log import BEGAN, ENDED, Reader, Writer, elsewhere, under_way
 from actonce.lab.bench.figures import Figures, Sample, by_deaths, spread
 
 ROOT = Path(__file__).resolve().parents[3]

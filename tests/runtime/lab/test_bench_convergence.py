@@ -77,7 +77,7 @@ def lose_what_was_held(monkeypatch: pytest.MonkeyPatch) -> None:
     def forget(trial: convergence.Trial, source: str, target: str) -> None:
         network = trial.cluster.network
         network.held.pop((source, target), None)
-        network.hosts[source].links[target]._under_way.clear()
+        network.hosts[source].links[target]._in_flight.clear()
         trial.cluster.uncut(source, target)
 
     monkeypatch.setattr(convergence.Trial, "_release", forget)

@@ -9,8 +9,8 @@ import pytest
 from actonce.cli.bench_speed import latency_rows
 from actonce.cli.main import commands
 from actonce.lab.bench import partition
-from actonce.lab.bench.crew import WorkerFailed
 from actonce.lab.bench.partition import Real, equal_from, run_real
+from actonce.lab.bench.pool import WorkerFailed
 from actonce.lab.bench.speed import heard_waits, percentiles, spreads
 
 

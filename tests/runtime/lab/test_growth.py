@@ -10,8 +10,8 @@ import pytest
 
 from actonce.cli import bench_growth
 from actonce.lab.bench import growth
-from actonce.lab.bench.growth import Weight, judge, line, run_growth
-from actonce.lab.bench.lasting import count_posts, heaviest
+from actonce.lab.bench.growth import Footprint, line, run_growth, summarize
+from actonce.lab.bench.lasting import count_posts, largest_footprint
 from actonce.lab.bench.naive import Naive, Size, measure_naive
 from actonce.lab.bench.plot import plot_growth
 
@@ -49,8 +49,8 @@ def test_the_slope_of_a_line_and_its_error() -> None:
 def test_slopes_are_of_the_second_half_and_sizes_its_largest() -> None:
     done = range(100, 900, 100)
     memory = [1, 2, 3, 4, 10, 12, 14, 16]
-    weights = [Weight(n, 900 - n, n, 1, 1, rss * 100, n / 100) for n, rss in zip(done, memory, strict=True)]
-    found = judge(weights, [Size(n, 3 * n, 5 * n) for n in done])
+    weights = [Footprint(n, 900 - n, n, 1, 1, rss * 100, n / 100) for n, rss in zip(done, memory, strict=True)]
+    found = summarize(weights, [Size(n, 3 * n, 5 * n) for n in done])
     assert (found.document_bytes, found.journal_bytes) == (400, 800)
     assert (found.rss_slope_bytes_per_task, found.rss_noise_bytes_per_task) == (2.0, 0.0)
     assert (found.naive_document_bytes, found.naive_rss_slope_bytes_per_task) == (2_400, 5.0)
@@ -60,7 +60,7 @@ def test_slopes_are_of_the_second_half_and_sizes_its_largest() -> None:
 def test_of_three_replicas_the_largest_counts_and_memory_adds_up() -> None:
     names = ("document_bytes", "journal_bytes", "entries", "remembered", "rss_bytes", "cpu_s")
     found = [dict.fromkeys(names, number) for number in (1, 3, 2)]
-    assert heaviest(5, found) == Weight(5, 3, 3, 3, 3, 6, 6)
+    assert largest_footprint(5, found) == Footprint(5, 3, 3, 3, 3, 6, 6)
 
 
 def test_posts_that_are_missing_or_there_twice_are_counted(tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
-"""Requests to a Matrix homeserver, and what its answers mean (client-server API v1.15, sections 2 and 3).
+"""The HTTP client for a Matrix homeserver (client-server API v1.15, sections 2 and 3).
 
-Whatever a server sends, an answer is a JSON object with status 200, or a `MatrixError`.
+Whatever a server sends, the result is a JSON object with status 200, or a `MatrixError`.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ ERROR_CHARS_MAX = 200
 
 
 class MatrixError(ActonceError):
-    """No usable answer of the homeserver."""
+    """A request to the homeserver failed, or its response was unusable."""
 
     def __init__(self, reason: str, *, status: int = 0, code: str = "", retry_after_s: float | None = None) -> None:
         super().__init__(reason)
         self.reason = reason
         self.status = status
-        """Of HTTP; 0 when there was no whole answer."""
+        """The HTTP status; 0 if there was no complete response."""
         self.code = code
         """The server's errcode, as `M_FORBIDDEN`; empty where it gave none."""
         self.retry_after_s = retry_after_s
@@ -48,7 +48,7 @@ class MatrixError(ActonceError):
 
 
 class Homeserver:
-    """One homeserver, as one access token sees it."""
+    """A client for one homeserver and one access token."""
 
     def __init__(self, url: str, token: str) -> None:
         """
@@ -75,11 +75,11 @@ class Homeserver:
         Raises:
             MatrixError: any other answer than 200 with a JSON object, or none within `timeout_s`.
         """
-        return await self._asked("GET", path, timeout_s, params=params)
+        return await self._call("GET", path, timeout_s, params=params)
 
     async def post(self, path: str, body: Mapping[str, Any], timeout_s: float) -> dict[str, Any]:
         """As `get`."""
-        return await self._asked("POST", path, timeout_s, json=body)
+        return await self._call("POST", path, timeout_s, json=body)
 
     async def put(self, path: str, content: bytes, gate: Callable[[], None], timeout_s: float) -> dict[str, Any]:
         """As `get`. `gate` runs before the first byte, and again just before the body: see `SendTracker`.
@@ -88,7 +88,8 @@ class Homeserver:
             NotSent: no byte of the body can have left.
             MatrixError: as `get`; the request may have been acted upon.
         """
-        what, sending = f"{self.url}: PUT {unquote(path.rpartition('/')[0])}", SendTracker(gate)
+        what = f"{self.url}: PUT {unquote(path.rpartition('/')[0])}"
+        sending = SendTracker(gate)
         headers = {**self._headers, "Content-Type": "application/json"}
         request = {"headers": headers, "content": content, "extensions": {"trace": sending.trace}}
 
@@ -110,12 +111,13 @@ class Homeserver:
         return user
 
     async def aclose(self) -> None:
-        """Let go of connections."""
-        client, self._client = self._client, None
+        """Close the connections."""
+        client = self._client
+        self._client = None
         if client is not None:
             await client.aclose()
 
-    async def _asked(self, method: str, path: str, timeout_s: float, **request: Any) -> dict[str, Any]:
+    async def _call(self, method: str, path: str, timeout_s: float, **request: Any) -> dict[str, Any]:
         what = f"{self.url}: {method} {unquote(path)}"
         try:
             with anyio.fail_after(timeout_s):
@@ -135,7 +137,7 @@ class Homeserver:
                     raise TooLong(f"{what}: an answer of more than {limit} bytes")
             date = http_date(response.headers.get("Date", ""))
             self.answered_ms = None if date is None else date.timestamp() * 1000
-            return understood(what, response.status_code, response.headers, bytes(answer))
+            return parse_response(what, response.status_code, response.headers, bytes(answer))
 
     def _one_client(self) -> httpx.AsyncClient:
         if self._client is None:  # not before: it belongs to the event loop of its first request
@@ -144,7 +146,7 @@ class Homeserver:
 
 
 class NotSent(MatrixError):
-    """The request surely had no effect: its body never left."""
+    """The request certainly had no effect: its body was never sent."""
 
 
 class TooLong(MatrixError):
@@ -155,7 +157,7 @@ def new_client() -> httpx.AsyncClient:
     return httpx.AsyncClient(timeout=None, transport=GateTransport())  # each request has a limit of its own
 
 
-def understood(what: str, status: int, headers: Mapping[str, str], answer: bytes) -> dict[str, Any]:
+def parse_response(what: str, status: int, headers: Mapping[str, str], answer: bytes) -> dict[str, Any]:
     """The JSON object of a 200, or the error that the answer stands for. Section 2.1, "Standard error response"."""
     try:
         parsed: Any = json.loads(answer)
@@ -164,7 +166,8 @@ def understood(what: str, status: int, headers: Mapping[str, str], answer: bytes
     if status == 200 and isinstance(parsed, dict):
         return parsed
     known = parsed if isinstance(parsed, dict) else {}
-    code, said = known.get("errcode"), known.get("error")
+    code = known.get("errcode")
+    said = known.get("error")
     code = code if isinstance(code, str) else ""
     shown = plain(f"{code} {said}") if code else answer[:ERROR_CHARS_MAX].decode("utf-8", "replace")
     hint = "; log in again, and start with the new access token" if status == 401 else ""
@@ -172,11 +175,11 @@ def understood(what: str, status: int, headers: Mapping[str, str], answer: bytes
         f"{what}: {status} {shown[:ERROR_CHARS_MAX]}".rstrip() + hint,
         status=status,
         code=plain(code[:ERROR_CHARS_MAX]),
-        retry_after_s=wait_asked_for(headers, known.get("retry_after_ms")),
+        retry_after_s=requested_delay_s(headers, known.get("retry_after_ms")),
     )
 
 
-def wait_asked_for(headers: Mapping[str, str], retry_after_ms: object) -> float | None:
+def requested_delay_s(headers: Mapping[str, str], retry_after_ms: object) -> float | None:
     """Seconds. `retry_after_ms` is exact, and still sent beside the header of v1.10, which has whole seconds."""
     if isinstance(retry_after_ms, int | float) and not isinstance(retry_after_ms, bool) and retry_after_ms >= 0:
         return min(retry_after_ms, RETRY_AFTER_S_MAX * 1000) / 1000

@@ -1,6 +1,6 @@
-"""Messages of Matrix rooms, as one replica hears them: `/sync`, read on from where this replica was (section 6.4).
+"""The Matrix source: each replica reads room messages with `/sync`, from its own position (section 6.4).
 
-Each replica listens for itself; the event id, the same for all of them, makes one task of what they all hear:
+Every replica listens separately. The event id is the same for all of them, so each message becomes one task:
 
     @agent.source
     async def room(ctx):
@@ -39,12 +39,15 @@ LIMIT_WAIT_S = 5.0
 """After "too many requests" that does not say for how long."""
 PAGE = 100
 POSITION_BYTES_MAX = 4096
-MESSAGE, NOTICE, ENCRYPTED, MEMBER = "m.room.message", "m.notice", "m.room.encrypted", "m.room.member"
+MESSAGE = "m.room.message"
+NOTICE = "m.notice"
+ENCRYPTED = "m.room.encrypted"
+MEMBER = "m.room.member"
 WANTED = [MESSAGE, ENCRYPTED, MEMBER]
 
 
 Message = dict[str, Any]
-"""What somebody else said in a room; JSON-like, so that it can be a payload as it is.
+"""A message from another user in a room. It is JSON-like, so it can be used directly as a payload.
 
     room     id of the room
     id       the event id: unique among all rooms of all servers, so it is what to submit as the key
@@ -56,19 +59,20 @@ Message = dict[str, Any]
 
 
 class MatrixRooms:
-    """What is said in the rooms of an account, by others.
+    """Reads other users' messages from the rooms of an account.
 
-    Left out are our own messages; notices (`m.notice`), with which bots answer, so that bots never answer each other;
-    edits; what was said before the account joined; messages whose id is too long for the key of a task; and encrypted
+    It skips the account's own messages; notices (`m.notice`), which bots answer with, so that bots never answer each
+    other; edits; messages from before the account joined; messages whose id is too long for a task key; and encrypted
     messages, which cannot be read (a warning is logged for the first one in each room).
 
     Args:
-        homeserver: its URL, as `https://matrix.example`.
-        token: an access token of the account that listens.
-        rooms: ids of the rooms that count; None for all that the account is in.
-        accept_invites: join any room that the account is invited to. One whose server fails is tried five times.
-        backlog_s: messages that are older when they come, by the server's clock, are left out. It has to be shorter
-            than the time for which the replicas remember tasks: what is forgotten would be done again.
+        homeserver: its URL, such as `https://matrix.example`.
+        token: an access token of the listening account.
+        rooms: ids of the rooms to read; None for all of the account's rooms.
+        accept_invites: join any room that the account is invited to. If the room's server fails, it is tried five
+            times.
+        backlog_s: skip messages that are older than this on arrival, by the server's clock. It must be shorter than the
+            task retention, or a forgotten task would run again.
     """
 
     def __init__(
@@ -88,23 +92,25 @@ class MatrixRooms:
                     f"{room!r} is not the id of a room: that begins with '!', and an alias (#name) is not one"
                 )
         self._server = Homeserver(homeserver, token)
-        self._rooms, self._accept_invites, self._backlog_s = rooms, accept_invites, backlog_s
+        self._rooms = rooms
+        self._accept_invites = accept_invites
+        self._backlog_s = backlog_s
         self._since: str | None = None
         self._unreadable: set[str] = set()
         self._invited: dict[str, int] = {}
         """Rooms that we have yet to join -> how often that failed: a sync tells of each once."""
 
     async def messages(self, position: str | os.PathLike[str] | None = None) -> AsyncGenerator[Message, None]:
-        """Each message; asking for the next one says that all before it are taken care of. Never ends.
+        """Yield messages forever. Asking for the next one acknowledges all earlier ones.
 
-        It begins with what comes from now on. Called again, it goes on where it was, so that a message that was not
-        taken care of comes again; in another process only if there is a `position`.
+        The first call starts with messages that arrive from now on. A later call continues where the last one stopped,
+        so an unacknowledged message is yielded again; across processes this needs a `position`.
 
         Args:
-            position: a file of this replica alone, in which it writes how far it has come.
+            position: a file, private to this replica, in which the sync position is stored.
 
         Raises:
-            MatrixError: the server does not answer as one should, or does not know the token. Call it again later.
+            MatrixError: the server failed, or does not know the token. Call again later.
         """
         file = None if position is None else Path(position)
         if self._since is None and file is not None:
@@ -169,14 +175,15 @@ class MatrixRooms:
             yield event
 
     def _message(self, room: str, event: Any, me: str) -> Message | None:
-        """None for all that is not somebody's message; whatever it holds is somebody's who may mean no good."""
+        """Convert an event to a message, or None if it is not one. The event is untrusted input."""
         if not isinstance(event, Mapping) or (self._rooms is not None and room not in self._rooms):
             return None
         content, at_ms, event_id, sender = (
             part_of(event, "content"),
             *(event.get(name) for name in ("origin_server_ts", "event_id", "sender")),
         )
-        kind, text = content.get("msgtype"), content.get("body")
+        kind = content.get("msgtype")
+        text = content.get("body")
         if event.get("type") == ENCRYPTED and room not in self._unreadable:
             self._unreadable.add(room)
             log.warning("room %s is encrypted: its messages cannot be read", room)
@@ -205,7 +212,7 @@ class MatrixRooms:
         return isinstance(at_ms, int) and now_ms is not None and at_ms < now_ms - 1000 * self._backlog_s
 
     async def _join(self, invites: Mapping[str, Any]) -> None:
-        """One replica's word is enough, and a second one changes nothing."""
+        """Accept invitations. One replica's join is enough, and a second one changes nothing."""
         if self._accept_invites:
             rooms = [room for room in invites if self._rooms is None or room in self._rooms]
             self._invited = dict.fromkeys(rooms, 0) | self._invited
@@ -236,7 +243,7 @@ class MatrixRooms:
 
 
 def answer(message: Message, text: str) -> Json:
-    """What to post to a `MatrixSink` to answer a message: a notice that points to it."""
+    """Build the body of a reply for a `MatrixSink`: a notice that refers to `message`."""
     content: Json = {
         "msgtype": "m.notice",
         "body": text,

@@ -1,12 +1,12 @@
-"""Effects as events of Matrix rooms: `PUT /rooms/{room}/send/{type}/{txnId}`, the last one made of the effect's key.
+"""The Matrix sink: `PUT /rooms/{room}/send/{type}/{txnId}`, with a transaction id derived from the effect's key.
 
-What a server does with a repeated transaction id depends on who repeats it. Its scope is the *device* (since v1.7 of
-the specification; the access token before): one device gets the first event id again, another device sends a second
-event. So replicas may share one access token, and then the server throws duplicates away; or each may have a device of
-its own, and then a doubt is settled by reading what the account sent to the room.
+A transaction id is scoped to the *device* (since v1.7 of the specification; before that, to the access token). If the
+same device repeats it, the server returns the first event id; from another device it creates a second event. So
+replicas may share one access token, and the server then drops duplicates. Or each may have its own device, and an
+in-doubt effect is then resolved by reading what the account sent to the room.
 
-For how long a server remembers is its own choice: Synapse half an hour to an hour in memory and a day on disk, others
-half an hour, or for ever.
+Each server decides how long it keeps transaction ids: Synapse for half an hour to an hour in memory and a day on disk,
+others for half an hour, or forever.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ PAGES_MAX = 50
 """A lookup reads no more events of ours than this number of pages, and no more are remembered."""
 PAGE_AGAIN = 30
 """The first page of a later lookup, which goes back to events that were seen before."""
-AT_ONCE = 4
+CONCURRENCY_MAX = 4
 """Requests under way. A server writes to a room one event after the other: more would wait there, on our time."""
 FIELDS = {"room", "type", "content", "text"}
 
 
 class MatrixSink:
-    """Sends each effect as an event. What it posts: `answer(message, "text")`, or one of
+    """Sends each effect as a Matrix event. The body is `answer(message, "text")`, or one of
 
         {"room": "!id:server", "text": "hello"}                                    # m.room.message, msgtype m.notice
         {"room": "!id:server", "content": {...}}                                   # m.room.message
@@ -47,20 +47,20 @@ class MatrixSink:
     `room` may be left out where the sink has one. The receipt is `{"event_id": "$..."}`.
 
     Args:
-        homeserver: its URL, as `https://matrix.example`.
-        token: an access token of the account that speaks, which must be in the room.
-        room: where effects go that name no room. A doubt can be looked up in a room that is known, so with
-            `shared_device=False` name it here wherever there is only one. Effects for other rooms are then refused.
-        shared_device: all replicas use one access token, or tokens of one device: then the server refuses repeated
-            keys for `dedupe_window_s`. Otherwise give each replica a device of its own: a sink that is not told the
-            truth posts twice.
-        dedupe_window_s: how long your server remembers, if you know that it is longer than half an hour.
-        lookback_s: what is not among the account's events of this time was not sent. An effect that was in doubt for
-            longer, because the whole mesh was down, may be sent twice.
-        timeout_s: of one whole publish, and of each request of a lookup: at least one for each room.
+        homeserver: its URL, such as `https://matrix.example`.
+        token: an access token of the sending account, which must be in the room.
+        room: the room for effects that name none. In-doubt effects are looked up in known rooms, so with
+            `shared_device=False` set this if there is only one. Effects for other rooms are then refused.
+        shared_device: True if all replicas use one access token, or tokens of one device; the server then rejects
+            repeated keys for `dedupe_window_s`. Otherwise give each replica its own device. A wrong value causes
+            duplicate posts.
+        dedupe_window_s: how long your server keeps transaction ids, if you know that it is over half an hour.
+        lookback_s: how far back a lookup reads; an effect not found in that time counts as not sent. An effect that was
+            in doubt for longer, because the whole mesh was down, may be sent twice.
+        timeout_s: limit for one whole publish, and for each request of a lookup (at least one per room).
 
-    Not for encrypted rooms: events are sent as they are. One agent for each account: transaction ids do not name the
-    agent. An event that was redacted counts as not sent.
+    Not for encrypted rooms: events are sent in plain text. Use one agent per account, since transaction ids do not name
+    the agent. A redacted event counts as not sent.
     """
 
     def __init__(
@@ -83,19 +83,20 @@ class MatrixSink:
         self.can_lookup = not shared_device
         self._server = Homeserver(homeserver, token)
         self.url = self._server.url
-        self._room, self._lookback_s = room, lookback_s
+        self._room = room
+        self._lookback_s = lookback_s
         self._user = ""
         self._seen: dict[str, dict[str, object]] = {}
         """Room -> event id -> transaction id, of all our events as far back as matters, up to the last lookup."""
-        self._turns: anyio.CapacityLimiter | None = None
-        self._looking: anyio.Lock | None = None
+        self._request_limiter: anyio.CapacityLimiter | None = None
+        self._lookup_lock: anyio.Lock | None = None
 
     async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
         """Send the event; its id is the receipt. `fence` is not used: Matrix has nothing that could check it.
 
         Raises:
-            SinkRefused: surely not done. For good, but for a limit of the server, and where it could not be reached.
-            SinkUnknown: perhaps done: 5xx, no answer, or one that is none of a homeserver.
+            SinkRefused: certainly not sent. Permanent, unless the server is rate-limiting or unreachable.
+            SinkUnknown: perhaps sent: a 5xx, no response, or one that is not from a homeserver.
         """
         room, kind, content = self._event(body)
         transaction = transaction_id(key)
@@ -105,23 +106,23 @@ class MatrixSink:
             raise SinkRefused(f"the content cannot be sent as JSON: {error}", permanent=True) from None
         path = f"/rooms/{part(room)}/send/{part(kind)}/{transaction}"
         try:
-            async with self._turn():
+            async with self._limiter():
                 return receipt_of(await self._server.put(path, data, gate, self.publish_timeout_s))
         except MatrixError as error:
-            raise judged(error) from None
+            raise to_sink_error(error) from None
 
     async def lookup(self, key: str) -> Json | None:
-        """The receipt of the event with this key, which whatever device of the account sent; None: it is not there.
+        """Return the receipt of the event with this key, from any device of the account, or None if there is none.
 
-        Raises SinkUnknown when the server cannot be asked, or a room has too many events of ours to read them.
+        Raises SinkUnknown if the server cannot be queried, or a room has too many of the account's events to read.
         """
         if not self.can_lookup:
             raise SinkUnknown(f"{self.url}: a sink that shares its device is not asked, it repeats the transaction")
         transaction = transaction_id(key)
-        if self._looking is None:
-            self._looking = anyio.Lock()
+        if self._lookup_lock is None:
+            self._lookup_lock = anyio.Lock()
         try:
-            async with self._looking, self._turn():  # one reads, and the next ones find little that is new
+            async with self._lookup_lock, self._limiter():  # one reads, and the next ones find little that is new
                 for room in await self._rooms():
                     found = await self._find(room, transaction)
                     if found is not None:
@@ -131,7 +132,7 @@ class MatrixSink:
         return None
 
     async def aclose(self) -> None:
-        """Let go of connections."""
+        """Close the connections."""
         await self._server.aclose()
 
     def _event(self, body: Json) -> tuple[str, str, dict[str, Any]]:
@@ -141,15 +142,19 @@ class MatrixSink:
             SinkRefused: the handler posted something else.
         """
         if not isinstance(body, Mapping) or not set(body) <= FIELDS or ("text" in body) == ("content" in body):
-            raise unfit("an event has 'content', an object, or 'text', and perhaps 'room' and 'type'")
-        room, kind, text = body.get("room", self._room), body.get("type", MESSAGE), body.get("text")
+            raise invalid_event("an event has 'content', an object, or 'text', and perhaps 'room' and 'type'")
+        room = body.get("room", self._room)
+        kind = body.get("type", MESSAGE)
+        text = body.get("text")
         content = {"msgtype": "m.notice", "body": text} if isinstance(text, str) else body.get("content")
         if not is_id(room, "!"):
-            raise unfit(f"{room!r} is not the id of a room: post 'room', or give the sink one")
+            raise invalid_event(f"{room!r} is not the id of a room: post 'room', or give the sink one")
         if self.can_lookup and self._room not in (None, room):
-            raise unfit(f"this sink looks up doubts in {self._room} only: declare one without room=, or for {room!r}")
+            raise invalid_event(
+                f"this sink looks up doubts in {self._room} only: declare one without room=, or for {room!r}"
+            )
         if not isinstance(kind, str) or not kind or not isinstance(content, Mapping):
-            raise unfit("'content' is an object, 'text' and 'type' are text")
+            raise invalid_event("'content' is an object, 'text' and 'type' are text")
         return str(room), kind, dict(content)
 
     async def _rooms(self) -> list[str]:
@@ -165,7 +170,8 @@ class MatrixSink:
 
     async def _find(self, room: str, transaction: str) -> str | None:
         """The event. Reads back to what was read before, to what is too old to matter, or to the room's beginning."""
-        seen, new = self._seen.setdefault(room, {}), dict[str, object]()
+        seen = self._seen.setdefault(room, {})
+        new = dict[str, object]()
         params: dict[str, str | int] = {
             "dir": "b",
             "limit": PAGE_AGAIN if seen else PAGE,
@@ -191,14 +197,15 @@ class MatrixSink:
             del seen[old]
         return next((event for event, key in seen.items() if key == transaction), None)
 
-    def _turn(self) -> anyio.CapacityLimiter:
-        if self._turns is None:  # not before: it belongs to the event loop of the first request
-            self._turns = anyio.CapacityLimiter(AT_ONCE)
-        return self._turns
+    def _limiter(self) -> anyio.CapacityLimiter:
+        if self._request_limiter is None:  # not before: it belongs to the event loop of the first request
+            self._request_limiter = anyio.CapacityLimiter(CONCURRENCY_MAX)
+        return self._request_limiter
 
     def _is_old(self, event: Any) -> bool:
         """Both times are the server's."""
-        sent_ms, now_ms = event.get("origin_server_ts") if isinstance(event, dict) else None, self._server.answered_ms
+        sent_ms = event.get("origin_server_ts") if isinstance(event, dict) else None
+        now_ms = self._server.answered_ms
         return isinstance(sent_ms, int) and now_ms is not None and sent_ms < now_ms - 1000 * self._lookback_s
 
 
@@ -228,8 +235,8 @@ def receipt_of(answer: Mapping[str, Any]) -> Json:
     return {"event_id": event}
 
 
-def judged(error: MatrixError) -> SinkRefused | SinkUnknown:
-    """What an answer that is no success says of the event."""
+def to_sink_error(error: MatrixError) -> SinkRefused | SinkUnknown:
+    """Map a failed request to the sink error that says whether the event may have been sent."""
     if isinstance(error, NotSent):
         return SinkRefused(error.reason)
     if error.is_limit or error.status in (408, 425) or (error.status == 503 and error.retry_after_s is not None):
@@ -239,5 +246,5 @@ def judged(error: MatrixError) -> SinkRefused | SinkUnknown:
     return SinkUnknown(error.reason)
 
 
-def unfit(reason: str) -> SinkRefused:
+def invalid_event(reason: str) -> SinkRefused:
     return SinkRefused(f"not a Matrix event: {reason}", permanent=True)

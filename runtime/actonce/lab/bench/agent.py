@@ -1,4 +1,4 @@
-"""The agent whose replicas are measured: works for a while, then posts once. Each step goes into a diary (`diary.py`).
+"""The agent under measurement: it works for a while, then posts once, and logs each step (`event_log.py`).
 
 Environment: ACTONCE_DEMO_FEED, the URL of the feed; ACTONCE_BENCH_DIARY, a file; ACTONCE_BENCH_WORK_S, how long a task
 takes; ACTONCE_BENCH_ASKABLE, 0 for a feed that cannot be asked whether it had a post; ACTONCE_BENCH_DAWDLE_S, how long
@@ -16,7 +16,7 @@ import anyio
 
 from actonce import Agent, Context, HttpSink
 from actonce.core.errors import GateClosed
-from actonce.lab.bench.diary import BEGAN, ENDED, PASSED, REFUSED, Writer
+from actonce.lab.bench.event_log import BEGAN, ENDED, PASSED, REFUSED, Writer
 from actonce.lab.demo.mesh import NAME
 from actonce_crdt import Json
 
@@ -24,14 +24,14 @@ FEED = os.environ.get("ACTONCE_DEMO_FEED", "http://127.0.0.1:7430")
 BY = os.environ.get(NAME, "")
 WORK_S = float(os.environ.get("ACTONCE_BENCH_WORK_S", "0.5"))
 ASKABLE = os.environ.get("ACTONCE_BENCH_ASKABLE", "1") != "0"
-DAWDLE_S = float(os.environ.get("ACTONCE_BENCH_DAWDLE_S", "0"))
+GATE_DELAY_S = float(os.environ.get("ACTONCE_BENCH_DAWDLE_S", "0"))
 PUBLISH_TIMEOUT_S = 1.0
 
-diary = Writer(Path(os.environ.get("ACTONCE_BENCH_DIARY", os.devnull)))
+event_log = Writer(Path(os.environ.get("ACTONCE_BENCH_DIARY", os.devnull)))
 
 
 class WatchedSink(HttpSink):
-    """An HTTP sink that notes in the diary when an effect has passed the gate."""
+    """An HTTP sink that logs whether each effect passed the gate."""
 
     async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
         """As the HTTP sink's."""
@@ -40,11 +40,11 @@ class WatchedSink(HttpSink):
             try:
                 gate()
             except GateClosed:
-                diary.write(REFUSED, key, fence)
+                event_log.write(REFUSED, key, fence)
                 raise
-            diary.write(PASSED, key, fence)
+            event_log.write(PASSED, key, fence)
 
-        await anyio.sleep(DAWDLE_S)
+        await anyio.sleep(GATE_DELAY_S)
         return await super().publish(body, key, fence, watched)
 
 
@@ -56,9 +56,9 @@ agent.sink("room", WatchedSink(f"{FEED}/posts", lookup_url=lookup, timeout_s=PUB
 @agent.task("reply", retries=20, timeout="1m")
 async def reply(ctx: Context, message: dict[str, Any]) -> None:
     """Work, then answer."""
-    diary.write(BEGAN, ctx.task, ctx.fence)
+    event_log.write(BEGAN, ctx.task, ctx.fence)
     try:
         await anyio.sleep(WORK_S)
         await ctx.post("room", {"to": message["id"], "by": BY, "text": f"You said: {message['text']}"})
     finally:
-        diary.write(ENDED, ctx.task, ctx.fence)
+        event_log.write(ENDED, ctx.task, ctx.fence)

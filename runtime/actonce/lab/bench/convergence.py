@@ -4,9 +4,9 @@ The unchanged engine runs in virtual time: delays, losses and cuts are exact and
 not pass while a replica computes, so the CPU seconds of the busiest replica are measured on this machine and added: as
 if nothing were computed while something is on its way, which is the worst case.
 
-One trial: the mesh forms, idles, works whole, is cut, works in its parts, rests (so that what is measured is the heal,
-not tasks that still run; a partition too short for that says so by its figures), heals. A cut holds what is sent, as
-sockets do; it arrives after the heal, not before one delay.
+In one trial the mesh forms, idles, works, is partitioned, works on each side, goes quiet, and heals. The quiet phase
+makes sure that the heal is measured, not tasks still running; if a partition is too short for it, the figures show
+that. A partition holds frames back as sockets do, and they arrive at least one delay after the heal.
 """
 
 from __future__ import annotations
@@ -33,9 +33,13 @@ from actonce.model.agent import Agent
 from actonce.tasks.inbox import task_id
 from actonce_crdt import Claim, Done, Json, Task, pack_value
 
-FORM_S, QUIET_S, HEAL_S = 60.0, 10.0, 120.0
+FORM_S = 60.0
+QUIET_S = 10.0
+HEAL_S = 120.0
 """Limits for forming, for finishing what the whole mesh began, for healing. Virtual seconds."""
-IDLE_S, WHOLE_S, REST_S = 1.0, 2.0, 1.5
+IDLE_S = 1.0
+WHOLE_S = 2.0
+REST_S = 1.5
 BATCH = 3_000
 """Entries that a side writes at once, when it is to have many."""
 ENTRIES_A_TASK = 3
@@ -43,7 +47,7 @@ ENTRIES_A_TASK = 3
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """What one trial is made of, besides the seed. Times in seconds."""
+    """The parameters of one trial, apart from the seed. Times are in seconds."""
 
     replicas: int = 3
     shape: str = "halves"
@@ -75,7 +79,7 @@ class Setup:
 
     @property
     def doubles(self) -> bool:
-        """Whether the cut is long enough for a side to give the other up: else nothing may happen twice."""
+        """Whether the partition is long enough for a takeover. If not, no duplicate is allowed."""
         slack_s = 2 * self.delay_s[1] + 0.4 * bool(self.loss)
         return outlasts(self.settings, self.partition_s + slack_s)
 
@@ -113,7 +117,9 @@ class Load:
     stop: bool = False
 
     async def run(self) -> None:
-        self.stop, every_s, work = False, 1 / self.setup.rate, self.setup.work
+        self.stop = False
+        every_s = 1 / self.setup.rate
+        work = self.setup.work
         while not self.stop:
             number = next(self.numbers)
             kind = work[number % len(work)]
@@ -125,15 +131,18 @@ class Load:
 
 
 class Trial:
-    """One seed under way. Made and used inside a virtual loop."""
+    """One running trial. Create and use it inside a virtual loop."""
 
     def __init__(self, seed: int, setup: Setup, make_agent: MakeAgent) -> None:
-        self.setup, self.seed = setup, seed
+        self.setup = setup
+        self.seed = seed
         self.cut: Cut = make_cut(setup.shape, setup.names)
         roster = tuple(setup.names) if setup.voting else ()
         self.cluster = Cluster(seed, setup.names, make_agent, setup.settings, roster)
         network = self.cluster.network
-        network.delay_s, network.loss, network.bytes_per_s = setup.delay_s, setup.loss, setup.bytes_per_s
+        network.delay_s = setup.delay_s
+        network.loss = setup.loss
+        network.bytes_per_s = setup.bytes_per_s
         self.meter = Meter(self.cluster)
         self.load = Load(self.cluster, setup, random.Random(f"{seed}/load"))
         self.problems: list[str] = []
@@ -154,9 +163,11 @@ class Trial:
         idle = self.meter.traffic()
         known = self._facts()
         tasks = await self._work_whole()
-        whole, facts = self.meter.traffic(), self._facts() - known
+        whole = self.meter.traffic()
+        facts = self._facts() - known
         await self._work_apart()
-        missing, healing = self._missing(), self.meter.traffic()
+        missing = self._missing()
+        healing = self.meter.traffic()
         self._count_sides()
         heal_s, cpu_s, healed = await self._heal()
         if not await self.cluster.until(self._finished, HEAL_S):
@@ -212,7 +223,8 @@ class Trial:
 
     async def _work_apart(self) -> None:
         """Half a second of load, then the cut with load and rest: just as long as it is to be."""
-        setup, loop = self.setup, self.cluster.loop
+        setup = self.setup
+        loop = self.cluster.loop
         loading = loop.create_task(self.load.run())
         await asyncio.sleep(0.5)
         self._over = set.intersection(*(self._done(engine) for engine in self.engines.values()))
@@ -234,10 +246,13 @@ class Trial:
 
     async def _fill(self, name: str, side: int) -> None:
         """Tasks that are done already: what a long life leaves behind."""
-        engine, world = self.cluster.engine(name), self.cluster.nodes[name].world
+        engine = self.cluster.engine(name)
+        world = self.cluster.nodes[name].world
         assert world is not None
-        kind, ledger = self.setup.work[0].kind, engine.ledger
-        payload, result = pack_value(self.setup.work[0].payload(0)), pack_value(None)
+        kind = self.setup.work[0].kind
+        ledger = engine.ledger
+        payload = pack_value(self.setup.work[0].payload(0))
+        result = pack_value(None)
 
         def write(first: int, last: int) -> None:
             for number in range(first, last):
@@ -246,7 +261,8 @@ class Trial:
                 ledger.write(Claim(task, ledger.stamp(), name, 1, engine.me.incarnation))
                 ledger.write(Done(task, ledger.stamp(), name, 1, True, result))
 
-        tasks, step = self.setup.entries // ENTRIES_A_TASK, BATCH // ENTRIES_A_TASK
+        tasks = self.setup.entries // ENTRIES_A_TASK
+        step = BATCH // ENTRIES_A_TASK
         for first in range(0, tasks, step):
             world.guard(lambda first=first: write(first, min(first + step, tasks)))  # type: ignore[misc]
             await asyncio.sleep(0.05)
@@ -261,7 +277,8 @@ class Trial:
 
     async def _heal(self) -> tuple[float, float, Traffic]:
         """(virtual seconds, CPU seconds of the busiest replica, traffic by then) until all digests are equal."""
-        loop, meter = self.cluster.loop, self.meter
+        loop = self.cluster.loop
+        meter = self.meter
         healed_at = loop.time()
         meter.watch(self.engines)
         for source, target in self.cut.pairs:
@@ -274,7 +291,8 @@ class Trial:
 
     def _release(self, source: str, target: str) -> None:
         """What the cut held sets out now, behind each other, and needs its time."""
-        cluster, network = self.cluster, self.cluster.network
+        cluster = self.cluster
+        network = self.cluster.network
         held = network.held.pop((source, target), [])
         cluster.uncut(source, target)
         host = network.hosts.get(source)
@@ -308,7 +326,8 @@ class Trial:
         if not self.setup.doubles:
             return 0
         specs = self.cluster.live()[0].agent.tasks
-        bound, posted = 0, self._posted
+        bound = 0
+        posted = self._posted
         for key, task in effect_tasks(self.cluster).items():
             spec = specs.get(task.partition("/")[0])
             guarded = spec is not None and spec.guard != "available"
@@ -325,7 +344,8 @@ class Trial:
 
     def _lost(self) -> int:
         """Tasks that were acknowledged and have no outcome somewhere, and effects with a receipt that never arrived."""
-        posted, engines = self._posted, list(self.engines.values())
+        posted = self._posted
+        engines = list(self.engines.values())
         done = set.intersection(*(self._done(engine) for engine in engines))
         lost = set(self.cluster.acknowledged) - done
         effects = engines[0].ledger.state.effects.items()

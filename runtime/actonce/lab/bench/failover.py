@@ -22,18 +22,20 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from actonce.lab.bench.diary import BEGAN, ENDED, Reader, elsewhere, under_way
+from actonce.lab.bench.event_log import BEGAN, ENDED, Reader, elsewhere, under_way
 from actonce.lab.bench.figures import Figures, Sample
 from actonce.lab.bench.load import Endless
 from actonce.lab.bench.rig import busy, converge, until_whole
 from actonce.lab.demo.driver import Narrator
-from actonce.lab.demo.mesh import LOOK_S, Mesh
+from actonce.lab.demo.mesh import POLL_INTERVAL_S, Mesh
 from actonce.lab.demo.messages import KIND
 from actonce.lab.demo.relay import Relay
 from actonce.lab.demo.report import count_posts
 from actonce.tasks.inbox import task_id
 
-KILLED, STOPPED, VANISHED = "killed", "stopped", "vanished"
+KILLED = "killed"
+STOPPED = "stopped"
+VANISHED = "vanished"
 REPLICAS = 3
 QUIET_S = (0.1, 0.4)
 """Of undisturbed work on a whole mesh, before each fault."""
@@ -44,7 +46,7 @@ ROWS = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Faults:
-    """How many of each."""
+    """The number of faults of each kind."""
 
     killed: int
     stopped: int
@@ -64,7 +66,7 @@ class Failover:
     """One run on a mesh of `actonce.lab.bench.agent`."""
 
     mesh: Mesh
-    diary: Reader
+    event_log: Reader
     rate: float
     """Messages a second; each is delivered to all replicas."""
     rng: random.Random
@@ -101,7 +103,7 @@ class Failover:
         await until_whole(self.mesh)
         await asyncio.sleep(self.rng.uniform(*QUIET_S))
         among = self.mesh.replicas[-1:] if kind == VANISHED else self.mesh.replicas
-        victim = await busy(self.mesh, self.diary, among, self.rng)
+        victim = await busy(self.mesh, self.event_log, among, self.rng)
         pid = victim.child.pid
         if kind == VANISHED:
             self.mesh.cut()
@@ -110,7 +112,7 @@ class Failover:
             victim.child.signal(signal.SIGSTOP)
         else:
             await victim.child.kill()
-        orphans = under_way([line for line in self.diary.read() if line.at <= at], pid)
+        orphans = under_way([line for line in self.event_log.read() if line.at <= at], pid)
         began = await self._taken_over(orphans, pid, at)
         if kind == STOPPED:
             victim.child.signal(signal.SIGCONT)
@@ -128,9 +130,10 @@ class Failover:
         The next fault comes only after that, or its silence would count in the effects of this one.
         """
         while True:
-            await asyncio.sleep(LOOK_S)
-            lines = [line for line in self.diary.read() if line.at >= since]
-            began, ended = elsewhere(lines, BEGAN, pid), elsewhere(lines, ENDED, pid)
+            await asyncio.sleep(POLL_INTERVAL_S)
+            lines = [line for line in self.event_log.read() if line.at >= since]
+            began = elsewhere(lines, BEGAN, pid)
+            ended = elsewhere(lines, ENDED, pid)
             if all(task in began and task in ended for task in tasks) or time.monotonic() > since + TAKEOVER_LIMIT_S:
                 return {task: began[task] for task in tasks if task in began}
 
@@ -168,8 +171,8 @@ async def run_failover(
     Raises:
         ActonceError: a process could not be started, ended on its own, or the mesh fell apart for good.
     """
-    diary = folder / "diary"
-    environment = {"ACTONCE_BENCH_DIARY": str(diary), "ACTONCE_BENCH_WORK_S": str(work_s)}
+    event_log = folder / "diary"
+    environment = {"ACTONCE_BENCH_DIARY": str(event_log), "ACTONCE_BENCH_WORK_S": str(work_s)}
     narrator.say(f"starting a feed and {REPLICAS} replicas (seed {seed})")
     async with Mesh(folder, REPLICAS, seed, "actonce.lab.bench.agent:agent", environment) as mesh:
-        return await Failover(mesh, Reader(diary), rate, random.Random(f"faults {seed}"), narrator).run(faults)
+        return await Failover(mesh, Reader(event_log), rate, random.Random(f"faults {seed}"), narrator).run(faults)

@@ -1,4 +1,4 @@
-"""What `actonce bench failover` found."""
+"""The results of `actonce bench failover`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ GOALS_S = {"certain": 0.3, "silent": 3.0}
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """A task whose replica fell."""
+    """A task whose replica failed."""
 
     kind: str
     """Of the fault."""
@@ -38,7 +38,7 @@ class Sample:
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """One run."""
+    """The results of one run."""
 
     samples: Sequence[Sample]
     """To the beginning of the handler on a survivor."""
@@ -50,9 +50,9 @@ class Figures:
     """Posts beyond the first for the same message."""
     doubts: int
     found: int
-    """Doubts that ended by asking the feed, which had the post."""
+    """In-doubt effects resolved by a lookup that found the post."""
     resent: int
-    """Doubts that ended by posting again."""
+    """In-doubt effects resolved by resending."""
     stuck: int
     """Tasks that nobody took over in time."""
     digests: int
@@ -75,7 +75,7 @@ class Figures:
         return {**made, **{name: getattr(self, name) for name in names}}
 
     def rows(self) -> list[tuple[str, str]]:
-        """For people."""
+        """The rows of the printed table."""
         found = self.as_json()
         rows = []
         for name, what in (
@@ -101,7 +101,9 @@ class Figures:
 def by_deaths(samples: Sequence[Sample]) -> tuple[list[float], list[float]]:
     """Waits of tasks whose first process died, and of those that had lost one before: these begin one by one, for one
     of them may be what kills (`actonce.tasks.poison`)."""
-    first, again, seen = list[float](), list[float](), set[str]()
+    first = list[float]()
+    again = list[float]()
+    seen = set[str]()
     for sample in sorted(samples, key=lambda sample: sample.at):
         (again if sample.task in seen else first).append(sample.wait_s)
         seen.add(sample.task)

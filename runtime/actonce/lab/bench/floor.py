@@ -1,4 +1,4 @@
-"""The least that a heal can take: round trips, the missing bytes on the wire, and the library's bare apply of them."""
+"""The lower bound on a heal: round trips, the missing bytes on the wire, and the library's time to apply them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ROUND_TRIPS = 1.5
 
 @dataclass(frozen=True, slots=True)
 class Missing:
-    """What the replica that lacks most has to get."""
+    """The data needed by the replica that is furthest behind."""
 
     entries: int
     size: int

@@ -1,4 +1,4 @@
-"""One replica process of `lasting.py`: does task after task, notes none of them down, and says how large it is.
+"""A replica process for `lasting.py`: it runs tasks without keeping a record of them, and reports its size.
 
 python -m actonce.lab.bench.growing '{"name": "a", ...}'        see `worker.Start`
 """
@@ -16,32 +16,34 @@ from typing import Any
 from actonce.core.errors import NotSettled
 from actonce.engine.engine import Engine
 from actonce.lab.bench.naive import rss_bytes
-from actonce.lab.bench.worker import UNDER_WAY, Start, Worker, work
+from actonce.lab.bench.worker import IN_FLIGHT, Start, Worker, work
 from actonce.server.replica import Replica
 
 
 class GrowingWorker(Worker):
-    """A worker with two more orders."""
+    """A worker with the additional commands `grow`, `weigh` and `idle`."""
 
     def __init__(self, start: Start, replica: Replica) -> None:
         super().__init__(start, replica)
         self._data = Path(start.data)
-        self._orders |= {"grow": self._grow, "weigh": self._weigh, "idle": self._idle}
+        self._commands |= {"grow": self._grow, "weigh": self._weigh, "idle": self._idle}
 
     async def _grow(self, first: int, upto: int, rate: float) -> int:
         """Submit the tasks of these numbers at this rate, with the same key again where it was not confirmed. How
         often that was so."""
-        todo, begin, again = iter(range(first, upto)), time.monotonic(), 0
+        todo = iter(range(first, upto))
+        begin = time.monotonic()
+        again = 0
 
         async def submit() -> None:
             nonlocal again
             for number in todo:
-                due = begin + (number - first) // UNDER_WAY * UNDER_WAY / rate
+                due = begin + (number - first) // IN_FLIGHT * IN_FLIGHT / rate
                 await asyncio.sleep(max(0.0, due - time.monotonic()))
                 while not await self._submitted_once(number):
                     again += 1
 
-        await asyncio.gather(*(submit() for _ in range(UNDER_WAY)))
+        await asyncio.gather(*(submit() for _ in range(IN_FLIGHT)))
         return again
 
     async def _submitted_once(self, number: int) -> bool:

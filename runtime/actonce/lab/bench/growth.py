@@ -1,4 +1,4 @@
-"""How large a mesh gets with the number of tasks that it ever did, beside the layout that everybody writes first.
+"""How a mesh's size grows with the number of tasks it has run, compared with a naive layout.
 
 Three replicas, each the whole engine on a simulated host in virtual time, so that years of work fit into minutes; a
 task is submitted, claimed, posts once and returns. Outcomes are remembered for `RETENTION_S`, so what is alive at any
@@ -27,7 +27,8 @@ from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce_crdt import Json
 
-RETENTION_S, FORGET_AFTER_S = 1.0, 2.0
+RETENTION_S = 1.0
+FORGET_AFTER_S = 2.0
 TASKS_A_SECOND = 200
 """Of virtual time."""
 BURST = 60
@@ -39,8 +40,8 @@ FORGET_EACH = 500
 
 
 @dataclass(frozen=True, slots=True)
-class Weight:
-    """Of a mesh after so many tasks: sizes of the largest of its three replicas."""
+class Footprint:
+    """The size of a mesh after a number of tasks, taken from the largest of its three replicas."""
 
     tasks: int
     document_bytes: int
@@ -55,8 +56,8 @@ class Weight:
 
 
 @dataclass(frozen=True, slots=True)
-class Row(Weight):
-    """The naive layout beside it, after as many tasks."""
+class Row(Footprint):
+    """A measurement, with the naive layout's size after as many tasks."""
 
     naive_bytes: int
     naive_rss_bytes: int
@@ -64,7 +65,7 @@ class Row(Weight):
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """What was found. Sizes are the largest of the second half."""
+    """The results of the growth benchmark. Sizes are the largest in the second half of the run."""
 
     tasks: int
     document_bytes: int
@@ -84,10 +85,10 @@ class Growth:
 def run_growth(tasks: int) -> Growth:
     """Do so many tasks in a simulation, and measure on the way. Deterministic but for memory and CPU."""
 
-    async def go() -> list[Weight]:
+    async def go() -> list[Footprint]:
         return await _work(tasks)
 
-    return judge(simulate(go), measure_naive(tasks, step(tasks)))
+    return summarize(simulate(go), measure_naive(tasks, step(tasks)))
 
 
 def step(tasks: int) -> int:
@@ -95,14 +96,15 @@ def step(tasks: int) -> int:
     return max(1, tasks // ROWS)
 
 
-def judge(weights: Sequence[Weight], naive: Sequence[Size]) -> Growth:
+def summarize(weights: Sequence[Footprint], naive: Sequence[Size]) -> Growth:
     """What was measured of both, after equal numbers of tasks."""
     rows = [
         Row(**asdict(weight), naive_bytes=size.document_bytes, naive_rss_bytes=size.rss_bytes)
         for weight, size in zip(weights, naive, strict=True)
     ]
     middle = len(rows) // 2
-    half, last = rows[middle:], rows[-1]
+    half = rows[middle:]
+    last = rows[-1]
     done = [float(row.tasks) for row in half]
     slope, error = line(done, [float(row.rss_bytes) for row in half])
     before = (rows[0], rows[middle], last)
@@ -132,13 +134,13 @@ def make_agent(world: SimWorld, feed: Feed) -> Agent:
     return agent
 
 
-async def _work(tasks: int) -> list[Weight]:
+async def _work(tasks: int) -> list[Footprint]:
     settings = replace(LAN, retention_s=RETENTION_S, forget_after_s=FORGET_AFTER_S)
     cluster = Cluster(1, NAMES, make_agent, settings)
     for name in NAMES:
         cluster.start(name, new=name == "a")
     await cluster.until(lambda: all(len(one.membership.view.members) == len(NAMES) for one in cluster.live()), 10.0)
-    found: list[Weight] = []
+    found: list[Footprint] = []
     for number in range(1, tasks + 1):
         cluster.submit(NAMES[number % len(NAMES)], "reply", {"n": number}, f"m{number}")
         if number % BURST == 0:
@@ -158,10 +160,10 @@ def forget(cluster: Cluster) -> None:
         notes.clear()
 
 
-def measure(cluster: Cluster, tasks: int) -> Weight:
+def measure(cluster: Cluster, tasks: int) -> Footprint:
     engines = cluster.live()
     gc.collect()
-    return Weight(
+    return Footprint(
         tasks,
         max(len(engine.ledger.document.diff({})) for engine in engines),
         max(node.disk.bytes for node in cluster.nodes.values()),
@@ -177,7 +179,8 @@ def line(x: list[float], y: list[float]) -> tuple[float, float]:
     count = len(x)
     if count < 3:
         return 0.0, 0.0
-    mean_x, mean_y = sum(x) / count, sum(y) / count
+    mean_x = sum(x) / count
+    mean_y = sum(y) / count
     spread = sum((one - mean_x) ** 2 for one in x)
     slope = sum((one - mean_x) * (other - mean_y) for one, other in zip(x, y, strict=True)) / spread
     rest = sum((other - mean_y - slope * (one - mean_x)) ** 2 for one, other in zip(x, y, strict=True))

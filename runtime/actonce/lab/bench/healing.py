@@ -1,4 +1,4 @@
-"""What `actonce bench convergence` found."""
+"""The results of `actonce bench convergence`."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def summary(trials: Sequence[Healed]) -> dict[str, Any]:
 
 
 def rows(found: dict[str, Any]) -> list[tuple[str, str]]:
-    """A summary for people."""
+    """A summary as rows of the printed table."""
     trips, transfer, apply = (found[f"limit_{part}_s"] * 1000 for part in ("trips", "transfer", "apply"))
     return [
         ("heal to equal digests, p50", f"{ms(found['heal_p50_s'])}, of which CPU {ms(found['cpu_p50_s'])}"),

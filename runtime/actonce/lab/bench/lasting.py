@@ -15,20 +15,21 @@ from typing import Any
 
 import anyio.to_thread
 
-from actonce.lab.bench.crew import Crew, WorkerFailed
-from actonce.lab.bench.growth import Growth, Weight, judge, step
+from actonce.lab.bench.growth import Footprint, Growth, step, summarize
 from actonce.lab.bench.naive import measure_naive
+from actonce.lab.bench.pool import WorkerFailed, WorkerPool
 from actonce.lab.demo.driver import Narrator
 
 REPLICAS = 3
-RETENTION_S, FORGET_AFTER_S = 1.0, 3.0
+RETENTION_S = 1.0
+FORGET_AFTER_S = 3.0
 END_LIMIT_S = 60.0
-LOOK_S = 0.2
+POLL_INTERVAL_S = 0.2
 
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """What became of all tasks."""
+    """The counts of lost, duplicated, late and resubmitted tasks."""
 
     lost: int
     """Never posted."""
@@ -49,28 +50,31 @@ async def run_lasting(tasks: int, rate: float, narrator: Narrator) -> tuple[Grow
     share = tasks // REPLICAS
     with tempfile.TemporaryDirectory(prefix="actonce-growth-") as folder:
         settings: dict[str, float] = {"retention_s": RETENTION_S, "forget_after_s": FORGET_AFTER_S}
-        async with Crew(Path(folder), REPLICAS, module="actonce.lab.bench.growing", settings=settings) as crew:
-            weights, again = list[Weight](), 0
+        async with WorkerPool(Path(folder), REPLICAS, module="actonce.lab.bench.growing", settings=settings) as pool:
+            weights = list[Footprint]()
+            again = 0
             each = max(1, step(tasks) // REPLICAS)
             for first in range(0, share - each + 1, each):
                 narrator.progress(first, share)
-                again += sum(await crew.all("grow", first=first, upto=first + each, rate=rate / REPLICAS))
-                weights.append(heaviest((first + each) * REPLICAS, await crew.all("weigh")))
+                again += sum(await pool.all("grow", first=first, upto=first + each, rate=rate / REPLICAS))
+                weights.append(largest_footprint((first + each) * REPLICAS, await pool.all("weigh")))
             narrator.progress(share, share)
-            await until_idle(crew)
-            late = max(one["late"] for one in await crew.all("weigh"))
-            lost, doubled = count_posts(crew.posts, [hand.name for hand in crew.hands], weights[-1].tasks // REPLICAS)
+            await until_idle(pool)
+            late = max(one["late"] for one in await pool.all("weigh"))
+            lost, doubled = count_posts(
+                pool.posts, [worker.name for worker in pool.workers], weights[-1].tasks // REPLICAS
+            )
     naive = await anyio.to_thread.run_sync(measure_naive, weights[-1].tasks, each * REPLICAS)
-    return judge(weights, naive), Checked(lost, doubled, late, again)
+    return summarize(weights, naive), Checked(lost, doubled, late, again)
 
 
-def heaviest(tasks: int, found: Sequence[dict[str, Any]]) -> Weight:
+def largest_footprint(tasks: int, found: Sequence[dict[str, Any]]) -> Footprint:
     """Of three replicas."""
 
     def largest(name: str) -> int:
         return max(int(one[name]) for one in found)
 
-    return Weight(
+    return Footprint(
         tasks,
         largest("document_bytes"),
         largest("journal_bytes"),
@@ -81,17 +85,17 @@ def heaviest(tasks: int, found: Sequence[dict[str, Any]]) -> Weight:
     )
 
 
-async def until_idle(crew: Crew) -> None:
+async def until_idle(pool: WorkerPool) -> None:
     """Nothing is open anywhere, and all hold the same.
 
     Raises:
         WorkerFailed: not within `END_LIMIT_S`.
     """
     ends = time.monotonic() + END_LIMIT_S
-    while not all(await crew.all("idle")) or len({one["digest"] for one in await crew.all("facts")}) > 1:
+    while not all(await pool.all("idle")) or len({one["digest"] for one in await pool.all("facts")}) > 1:
         if time.monotonic() > ends:
             raise WorkerFailed(f"the replicas did not come to rest within {END_LIMIT_S:g} s")
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
 
 
 def count_posts(posts: Path, names: Sequence[str], each: int) -> tuple[int, int]:

@@ -24,7 +24,7 @@ class Traffic:
 
 
 class Meter:
-    """Watches a cluster, in place of the checkers that look at each frame. CPU and digests only between two calls."""
+    """Measures a cluster, in place of the per-frame checkers. CPU and digests are tracked from `watch` to `stop`."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._loop = cluster.loop
@@ -57,14 +57,15 @@ class Meter:
             finally:
                 self.cpu_s[name] += time.thread_time() - began
                 self._inside = False
-            self._look(name)
+            self._check_digest(name)
 
         world.guard = metered  # type: ignore[method-assign]
 
     def watch(self, engines: dict[str, Engine]) -> None:
         """From now on count CPU, and look for equal digests."""
         self.cpu_s.clear()
-        self._watched, self.equal_at = engines, None
+        self._watched = engines
+        self.equal_at = None
         self._digests = {name: engine.ledger.document.digest for name, engine in engines.items()}
         self._compare()
 
@@ -72,7 +73,7 @@ class Meter:
         """Count no longer."""
         self._watched = None
 
-    def _look(self, name: str) -> None:
+    def _check_digest(self, name: str) -> None:
         if self._watched is not None and self.equal_at is None:
             digest = self._watched[name].ledger.document.digest
             if digest != self._digests[name]:

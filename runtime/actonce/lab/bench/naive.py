@@ -1,4 +1,4 @@
-"""The layout that everybody writes first: one key for each task in a shared map, deleted when the task is over.
+"""The naive layout: one key per task in a shared map, deleted when the task finishes.
 
     python -m actonce.lab.bench.naive TASKS EVERY
 
@@ -24,12 +24,12 @@ REPLICAS = 3
 
 
 class NaiveFailed(ActonceError):
-    """Its process ended early."""
+    """The process that measures the naive layout ended early."""
 
 
 @dataclass(frozen=True, slots=True)
 class Size:
-    """After so many tasks."""
+    """The naive layout's size after a number of tasks."""
 
     tasks: int
     document_bytes: int
@@ -53,11 +53,13 @@ class Naive:
     def task(self, number: int) -> None:
         """Do one."""
         writer = number % REPLICAS
-        tasks, key = self._maps[writer], f"reply/m{number}"
+        tasks = self._maps[writer]
+        key = f"reply/m{number}"
         tasks[key] = "open"
         tasks[key] = "claimed"
         del tasks[key]
-        updates, self._updates = self._updates, []
+        updates = self._updates
+        self._updates = []
         for doc in self._docs:
             if doc is not self._docs[writer]:
                 for update in updates:

@@ -17,25 +17,29 @@ from pathlib import Path
 from typing import Any
 
 from actonce.core.settings import LAN
-from actonce.lab.bench.crew import NAMES, Crew, WorkerFailed
 from actonce.lab.bench.figures import rank
 from actonce.lab.bench.floor import ROUND_TRIPS, Missing, measure_missing
 from actonce.lab.bench.healing import Healed
 from actonce.lab.bench.meter import Traffic
+from actonce.lab.bench.pool import NAMES, WorkerFailed, WorkerPool
 from actonce.lab.bench.shapes import outlasts
 from actonce.lab.demo.proxy import Proxy
 from actonce_crdt import Document
 
-IDLE_S, WHOLE_S, BEFORE_S, REST_S = 2.0, 2.0, 0.5, 1.5
+IDLE_S = 2.0
+WHOLE_S = 2.0
+BEFORE_S = 0.5
+REST_S = 1.5
 ENTRIES_A_TASK = 3
-HEAL_S, QUIET_S = 60.0, 60.0
+HEAL_S = 60.0
+QUIET_S = 60.0
 ECHOES = 200
-LOOK_S = 0.05
+POLL_INTERVAL_S = 0.05
 
 
 @dataclass(frozen=True, slots=True)
 class Real:
-    """What one heal of real processes is made of. Times in seconds."""
+    """The parameters of one heal of real processes. Times are in seconds."""
 
     replicas: int = 3
     partition_s: float = 8.0
@@ -52,51 +56,61 @@ async def run_real(number: int, setup: Real) -> Healed:
         ActonceError: a process ended on its own, or the mesh fell apart for good.
     """
     with tempfile.TemporaryDirectory(prefix="actonce-convergence-") as folder:
-        names, proxies, ports = NAMES[: setup.replicas], list[Proxy](), dict[str, int]()
+        names = NAMES[: setup.replicas]
+        proxies = list[Proxy]()
+        ports = dict[str, int]()
 
         def via(name: str, other: str, address: str) -> str:
             if other == names[-1]:
                 return ""  # nobody can dial it: it dials all others, through the proxies
             return f"127.0.0.1:{ports[other]}" if name == names[-1] else address
 
-        crew = Crew(Path(folder), setup.replicas, via)
+        pool = WorkerPool(Path(folder), setup.replicas, via)
         try:
             for name in names[:-1]:
-                proxies.append(Proxy(crew.addresses[name]))
+                proxies.append(Proxy(pool.addresses[name]))
                 ports[name] = await proxies[-1].start()
-            async with crew:
-                return await Partition(crew, proxies, Path(folder), setup).heal(number)
+            async with pool:
+                return await Partition(pool, proxies, Path(folder), setup).heal(number)
         finally:
             for proxy in proxies:
                 await proxy.stop()
 
 
 class Partition:
-    """One mesh that is cut and healed, once."""
+    """One mesh that is partitioned and healed once."""
 
-    def __init__(self, crew: Crew, proxies: Sequence[Proxy], folder: Path, setup: Real) -> None:
-        self._crew, self._proxies, self._folder, self._setup = crew, proxies, folder, setup
+    def __init__(self, pool: WorkerPool, proxies: Sequence[Proxy], folder: Path, setup: Real) -> None:
+        self._crew = pool
+        self._proxies = proxies
+        self._folder = folder
+        self._setup = setup
         self._over: set[str] = set()
         """Tasks that every replica knew to be over when the cut began."""
         self._knowing: Counter[str] = Counter()
         """Of each task, how many sides knew it when the cut ended."""
 
     async def heal(self, number: int) -> Healed:
-        crew = self._crew
+        pool = self._crew
         before = await self._traffic()
         await asyncio.sleep(IDLE_S)
         idle = await self._traffic()
-        known = await crew.hands[0].tell("size")
+        known = await pool.workers[0].send("size")
         tasks = await self._work_whole()
-        whole, facts = await self._traffic(), await crew.hands[0].tell("size") - known
+        whole = await self._traffic()
+        facts = await pool.workers[0].send("size") - known
         await self._work_apart()
-        missing, round_trip_s, healing = await self._missing(), await measure_round_trip(), await self._traffic()
+        missing = await self._missing()
+        round_trip_s = await measure_round_trip()
+        healing = await self._traffic()
         heal_s, healed = await self._heal()
         states = await self._quiet()
-        submitted = {task for tasks in await crew.all("rest") for task in tasks}
-        posted = Counter(crew.posts.read_text().split())
+        submitted = {task for tasks in await pool.all("rest") for task in tasks}
+        posted = Counter(pool.posts.read_text().split())
         done = set.intersection(*({task for task, over in state.items() if over} for state in states))
-        links, others, idle_s = len(crew.hands) * (len(crew.hands) - 1) / 2, len(crew.hands) - 1, idle.at - before.at
+        links = len(pool.workers) * (len(pool.workers) - 1) / 2
+        others = len(pool.workers) - 1
+        idle_s = idle.at - before.at
         beats = (idle.size - before.size) / idle_s
         return Healed(
             seed=number,
@@ -142,47 +156,49 @@ class Partition:
         return len({task for tasks in submitted for task in tasks})
 
     async def _work_apart(self) -> None:
-        crew, setup = self._crew, self._setup
-        await crew.all("load", rate=setup.rate, prefix="c")
+        pool = self._crew
+        setup = self._setup
+        await pool.all("load", rate=setup.rate, prefix="c")
         await asyncio.sleep(BEFORE_S)
-        states: list[dict[str, bool]] = await crew.all("tasks")
+        states: list[dict[str, bool]] = await pool.all("tasks")
         self._over = set.intersection(*({task for task, over in state.items() if over} for state in states))
         ends = time.monotonic() + setup.partition_s
         for proxy in self._proxies:
             proxy.cut()
         await asyncio.sleep(max(setup.partition_s - REST_S, setup.partition_s / 2))
-        await crew.all("rest")
+        await pool.all("rest")
         if setup.entries:
-            sides, tasks = (crew.hands[0], crew.hands[-1]), setup.entries // ENTRIES_A_TASK
-            await asyncio.gather(*(hand.tell("flood", tasks=tasks, prefix="filled") for hand in sides))
-            await crew.until(lambda facts: not (facts[0]["open"] or facts[-1]["open"]), "do what fills them", QUIET_S)
+            sides = (pool.workers[0], pool.workers[-1])
+            tasks = setup.entries // ENTRIES_A_TASK
+            await asyncio.gather(*(worker.send("flood", tasks=tasks, prefix="filled") for worker in sides))
+            await pool.until(lambda facts: not (facts[0]["open"] or facts[-1]["open"]), "do what fills them", QUIET_S)
             await asyncio.sleep(REST_S)
         await asyncio.sleep(max(0.0, ends - time.monotonic()))
-        states = await crew.all("tasks")
+        states = await pool.all("tasks")
         self._knowing.update(set().union(*states[:-1]))
         self._knowing.update(set(states[-1]))
 
     async def _missing(self) -> Missing:
         documents = []
-        for number, hand in enumerate((self._crew.hands[0], self._crew.hands[-1])):
-            file = self._folder / f"document-{hand.name}"
-            await hand.tell("dump", file=str(file))
+        for number, worker in enumerate((self._crew.workers[0], self._crew.workers[-1])):
+            file = self._folder / f"document-{worker.name}"
+            await worker.send("dump", file=str(file))
             documents.append(Document("bench", number + 1))
             documents[-1].integrate(file.read_bytes())
         return measure_missing(documents)
 
     async def _heal(self) -> tuple[float, Traffic]:
         """(seconds from the heal to equal digests, traffic by then)."""
-        crew = self._crew
-        await crew.all("watch")
-        await asyncio.sleep(LOOK_S)
+        pool = self._crew
+        await pool.all("watch")
+        await asyncio.sleep(POLL_INTERVAL_S)
         healed_at = time.monotonic()
         for proxy in self._proxies:
             proxy.heal()
-        await crew.until(lambda facts: len({one["digest"] for one in facts}) == 1, "agree", HEAL_S)
+        await pool.until(lambda facts: len({one["digest"] for one in facts}) == 1, "agree", HEAL_S)
         traffic = await self._traffic()
         await self._quiet()  # what changes while all are asked must not hide that they agree
-        return equal_from([tuple(seen) for seen in await crew.all("seen")], healed_at) - healed_at, traffic
+        return equal_from([tuple(seen) for seen in await pool.all("seen")], healed_at) - healed_at, traffic
 
     def _bound(self, posted: Counter[str]) -> int:
         """See `actonce.lab.bench.convergence`: a post more for each further side that knew a task that was not over."""

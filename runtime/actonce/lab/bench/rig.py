@@ -1,4 +1,4 @@
-"""Waiting for what must come, on any set of real replicas."""
+"""Helpers that wait for a set of real replicas to reach a state."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from actonce.core.errors import ActonceError
-from actonce.lab.bench.diary import Reader, under_way
-from actonce.lab.demo.mesh import LOOK_S, Replica
+from actonce.lab.bench.event_log import Reader, under_way
+from actonce.lab.demo.mesh import POLL_INTERVAL_S, Replica
 from actonce.lab.demo.wire import Unreached
 
 WHOLE_LIMIT_S = 30.0
@@ -21,11 +21,11 @@ CONVERGE_LIMIT_S = 60.0
 
 
 class NotWhole(ActonceError):
-    """The replicas did not come together again, so that nothing more could be measured."""
+    """The mesh did not form again, so the measurement could not continue."""
 
 
 class Rig(Protocol):
-    """Replicas that run."""
+    """A set of running replicas."""
 
     folder: Path
     """Of their journals and logs."""
@@ -54,17 +54,18 @@ async def until_whole(rig: Rig, limit_s: float = WHOLE_LIMIT_S) -> None:
     Raises:
         NotWhole: not within `limit_s`.
     """
-    deadline, size = time.monotonic() + limit_s, len(rig.replicas)
+    deadline = time.monotonic() + limit_s
+    size = len(rig.replicas)
     while time.monotonic() < deadline:
         rig.check()
         with suppress(Unreached):
             if all(facts["acting"] and len(facts["view"]["members"]) == size for facts in await statuses(rig)):
                 return
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
     raise NotWhole(f"the replicas are not together after {limit_s:g} s; see {rig.folder}")
 
 
-async def busy(rig: Rig, diary: Reader, among: Sequence[Replica], rng: random.Random) -> Replica:
+async def busy(rig: Rig, event_log: Reader, among: Sequence[Replica], rng: random.Random) -> Replica:
     """One of these replicas that has a task under way.
 
     Raises:
@@ -72,22 +73,23 @@ async def busy(rig: Rig, diary: Reader, among: Sequence[Replica], rng: random.Ra
     """
     deadline = time.monotonic() + BUSY_LIMIT_S
     while time.monotonic() < deadline:
-        lines = diary.read()
+        lines = event_log.read()
         found = [replica for replica in among if under_way(lines, replica.child.pid)]
         if found:
             return rng.choice(found)
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
     raise NotWhole(f"no task began within {BUSY_LIMIT_S:g} s, with a whole mesh; see {rig.folder}")
 
 
 async def converge(rig: Rig, tasks: int, limit_s: float = CONVERGE_LIMIT_S) -> int:
     """The number of different digests once so many tasks are done; more than one if they do not agree in time."""
-    deadline, digests = time.monotonic() + limit_s, set[str]()
+    deadline = time.monotonic() + limit_s
+    digests = set[str]()
     while time.monotonic() < deadline:
         found = await statuses(rig)
         digests = {str(facts["document"]["digest"]) for facts in found}
         done = all(facts["tasks"]["done"] + facts["tasks"]["failed"] >= tasks for facts in found)
         if done and len(digests) == 1:
             return 1
-        await asyncio.sleep(5 * LOOK_S)
+        await asyncio.sleep(5 * POLL_INTERVAL_S)
     return max(2, len(digests))

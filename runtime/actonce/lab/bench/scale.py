@@ -37,7 +37,7 @@ CRASHED = 0.2
 """Share of the followers that crash at once, and come back after `DOWN_S`."""
 DOWN_S = 3.0
 LIMIT_S = 60.0
-LOOK_S = 0.05
+POLL_INTERVAL_S = 0.05
 PACE = Settings(tick_s=0.25, heartbeat_s=0.5, contact_window_s=3.0, suspicion_s=3.0, grace_s=2.0)
 
 
@@ -50,7 +50,7 @@ class Scale:
     reached: bool
     """Everything reached everybody, and after the crashes all digests were equal."""
     joined_s: float
-    """From the start of the last follower until every one has a word of a member and `ACTIVE_MIN` neighbours."""
+    """From the last follower's start until each has heard from a member and has `ACTIVE_MIN` neighbours."""
     neighbours: float
     hops_max: int
     """Links between the farthest follower and a member."""
@@ -90,16 +90,17 @@ def measure(replicas: int, seed: int = 1) -> Scale:
         raise ConfigError(f"{replicas} replicas: {MEMBERS} are members, so give at least {MEMBERS + 1}")
 
     async def run() -> Scale:
-        return await _Scene(replicas, seed).run()
+        return await _Measurement(replicas, seed).run()
 
     return simulate(run)
 
 
-class _Scene:
+class _Measurement:
     """One measurement. Made and used inside a virtual loop."""
 
     def __init__(self, replicas: int, seed: int) -> None:
-        self.replicas, self.dice = replicas, random.Random(f"{seed}/scale")
+        self.replicas = replicas
+        self.rng = random.Random(f"{seed}/scale")
         self.members = [f"m{index}" for index in range(MEMBERS)]
         self.followers = [f"f{index:04d}" for index in range(replicas - MEMBERS)]
         self.cluster = Cluster(seed, [*self.members, *self.followers], _make_agent, PACE)
@@ -110,7 +111,8 @@ class _Scene:
         """(follower, task) -> when."""
 
     async def run(self) -> Scale:
-        cluster, joined_s = self.cluster, await self._form()
+        cluster = self.cluster
+        joined_s = await self._form()
         await asyncio.sleep(CALM_S)
         self._reset()
         await asyncio.sleep(IDLE_S)
@@ -121,7 +123,8 @@ class _Scene:
         await self._work()
         reached = await cluster.until(self._all_arrived, LIMIT_S)
         work_s = cluster.loop.time() - began
-        busy, count = self._sent(self.followers), len(self.followers)
+        busy = self._sent(self.followers)
+        count = len(self.followers)
         home = [self._sent([name])["frames_sent"] for name in self.members]
         fresh = 3 * TASKS * count
         more = {key: (busy[key] - idle[key] * work_s / IDLE_S) / TASKS / count for key in ("frames_sent", "bytes_sent")}
@@ -164,7 +167,8 @@ class _Scene:
         for name in self.followers:
             self._start(name)
             await asyncio.sleep(JOIN_S / len(self.followers))
-        began, most = cluster.loop.time(), min(ACTIVE_MIN, self.replicas - 1)
+        began = cluster.loop.time()
+        most = min(ACTIVE_MIN, self.replicas - 1)
         await cluster.until(lambda: all(_is_in(cluster.engine(name), most) for name in self.followers), LIMIT_S)
         return cluster.loop.time() - began
 
@@ -181,7 +185,7 @@ class _Scene:
     async def _work(self) -> None:
         for number in range(TASKS):
             self.submitted[f"reply/k{number}"] = self.cluster.loop.time()
-            self.cluster.submit(self.dice.choice(self.members), "reply", number, f"k{number}")
+            self.cluster.submit(self.rng.choice(self.members), "reply", number, f"k{number}")
             await asyncio.sleep(1 / RATE)
 
     def _all_arrived(self) -> bool:
@@ -189,7 +193,7 @@ class _Scene:
 
     async def _crash(self) -> float | None:
         cluster = self.cluster
-        fallen = self.dice.sample(self.followers, max(1, int(CRASHED * len(self.followers))))
+        fallen = self.rng.sample(self.followers, max(1, int(CRASHED * len(self.followers))))
         for name in fallen:
             cluster.kill(name)
         for number in range(int(DOWN_S * RATE)):
@@ -201,7 +205,7 @@ class _Scene:
         while not cluster.converged():
             if cluster.loop.time() - began > LIMIT_S or cluster.failures:
                 return None
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
         return cluster.loop.time() - began
 
     def _reset(self) -> None:

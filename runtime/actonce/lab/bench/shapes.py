@@ -1,4 +1,4 @@
-"""How a mesh is cut: which directions are dead, and which groups may come to act each on its own."""
+"""Partition shapes: which directions are blocked, and which groups may end up acting independently."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ BRIDGE_MIN = 3
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """One shape on certain replicas."""
+    """A partition shape applied to specific replicas."""
 
     pairs: tuple[tuple[str, str], ...]
     """(from, to): nothing arrives; sorted."""

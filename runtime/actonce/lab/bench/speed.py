@@ -19,15 +19,15 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from actonce.lab.bench.crew import Crew
 from actonce.lab.bench.figures import rank
+from actonce.lab.bench.pool import WorkerPool
 from actonce.lab.demo.driver import Narrator
 from actonce.tasks.inbox import task_id
 
 WARM_UP = 100
 """Tasks before anything counts."""
 HEAR_AFTER_S = 0.5
-"""By then the order has come to every process."""
+"""The time by which the command has reached every process."""
 
 
 async def run_throughput(tasks: int, replicas: int, runs: int, narrator: Narrator) -> dict[str, Any]:
@@ -36,22 +36,24 @@ async def run_throughput(tasks: int, replicas: int, runs: int, narrator: Narrato
     for run in range(runs):
         narrator.progress(run, runs)
         with tempfile.TemporaryDirectory(prefix="actonce-throughput-") as folder:
-            async with Crew(Path(folder), replicas) as crew:
-                await _drain(crew, WARM_UP, "w")
-                found.append(await _drain(crew, tasks, "f"))
+            async with WorkerPool(Path(folder), replicas) as pool:
+                await _drain(pool, WARM_UP, "w")
+                found.append(await _drain(pool, tasks, "f"))
     narrator.progress(runs, runs)
     return {"tasks": tasks // replicas * replicas, "replicas": replicas, **spreads(found)}
 
 
-async def _drain(crew: Crew, tasks: int, prefix: str) -> dict[str, float]:
-    share = max(1, tasks // len(crew.hands))
-    everything = [task_id("noop", f"{prefix}{hand.name}{number}") for hand in crew.hands for number in range(share)]
-    cpu = sum(await crew.all("cpu"))
+async def _drain(pool: WorkerPool, tasks: int, prefix: str) -> dict[str, float]:
+    share = max(1, tasks // len(pool.workers))
+    everything = [
+        task_id("noop", f"{prefix}{worker.name}{number}") for worker in pool.workers for number in range(share)
+    ]
+    cpu = sum(await pool.all("cpu"))
     began = time.monotonic()
-    await crew.all("flood", tasks=share, prefix=prefix)
-    await crew.all("await", tasks=everything)
+    await pool.all("flood", tasks=share, prefix=prefix)
+    await pool.all("await", tasks=everything)
     took_s = time.monotonic() - began
-    cpu_s = sum(await crew.all("cpu")) - cpu
+    cpu_s = sum(await pool.all("cpu")) - cpu
     return {"tasks_per_s": len(everything) / took_s, "cpu_s_per_1000": cpu_s / len(everything) * 1000}
 
 
@@ -61,19 +63,19 @@ async def run_latency(tasks: int, rate: float, replicas: int, runs: int, narrato
     for run in range(runs):
         narrator.progress(run, runs)
         with tempfile.TemporaryDirectory(prefix="actonce-latency-") as folder:
-            async with Crew(Path(folder), replicas) as crew:
-                await crew.hands[0].tell("trickle", tasks=WARM_UP, rate=2 * rate, prefix="w")
-                waits = await crew.hands[0].tell("trickle", tasks=tasks, rate=rate, prefix="t")
-                await _hear(crew, WARM_UP, 2 * rate, "v")
-                found.append(percentiles({**waits, "heard": await _hear(crew, tasks, rate, "h")}))
+            async with WorkerPool(Path(folder), replicas) as pool:
+                await pool.workers[0].send("trickle", tasks=WARM_UP, rate=2 * rate, prefix="w")
+                waits = await pool.workers[0].send("trickle", tasks=tasks, rate=rate, prefix="t")
+                await _hear(pool, WARM_UP, 2 * rate, "v")
+                found.append(percentiles({**waits, "heard": await _hear(pool, tasks, rate, "h")}))
     narrator.progress(runs, runs)
     return {"tasks": tasks, "rate": rate, "replicas": replicas, **spreads(found)}
 
 
-async def _hear(crew: Crew, tasks: int, rate: float, prefix: str) -> list[float]:
+async def _hear(pool: WorkerPool, tasks: int, rate: float, prefix: str) -> list[float]:
     """All replicas submit the same tasks at the same moments, under the same keys."""
     begin = time.monotonic() + HEAR_AFTER_S
-    return heard_waits(await crew.all("hear", tasks=tasks, rate=rate, prefix=prefix, begin=begin))
+    return heard_waits(await pool.all("hear", tasks=tasks, rate=rate, prefix=prefix, begin=begin))
 
 
 def heard_waits(found: Sequence[dict[str, Any]]) -> list[float]:

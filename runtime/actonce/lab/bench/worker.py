@@ -1,4 +1,4 @@
-"""One replica process of a measurement: obeys orders, a line of JSON each, on its standard input; answers likewise.
+"""A benchmark's replica process. It reads commands as JSON lines on standard input, and replies likewise.
 
     python -m actonce.lab.bench.worker '{"name": "a", "listen": "127.0.0.1:7421", "join": [], "data": "...", "new":
     true}'
@@ -30,18 +30,18 @@ from actonce.server.replica import Replica
 from actonce.sinks.sink import CallableSink
 from actonce_crdt import Json
 
-UNDER_WAY = 64
+IN_FLIGHT = 64
 """Submissions at once, while flooding."""
 PAYLOAD = "x" * 80
 RESULT_LIMIT_S = 300.0
 END_LIMIT_S = 10.0
-LOOK_S = 0.002
-"""Between two looks at the digest, while watching."""
+POLL_INTERVAL_S = 0.002
+"""Interval between polls of the digest, while watching."""
 
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """What a worker is told on its command line."""
+    """A worker's command-line parameters."""
 
     name: str
     listen: str
@@ -90,11 +90,12 @@ def make_agent(posts: Path) -> Agent:
 
 
 class Worker:
-    """A replica and what it is told to do with it."""
+    """Runs the benchmark's commands on one replica."""
 
     def __init__(self, start: Start, replica: Replica) -> None:
-        self._name, self._replica = start.name, replica
-        self._orders: dict[str, Callable[..., Awaitable[Any]]] = {
+        self._name = start.name
+        self._replica = replica
+        self._commands: dict[str, Callable[..., Awaitable[Any]]] = {
             "flood": self._flood,
             "await": self._await,
             "trickle": self._trickle,
@@ -114,12 +115,12 @@ class Worker:
         self._digests: list[tuple[float, str]] = []
         self._submitted: list[str] = []
 
-    async def obey(self) -> None:
-        """Until the input ends."""
+    async def serve(self) -> None:
+        """Execute commands until the input ends."""
         answer("settled")
         while line := await asyncio.to_thread(sys.stdin.readline):
-            order = json.loads(line)
-            answer(await self._orders[order.pop("do")](**order))
+            command = json.loads(line)
+            answer(await self._commands[command.pop("do")](**command))
         # Nobody is left to kill us, should leaving take long: the others may be gone for good.
         asyncio.get_running_loop().call_later(END_LIMIT_S, os._exit, 1)
 
@@ -134,7 +135,7 @@ class Worker:
                 payload: Json = {"at": time.time(), "text": PAYLOAD}
                 await self._replica.submit("noop", payload, key=f"{prefix}{self._name}{number}")
 
-        await asyncio.gather(*(submit() for _ in range(UNDER_WAY)))
+        await asyncio.gather(*(submit() for _ in range(IN_FLIGHT)))
 
     async def _await(self, tasks: list[str]) -> None:
         """Until this replica knows all these outcomes."""
@@ -142,7 +143,8 @@ class Worker:
 
     async def _trickle(self, tasks: int, rate: float, prefix: str) -> dict[str, list[float]]:
         """Submit at this rate. Seconds from before `submit` to the first line of the handler, and to its return."""
-        waits, returned = list[asyncio.Future[Json]](), list[float]()
+        waits = list[asyncio.Future[Json]]()
+        returned = list[float]()
         begin = time.monotonic()
         for number in range(tasks):
             await asyncio.sleep(max(0.0, begin + number / rate - time.monotonic()))
@@ -155,7 +157,8 @@ class Worker:
     async def _hear(self, tasks: int, rate: float, prefix: str, begin: float) -> dict[str, Any]:
         """Submit at this rate from this moment on, waiting for nothing, what all others submit at the same moments with
         the same keys: the outside told every replica. When we did so, and in which process each began, and when."""
-        submitted, waits = list[float](), list[asyncio.Task[Handle]]()
+        submitted = list[float]()
+        waits = list[asyncio.Task[Handle]]()
         for number in range(tasks):
             await asyncio.sleep(max(0.0, begin + number / rate - time.monotonic()))
             submitted.append(time.monotonic())
@@ -175,7 +178,8 @@ class Worker:
         """From now on submit `post` tasks at this rate, each known by a number that all workers count alike."""
 
         async def run() -> None:
-            begin, number = time.monotonic(), 0
+            begin = time.monotonic()
+            number = 0
             while True:
                 await asyncio.sleep(max(0.0, begin + number / rate - time.monotonic()))
                 handle = await self._replica.submit("post", {"n": number}, key=f"{prefix}{number}")
@@ -226,8 +230,8 @@ class Worker:
 
         async def run() -> None:
             while True:
-                await self._look()
-                await asyncio.sleep(LOOK_S)
+                await self._check_digest()
+                await asyncio.sleep(POLL_INTERVAL_S)
 
         self._watching = asyncio.get_running_loop().create_task(run())
 
@@ -236,10 +240,10 @@ class Worker:
         if self._watching is not None:
             self._watching.cancel()
             await asyncio.gather(self._watching, return_exceptions=True)
-            await self._look()  # whoever asks may know a digest by now that was not looked at
+            await self._check_digest()  # whoever asks may know a digest by now that was not looked at
         return self._digests
 
-    async def _look(self) -> None:
+    async def _check_digest(self) -> None:
         digest = await self._replica.inspect(lambda engine: engine.ledger.document.digest.hex())
         if not self._digests or self._digests[-1][1] != digest:
             self._digests.append((time.monotonic(), digest))
@@ -251,14 +255,14 @@ def answer(value: object) -> None:
 
 
 async def work(start: Start, make: Callable[[Start, Replica], Worker] = Worker) -> None:
-    """Run the replica, settle, obey."""
+    """Start the replica, wait until it has caught up, then execute commands."""
     agent = make_agent(Path(start.posts))
     settings = replace(LAN, retention_s=start.retention_s, forget_after_s=start.forget_after_s)
     options = {"name": start.name, "data": start.data, "listen": start.listen, "join": start.join, "new": start.new}
     async with Replica(agent, advertise="", settings=settings, **options) as replica:  # type: ignore[arg-type]
         gc.freeze()  # as `actonce run` does
         await replica.settled()
-        await make(start, replica).obey()
+        await make(start, replica).serve()
 
 
 if __name__ == "__main__":

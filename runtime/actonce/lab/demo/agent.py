@@ -1,4 +1,4 @@
-"""The agent whose replicas `actonce demo` starts: thinks for a moment, then answers each message once.
+"""The agent that `actonce demo` runs: it waits for a moment, then answers each message once.
 
 Environment: ACTONCE_DEMO_FEED, the URL of the feed; ACTONCE_DEMO_SEED, for how long each message is thought about.
 """

@@ -1,4 +1,4 @@
-"""Processes that never outlive the demo."""
+"""Child processes that never outlive the demo."""
 
 from __future__ import annotations
 
@@ -37,7 +37,8 @@ class Child:
             environment: added to our own.
             enter: run in the new process before anything else, between fork and exec.
         """
-        self.what, self.log = what, log
+        self.what = what
+        self.log = log
         self._enter = enter
         # Without the secret of a mesh of the user, whose variable is meant for all commands.
         self._environment = {**os.environ, "ACTONCE_SECRET_FILE": "", **environment}
@@ -82,13 +83,15 @@ class Child:
 
     async def ended(self) -> int:
         """Wait until it has ended, as it was asked to; its exit status."""
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         return await process.wait() if process is not None else 0
 
     async def kill(self) -> None:
         """SIGKILL, and wait until it is gone."""
         self.signal(signal.SIGKILL)
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is not None:
             await process.wait()
 

@@ -1,7 +1,7 @@
-"""The story that `actonce demo` tells: kill, restart, pause, continue, cut off, heal - and count what the feed got.
+"""The scenario of `actonce demo`: kill, restart, pause, resume, partition and heal, then count the feed's posts.
 
-Everything runs as real processes over real sockets; a seed decides about messages, ports and moments, not about what
-the machine makes of them.
+Everything runs as real processes over real sockets. The seed fixes the messages, ports and fault times, but not the
+operating system's scheduling.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import Any, Protocol
 from urllib.parse import quote
 
 from actonce.core.settings import LAN
-from actonce.lab.demo.mesh import LOOK_S, Mesh, Replica
+from actonce.lab.demo.mesh import POLL_INTERVAL_S, Mesh, Replica
 from actonce.lab.demo.messages import KIND, Message
 from actonce.lab.demo.relay import Relay
 from actonce.lab.demo.report import Report, count_posts, takeover
@@ -41,7 +41,7 @@ ROWS = 10_000
 
 
 class Narrator(Protocol):
-    """Who tells the user what happens."""
+    """Reports progress to the user."""
 
     def say(self, sentence: str) -> None:
         """Something has happened."""
@@ -53,8 +53,8 @@ class Narrator(Protocol):
 
 
 @dataclass(slots=True)
-class Fall:
-    """A replica that was killed or stopped while it worked."""
+class Victim:
+    """A replica that was killed or stopped while it had tasks running."""
 
     replica: Replica
     at: float
@@ -65,16 +65,19 @@ class Fall:
 
 
 class Demo:
-    """One run."""
+    """One run of the demo."""
 
     def __init__(self, mesh: Mesh, messages: Sequence[Message], rate: float, seed: int, narrator: Narrator) -> None:
-        self._mesh, self._messages, self._seed, self._narrator = mesh, messages, seed, narrator
+        self._mesh = mesh
+        self._messages = messages
+        self._seed = seed
+        self._narrator = narrator
         self._relay = Relay(mesh.replicas, messages, rate)
         self._rng = random.Random(f"moments {seed}")
         self._began = time.time()
 
     async def run(self) -> Report:
-        """Tell the story, wait for the end, count.
+        """Run the scenario, wait for the replicas to converge, and count the posts.
 
         Raises:
             ActonceError: a process ended on its own, or does not answer.
@@ -102,12 +105,12 @@ class Demo:
         while True:
             self._mesh.check()
             self._narrator.progress(self._relay.acknowledged, len(self._messages))
-            await asyncio.sleep(10 * LOOK_S)
+            await asyncio.sleep(10 * POLL_INTERVAL_S)
 
-    # The story
+    # The scenario
 
-    async def _disturb(self) -> tuple[Fall, Fall, float]:
-        """(who was killed, who was stopped, when the cut was healed)."""
+    async def _disturb(self) -> tuple[Victim, Victim, float]:
+        """Inject the faults. Returns the killed replica, the stopped replica, and the time of healing."""
         mesh = self._mesh
         victim, sleeper = self._rng.sample(mesh.replicas[:-1], 2) if len(mesh.replicas) > 2 else mesh.replicas
         await self._quiet_work()
@@ -137,19 +140,19 @@ class Demo:
     async def _quiet_work(self) -> None:
         await asyncio.sleep(FIRST_EVENT_S * self._rng.uniform(0.5, 1.5))
 
-    async def _freeze(self, replica: Replica) -> Fall:
+    async def _freeze(self, replica: Replica) -> Victim:
         """SIGSTOP it while it has a task under way, as another replica sees it. Gives up looking for such a moment."""
         refused = (await replica.get("/status"))["gossip"].get("refused", 0)
         deadline = time.monotonic() + BUSY_LIMIT_S
         while True:
             at = time.time()
             replica.child.signal(signal.SIGSTOP)
-            await asyncio.sleep(LOOK_S)  # what it sent before arrives
+            await asyncio.sleep(POLL_INTERVAL_S)  # what it sent before arrives
             running = await self._running_at(replica)
             if running or time.monotonic() > deadline:
-                return Fall(replica, at, running, refused)
+                return Victim(replica, at, running, refused)
             replica.child.signal(signal.SIGCONT)
-            await asyncio.sleep(self._rng.uniform(0.0, 2 * LOOK_S))
+            await asyncio.sleep(self._rng.uniform(0.0, 2 * POLL_INTERVAL_S))
 
     async def _running_at(self, replica: Replica) -> list[str]:
         witness = next(other for other in reversed(self._mesh.replicas) if other is not replica)
@@ -168,20 +171,21 @@ class Demo:
             try:
                 found = [await replica.get("/status") for replica in self._mesh.replicas]
             except Unreached:
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_INTERVAL_S)
                 continue
             ended = [facts["tasks"]["done"] + facts["tasks"]["failed"] for facts in found]
             digests = {facts["document"]["digest"] for facts in found}
             if len(digests) == 1 and all(count >= expected for count in ended):
                 return time.time()
             if [ended, digests] != seen:
-                seen, progress_s = [ended, digests], time.monotonic()
-            await asyncio.sleep(LOOK_S)
+                seen = [ended, digests]
+                progress_s = time.monotonic()
+            await asyncio.sleep(POLL_INTERVAL_S)
         for replica, count in zip(self._mesh.replicas, seen[0] if seen else [], strict=False):
             self._say(f"{replica.name} has finished {count} of {expected} tasks, and nothing moves")
         return None
 
-    async def _report(self, killed: Fall, stopped: Fall, convergence_s: float | None) -> Report:
+    async def _report(self, killed: Victim, stopped: Victim, convergence_s: float | None) -> Report:
         mesh = self._mesh
         posts = await mesh.posts()
         (mesh.folder / "posts.jsonl").write_text("".join(json.dumps(post) + "\n" for post in posts))
@@ -193,7 +197,8 @@ class Demo:
         effects = await mesh.replicas[-1].get(f"/posts?limit={ROWS}")
         doubts = [effect["doubt"] for effect in effects if effect["doubt"] is not None]
         found = [await replica.get("/status") for replica in mesh.replicas]
-        after_kill, after_stop = await self._takeovers(killed), await self._takeovers(stopped)
+        after_kill = await self._takeovers(killed)
+        after_stop = await self._takeovers(stopped)
         return Report(
             messages=len(self._messages),
             posts=len(posts),
@@ -214,7 +219,7 @@ class Demo:
             seconds=time.time() - self._began,
         )
 
-    async def _takeovers(self, fall: Fall) -> list[float]:
+    async def _takeovers(self, fall: Victim) -> list[float]:
         ask = self._mesh.replicas[-1].get
         stories = [(await ask(f"/explain/{quote(task, safe='')}"))["story"] for task in fall.running]
         return takeover(stories, fall.replica.name, fall.at)
@@ -232,7 +237,7 @@ def fresh_seed() -> int:
 async def run_demo(
     folder: Path, messages: Sequence[Message], *, rate: float, replicas: int, seed: int, narrator: Narrator
 ) -> Report:
-    """Start everything in `folder`, which must exist and be empty, tell the story, end everything.
+    """Run the demo in `folder`, which must exist and be empty, and stop all its processes.
 
     Raises:
         ActonceError: a process could not be started, or ended on its own.

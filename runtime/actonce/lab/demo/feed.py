@@ -1,10 +1,10 @@
-"""A feed that people could read: it records each post, deduplicates nothing, and can be asked by key.
+"""A feed server that records every post, never deduplicates, and can look up a key.
 
     POST /posts                  records the request, answers {"id": n}
     GET  /posts/by-key/{key}     the answer to the first request with that Idempotency-Key, or 404
     GET  /posts                  all records: [{"id", "key", "body", "fence", "at"}, ...]
 
-Whatever reaches it twice stands there twice, which is what makes it a fair witness. It keeps all in memory, for ever.
+A duplicate request is recorded twice, which makes the feed an independent check. It keeps everything in memory.
 `actonce feed` runs it alone.
 """
 

@@ -27,8 +27,8 @@ PORTS = (20_000, 32_000)
 """Below the ports that systems give to outgoing connections: a dead replica's port must stay free for its return."""
 PORTS_TRIED = 100
 START_LIMIT_S = 30.0
-LOOK_S = 0.02
-"""Between two looks whether something has happened."""
+POLL_INTERVAL_S = 0.02
+"""Interval between polls of a condition."""
 FEED_DELAY_MS = 15.0
 ANSWER_LIMIT_S = 10.0
 AGENT = "actonce.lab.demo.agent:agent"
@@ -49,7 +49,8 @@ class Replica:
             new_wire: makes a connection to its port.
             enter: see `Child`.
         """
-        self.name, self.new_wire = name, new_wire
+        self.name = name
+        self.new_wire = new_wire
         self.child = Child(f"replica {name}", folder / f"{name}.log", {**environment, NAME: name}, enter)
         self.data = folder / name
         self.wire = new_wire()
@@ -76,7 +77,7 @@ class Replica:
                         status = await self.get("/status")
                         if status["acting"] and len(status["view"]["members"]) >= members:
                             return
-                    await asyncio.sleep(LOOK_S)
+                    await asyncio.sleep(POLL_INTERVAL_S)
         except TimeoutError:
             raise ChildFailed(
                 f"replica {self.name} does not act after {START_LIMIT_S:g} s; see {self.child.log}"
@@ -111,7 +112,9 @@ class Mesh:
         self.feed = Wire(free_port(rng))
         self._feed = Child("the feed", folder / "feed.log", {})
         self._feed_port = self.feed.port
-        self._target, self._feed_delay_ms, self._cuttable = target, feed_delay_ms, cuttable
+        self._target = target
+        self._feed_delay_ms = feed_delay_ms
+        self._cuttable = cuttable
         feed = {"ACTONCE_DEMO_FEED": f"http://127.0.0.1:{self._feed_port}", "ACTONCE_DEMO_SEED": str(seed)}
         environment = {**feed, **(environment or {})}
         names = string.ascii_lowercase[:count]

@@ -32,7 +32,7 @@ class Message:
 
 
 def bundled(seed: int) -> list[Message]:
-    """A chat that nobody had."""
+    """Generate the built-in chat messages."""
     rng = random.Random(f"messages {seed}")
     made = []
     for number in range(1, BUNDLED_COUNT + 1):

@@ -1,11 +1,10 @@
-"""A TCP proxy with a switch: cuts a replica off without root, firewall or loss.
+"""A TCP proxy that partitions a replica without root, a firewall or packet loss.
 
-While it is cut, bytes stop in both directions and wait; connections stay up, new ones are accepted and wait too; the
-ends of connections wait behind their bytes. To both sides this looks like a network that went silent. After healing
-all of it arrives, in order.
+During a partition, bytes are held in both directions. Connections stay up, new ones are accepted and held too, and a
+close waits behind its bytes. Both sides see a silent network. After healing, everything arrives in order.
 
-Not the same as a direct connection in one respect: a target that refuses connections looks like one that accepts and
-resets them at once.
+It differs from a direct connection in one way: a target that refuses connections looks like one that accepts and
+immediately resets them.
 """
 
 from __future__ import annotations

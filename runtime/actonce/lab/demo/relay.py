@@ -51,7 +51,7 @@ class Relay:
     """When a replica last acknowledged something, in unix seconds."""
 
     async def run(self) -> None:
-        """Until each message was acknowledged (or refused for good), and offered to every replica."""
+        """Until each message was acknowledged (or permanently refused), and offered to every replica."""
         queues: list[asyncio.Queue[Delivery]] = [asyncio.Queue() for _ in self.replicas]
         async with asyncio.TaskGroup() as group:
             workers = [
@@ -85,7 +85,7 @@ class Relay:
             wire.close()
 
     async def _offer(self, wire: Wire, delivery: Delivery) -> bool:
-        """Whether the replica has answered for good."""
+        """Whether the replica has given a final answer."""
         message = delivery.message
         body = {"kind": self.kind, "payload": message.payload, "key": message.id}
         try:
@@ -94,7 +94,8 @@ class Relay:
             return False
         if status in ACCEPTED:
             self.acknowledged += not delivery.acknowledged
-            delivery.acknowledged, self.acknowledged_at = True, time.time()
+            delivery.acknowledged = True
+            self.acknowledged_at = time.time()
             return True
         if 400 <= status < 500:
             delivery.refusal = delivery.refusal or str(answer.get("error", status))

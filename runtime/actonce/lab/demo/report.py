@@ -1,4 +1,4 @@
-"""What a run of the demo found, counted at the feed and read from the replicas' own stories."""
+"""The demo's results, counted at the feed and read from the replicas' task histories."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _CLAIM = re.compile(r"(\S+ \S+Z) (\S+) claimed it: ")
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """One run. Durations in seconds."""
+    """The results of one run. Durations are in seconds."""
 
     messages: int
     """Messages that were sent."""
@@ -26,13 +26,14 @@ class Report:
     doubled: int
     """Posts beyond the first for the same message."""
     doubts: int
-    """Effects that may or may not have happened when their replica died, paused or lost its answer."""
+    """In-doubt effects: those that may or may not have happened when their replica died, paused or lost the response.
+    """
     found: int
-    """Doubts that ended by asking the feed, which had the post."""
+    """In-doubt effects resolved by a lookup that found the post."""
     resent: int
-    """Doubts that ended by posting again: the feed did not have it."""
+    """In-doubt effects resolved by resending, because the feed did not have the post."""
     skipped: int
-    """Doubts that were given up."""
+    """In-doubt effects that were skipped."""
     takeover_s: float | None
     """From SIGKILL to the first claim, by a survivor, of a task that the dead replica had claimed and not finished.
     By the stamps of the claims, which have the precision of milliseconds. None: it had nothing unfinished."""
@@ -63,7 +64,7 @@ class Report:
         return {name: round(value, 3) if isinstance(value, float) else value for name, value in rows}
 
     def rows(self) -> list[tuple[str, str]]:
-        """For people."""
+        """The rows of the printed table."""
         settled = f"{self.found} found at the feed, {self.resent} sent again, {self.skipped} skipped"
         return [
             ("messages", f"{self.messages:,}"),
@@ -96,7 +97,7 @@ def count_posts(ids: Iterable[str], posts: Sequence[dict[str, Any]]) -> tuple[li
 
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """A claim in the story of a task, as `explain` tells it."""
+    """A claim in a task's history, as `explain` prints it."""
 
     at: float
     """Unix seconds."""

@@ -23,7 +23,8 @@ class Wire:
 
     def __init__(self, port: int, host: str = "127.0.0.1", headers: Sequence[tuple[str, str]] = ()) -> None:
         """`headers` go with each request."""
-        self.port, self.host = port, host
+        self.port = port
+        self.host = host
         self._headers = [("Host", f"{host}:{port}"), *headers]
         self._http = h11.Connection(h11.CLIENT)
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
@@ -64,7 +65,8 @@ class Wire:
         head = h11.Request(method=method, target=target, headers=[*headers, ("Content-Type", "application/json")])
         parts = [self._http.send(head), self._http.send(h11.Data(data=content)), self._http.send(h11.EndOfMessage())]
         writer.write(b"".join(part for part in parts if part))
-        status, answer = 0, bytearray()
+        status = 0
+        answer = bytearray()
         while True:
             event = self._http.next_event()
             match event:

@@ -1,4 +1,4 @@
-"""The user's own agent in the simulated world: the same handlers, with sinks that record instead of act."""
+"""Adapts a user's agent to the simulation: the same handlers, with sinks that only record effects."""
 
 from __future__ import annotations
 
@@ -16,16 +16,17 @@ from actonce.model.reclaim import RECLAIM
 from actonce_crdt import Json
 
 importing = ContextVar("actonce_importing", default=False)
-"""Whether the file of an agent runs here. It may do what handlers may not, as asking `git` for its version."""
+"""Whether an agent's file is being imported. It may then do what handlers may not, such as run `git`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Adopted:
-    """Makes the agent of one simulated process out of the user's."""
+    """Builds the agent of one simulated process from the user's agent."""
 
     agent: Agent
     target: str = ""
-    """Where it was loaded from. Each process runs a file anew: a lock or a cache at its top belongs to one process."""
+    """Where it was loaded from. Each process imports the file again, so module-level locks and caches are not shared.
+    """
 
     def __call__(self, world: SimWorld, feed: Feed) -> Agent:
         """The user's tasks; each sink answers look-ups if the user's does, and dedupes as it does. No sources."""
@@ -44,7 +45,9 @@ class Adopted:
         return agent
 
     def _of(self, process: int) -> Agent:
-        """That of one process; of a file that runs only once, as it adds to an agent of another module, the first."""
+        """The agent for one process. If the file can be imported only once, as when it extends another module's agent,
+        all processes share the first.
+        """
         token = importing.set(True)
         try:
             return load_agent(self.target, f"@{process}") if self.target else self.agent
@@ -64,11 +67,11 @@ def work_of(agent: Agent, payloads: dict[str, Json]) -> tuple[Work, ...]:
     if unknown:
         raise ConfigError(f"agent {agent.name!r} has no handler for {unknown[0]!r}; it has: {', '.join(agent.tasks)}")
     found = {kind: spec.example for kind, spec in agent.tasks.items() if spec.example is not None} | payloads
-    return tuple(Work(kind, _Always(payload)) for kind, payload in sorted(found.items()))
+    return tuple(Work(kind, _ConstantPayload(payload)) for kind, payload in sorted(found.items()))
 
 
 def due(agent: Agent, seconds: float) -> set[str]:
-    """Kinds of schedules with a slot in a simulation of so many seconds."""
+    """The kinds of the schedules that have an occurrence within the first `seconds` of a simulation."""
     schedules = agent.schedules.values()
     return {one.kind for one in schedules if next(one.rhythm.slots(int(EPOCH_S))) < EPOCH_S + seconds}
 
@@ -83,7 +86,7 @@ def left_out(agent: Agent, payloads: dict[str, Json], seconds: float) -> list[st
     )
 
 
-class _Always:
+class _ConstantPayload:
     """The same payload for every task."""
 
     def __init__(self, payload: Any) -> None:

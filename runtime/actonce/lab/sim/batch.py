@@ -1,8 +1,8 @@
-"""Many seeds at once, over worker processes; and the check that a seed means the same in each of them.
+"""Runs many seeds on worker processes, and checks that a seed gives the same trace in each.
 
-A worker is `python -m actonce.lab.sim.batch`: one JSON line with the order on its standard input, one JSON line a seed
-on its output. Workers get different PYTHONHASHSEEDs, and the first seeds run on all of them: a trace that differs shows
-a handler (or a bug of ours) that depends on something that the simulation does not control.
+A worker is `python -m actonce.lab.sim.batch`. It reads one JSON line with the batch's parameters, and writes one JSON
+line per seed. Workers get different PYTHONHASHSEEDs, and the first seeds run on all of them: a differing trace shows
+that a handler, or Actonce itself, depends on something that the simulation does not control.
 """
 
 from __future__ import annotations
@@ -36,24 +36,24 @@ from actonce.model.loading import load_agent
 from actonce_crdt import Json
 
 COLLECT_EACH_S = 1.0
-"""Of CPU: no seed makes so much garbage in it that it matters."""
+"""CPU seconds between garbage collections. No seed makes enough garbage in this time to matter."""
 
 SAMPLE = 3
 """Seeds that every worker runs."""
 
 NETWORK = ("socket.connect", "socket.getaddrinfo", "socket.sendto")
 PROGRAMS = ("subprocess.Popen", "os.system", "os.posix_spawn", "os.exec", "os.fork", "os.forkpty")
-"""What Python is about to do, as it calls it for audit hooks."""
+"""The audit events for network access and for starting programs."""
 
 REFUSED = "refused "
-"""Begins the name of what is counted where handlers reach for the outside."""
+"""Prefix of the counters for handlers' attempts to reach the outside."""
 refused = Counter[str]()
-"""In this seed. Clients make an error of their own of it, and handlers may swallow that."""
+"""Refused attempts in this seed. Counted because clients wrap the error, and handlers may swallow it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """What to simulate. JSON-like, for it goes to other processes."""
+    """The parameters of a batch. JSON-like, because they are sent to worker processes."""
 
     target: str
     """MODULE:AGENT or path/file.py:AGENT."""
@@ -87,7 +87,7 @@ class Summary:
     heal_s_max: float = 0.0
     wait_s_max: float = 0.0
     errors: dict[str, str] = field(default_factory=dict)
-    """By kind, an error of a task that failed for good."""
+    """By kind, an error of a task that permanently failed."""
     worked: set[str] = field(default_factory=set)
     left_out: list[str] = field(default_factory=list)
     """Kinds of which no task was submitted."""
@@ -106,7 +106,7 @@ class Summary:
 
 
 def scenario(order: Order) -> tuple[Scenario, Adopted, Plan | None]:
-    """What an order means, in this process.
+    """Build the scenario, the agent factory and the fixed plan for a batch, in this process.
 
     Raises:
         ConfigError: the agent cannot be loaded, or nothing of it would run.
@@ -161,7 +161,7 @@ def run_batch(order: Order, seeds: range, jobs: int, progress: Callable[[Summary
     """Run all seeds on `jobs` processes. `progress` is called after each. Ctrl-C ends it with what was run by then.
 
     Raises:
-        ConfigError: the order cannot be carried out; a worker failed.
+        ConfigError: the batch is invalid, or a worker failed.
     """
     made, make_agent, plan = scenario(order)  # errors of the user are found here, once
     _check_names(plan or (), seeds, made)
@@ -169,7 +169,8 @@ def run_batch(order: Order, seeds: range, jobs: int, progress: Callable[[Summary
     if jobs == 1:
         shares = [list(seeds), list(seeds[:SAMPLE])]
     summary = Summary(left_out=left_out(make_agent.agent, order.payloads, order.seconds))
-    seen, began = dict[int, dict[str, Any]](), time.monotonic()
+    seen = dict[int, dict[str, Any]]()
+    began = time.monotonic()
     try:
         with closing(_work(order, [share for share in shares if share])) as lines:
             for line in lines:
@@ -278,7 +279,7 @@ def _refuse(event: str, _: tuple[Any, ...]) -> None:
 
 
 def _sleep(seconds: float, really: Callable[[float], None] = time.sleep) -> None:
-    """Takes handlers no time: all replicas would stand still meanwhile."""
+    """Replaces `time.sleep`. Inside a handler it returns at once, since it would stall all replicas."""
     if inside.get() is None:
         really(seconds)
 
@@ -297,7 +298,7 @@ def _connections() -> set[int]:
     return found
 
 
-def _hang_up(connections: set[int]) -> None:
+def _shut_down(connections: set[int]) -> None:
     for number in connections:
         with suppress(OSError), socket.socket(fileno=os.dup(number)) as one:
             one.shutdown(socket.SHUT_RDWR)
@@ -314,7 +315,7 @@ def main() -> None:
     before = _connections()
     made, make_agent, plan = scenario(order)
     sys.addaudithook(_refuse)  # handlers would make thousands of real calls
-    _hang_up(_connections() - before)  # what the agent opened as it was imported would carry them, too
+    _shut_down(_connections() - before)  # what the agent opened as it was imported would carry them, too
     gc.freeze()
     gc.disable()  # now and then, between seeds, is enough: a tenth of the time, and half of it where seeds are short
     collected = time.process_time()

@@ -1,7 +1,7 @@
-"""What must hold of a recorded history. Each checker returns violations as sentences; none means that it held.
+"""Invariant checkers for a recorded history. Each yields its violations as sentences.
 
-A checker looks at the ground truth (who was really paused, cut off, dead), never at what a replica believed. To add
-one, write a function of a `Cluster` and put it into SAFETY (checked after the run) or LIVENESS (after healing).
+A checker uses the ground truth (which processes were really paused, partitioned or dead), never a replica's belief. To
+add one, write a function of a `Cluster` and put it in SAFETY (checked after the run) or LIVENESS (after healing).
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ UNDONE = "without an outcome"
 MISSING = "missing"
 """Counts what `never_posted` finds."""
 AFTERMATH_GRACES = 2.5
-"""How long after two replicas were long apart the one that was given up may still learn of it: so many times as long as
-it takes to give it up."""
+"""How long after a long partition a replica that was declared dead may still be unaware of it, in multiples of
+suspicion + grace.
+"""
 
 
 def aftermath_s(cluster: Cluster) -> float:
@@ -31,13 +32,14 @@ def aftermath_s(cluster: Cluster) -> float:
 
 
 def long_apart(cluster: Cluster, one: Runner, other: Runner, at: float, *, pauses: bool) -> bool:
-    """Whether the two were apart, shortly before `at`, for so long that one may have given the other up.
+    """Whether the two were out of contact, shortly before `at`, for so long that one may have declared the other dead.
 
-    Held frames, slow links and lost packets add to the silence that a cut causes, so the limit is below the grace.
-    Whoever started since is on the side of those that it may have synced with.
+    Held frames, slow links and lost packets add to the silence that a partition causes, so the limit is below the
+    grace. A process that started since counts on the side of those that it may have synced with.
     """
     settings = cluster.settings
-    limit_s, after_s = (settings.suspicion_s + settings.grace_s) * 0.85 - cluster.slack_s, aftermath_s(cluster)
+    limit_s = (settings.suspicion_s + settings.grace_s) * 0.85 - cluster.slack_s
+    after_s = aftermath_s(cluster)
 
     def apart(first: Runner, second: Runner) -> bool:
         return cluster.truth.longest(first, second, at - after_s, at, pauses=pauses) >= limit_s
@@ -134,7 +136,9 @@ def gate_held(cluster: Cluster) -> Iterator[str]:
     tasks = effect_tasks(cluster)
     begins = runs(cluster)
     for event in cluster.history.of("publish"):
-        name, key, epoch = str(event.facts[0]), str(event.facts[1]), int(event.facts[2])
+        name = str(event.facts[0])
+        key = str(event.facts[1])
+        epoch = int(event.facts[2])
         if cluster.is_fenced(tasks.get(key, "")):
             continue
         for begin, _ in begins.get(tasks.get(key, ""), []):
@@ -151,13 +155,14 @@ def posted_once(cluster: Cluster) -> Iterator[str]:
     for key, posts in by_key.items():
         for index, post in enumerate(posts):
             for earlier in posts[:index]:
-                one, other = (earlier.replica, earlier.pid), (post.replica, post.pid)
+                one = (earlier.replica, earlier.pid)
+                other = (post.replica, post.pid)
                 if one == other or not long_apart(cluster, one, other, post.at, pauses=False):
                     yield f"{key}: posted by {earlier.replica} at {earlier.at:.3f} and {post.replica} at {post.at:.3f}"
 
 
 def fenced_once(cluster: Cluster) -> Iterator[str]:
-    """Of a fenced task: one request a key, however long the mesh was cut; each holder shows a higher fence."""
+    """A fenced task posts each key once, however long the partition, and each holder shows a higher fence."""
     seen: set[str] = set()
     highest: dict[str, tuple[int, Posted]] = {}
     for post in sorted(cluster.feed.posts, key=lambda post: post.at):
@@ -179,17 +184,20 @@ def fenced_once(cluster: Cluster) -> Iterator[str]:
 def published_in_contact(cluster: Cluster) -> Iterator[str]:
     """Nothing passes the gate under a promise older than the contact window.
 
-    Looked at only where the truth is plain: one cut, longer than the window and too short for giving anybody up, after
-    a quiet time in which nobody paused, between two processes that were there all along. (Who has lost the others, too,
-    goes on with its own tasks once the last one has left its view: nobody may take these over before the grace ends.)
+    Checked only where the ground truth is unambiguous: one partition, longer than the window and too short for a
+    takeover, after a quiet time without pauses, between two processes that were up throughout. (A replica that has lost
+    its other peers too continues its own tasks once the last peer has left its view: no replica may take them over
+    before the grace ends.)
     """
-    settings, slack_s = cluster.settings, cluster.slack_s
+    settings = cluster.settings
+    slack_s = cluster.slack_s
     window_s = settings.contact_window_s * (1 + settings.clock_rate_error_max)
     limit_s = (settings.suspicion_s + settings.grace_s) * 0.85 - slack_s
     started = {event.pid: (str(event.facts[0]), event.at) for event in cluster.history.of("started")}
     killed = {event.pid: event.at for event in cluster.history.of("killed")}
     for event in cluster.history.of("publish"):
-        me, at = (str(event.facts[0]), event.pid), event.at
+        me = (str(event.facts[0]), event.pid)
+        at = event.at
         for pid, (name, start) in started.items():
             spans = cluster.truth.cuts.get(frozenset((me[0], name)), [])
             since = next((span[0] for span in spans if span[0] <= at < span[1]), at)
@@ -254,7 +262,7 @@ def _still_open(state: TaskState, begins: list[tuple[Event, float]]) -> str:
 
 
 def everything_posted(cluster: Cluster) -> Iterator[str]:
-    """What the document calls posted, the feed has carried out; and nothing is given up where its sink can be asked."""
+    """Every effect with a receipt reached the feed, and none was skipped although its sink has a lookup."""
     keys = set(cluster.feed.keys())
     for engine in cluster.live()[:1]:
         for key, effect in engine.ledger.state.effects.items():

@@ -1,4 +1,4 @@
-"""Several replicas of one agent on simulated hosts, the unchanged engine in each, and a feed that never forgets."""
+"""A simulated cluster: replicas of one agent, each with the unchanged engine, and a feed that records all effects."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from actonce_crdt import Json, pack_value
 Result = TypeVar("Result")
 
 REST_S = 2.0
-"""How long a look whether all that is open waits for its time: something may just be under way."""
+"""How long to wait for a state in which all open tasks are scheduled for later; some may still be in progress."""
 
 
 @dataclass(slots=True)
@@ -59,7 +59,7 @@ class Node:
 
 
 class Cluster:
-    """Makes, kills and restarts replicas, and asks them things. Use inside `simulate`."""
+    """Starts, kills and restarts simulated replicas, and submits to them. Use inside `simulate`."""
 
     def __init__(
         self,
@@ -74,7 +74,9 @@ class Cluster:
             roster: names that vote, added automatically.
         """
         self.roster = roster
-        self.seed, self.settings, self._make_agent = seed, settings, make_agent
+        self.seed = seed
+        self.settings = settings
+        self._make_agent = make_agent
         self.network = Network(self._rng("network"))
         self.feed = Feed(self._rng("feed"), Provider(self._rng("provider")))
         self.locks = LockStore(self._rng("locks"))
@@ -147,8 +149,11 @@ class Cluster:
         engine.majority.observed.subscribe(
             lambda what, task, epoch: self.history.add(what, world.process.pid, name, task, epoch)
         )
-        world.rate, world.wall_offset_s = node.rate, node.wall_offset_s
-        before, node.world, node.engine = node.engine, world, engine
+        world.rate = node.rate
+        world.wall_offset_s = node.wall_offset_s
+        before = node.engine
+        node.world = world
+        node.engine = engine
         watching.facts(self.history, world, engine)
         if name in self.damaged:
             lossy, journal = self.damaged.pop(name)
@@ -156,7 +161,7 @@ class Cluster:
             watching.damage(self.history, self.failures, name, lossy=lossy, replaced=replaced)
         world.transport.begin(engine.routes.me, engine.link_router)
         world.guard(engine.start)
-        self.failures += watching.rights_forgotten(before, engine)
+        self.failures += watching.unrecorded_permits(before, engine)
         engine.link_router.join(node.join or [other for other in sorted(self.nodes) if not self.nodes[other].follow])
         return engine
 
@@ -178,9 +183,10 @@ class Cluster:
             world.kill()
 
     async def leave(self, name: str) -> None:
-        """Drain, say goodbye, end: a process that is stopped as it should be."""
+        """Stop a replica gracefully: drain, announce the departure, and exit."""
         node = self.nodes[name]
-        world, engine = node.world, node.engine
+        world = node.world
+        engine = node.engine
         assert world is not None, f"{name} does not run"
         assert engine is not None, f"{name} does not run"
         idle = asyncio.Event()
@@ -309,7 +315,7 @@ class Cluster:
         node.world.guard(submit)
 
     def cancel(self, name: str, task: str) -> None:
-        """Order at this replica that the task be called off, if it knows the task."""
+        """Cancel the task at this replica, if it knows the task."""
         node = self.nodes[name]
         if node.world is None or node.engine is None or task not in node.engine.ledger.state.tasks:
             return
@@ -329,8 +335,8 @@ class Cluster:
             await asyncio.sleep(0.01)
         return True
 
-    async def rests(self) -> bool:
-        """Whether all are back and agree, and all that is open is due later, as handlers asked with `delay`."""
+    async def only_scheduled_left(self) -> bool:
+        """Whether all replicas are up and converged, and every open task is scheduled for later with `delay`."""
 
         def resting() -> bool:
             worlds = [node.world for node in self.nodes.values() if node.world is not None]
@@ -357,7 +363,8 @@ class Cluster:
 
 def _due_later(engine: Engine, wall_ms: float) -> bool:
     """Whether something is open, and all of it waits for a time, or for what does."""
-    tasks, left = engine.ledger.state.tasks, engine.claims.open
+    tasks = engine.ledger.state.tasks
+    left = engine.claims.open
     found = [waits(tasks[task], tasks, wall_ms) for task in left]
     return bool(found) and all(wait is not None and (not wait.on or wait.on in left) for wait in found)
 

@@ -1,4 +1,4 @@
-"""A simulated disk under a journal: what is not synced yet may be lost in a crash."""
+"""A simulated disk and journal. Rows that are not yet synced may be lost in a crash."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from actonce.storage.recovery import SNAPSHOT, StoredRow, only_own, salvaged, ve
 
 @dataclass(slots=True)
 class Disk:
-    """Outlives the processes of one replica. Times in seconds."""
+    """A replica's disk, which outlives its processes. Times are in seconds."""
 
     rng: random.Random
     rows: list[Row] = field(default_factory=list)
@@ -24,13 +24,13 @@ class Disk:
     """Counts the journals that this disk, and those in whose place it came, have held."""
     sync_s: tuple[float, float] = (0.0002, 0.002)
     mark: int = 0
-    """Rows that surely reached the disk, as the mark beside a real journal says."""
+    """The high-water mark: the number of rows that certainly reached the disk."""
     image: tuple[list[StoredRow], int] | None = None
-    """What a damage left: rows, sound or not, and the number of the last one by the head. Read at the next opening."""
+    """The rows that damage left, intact or not, and the last seq according to the head. Read at the next opening."""
     damage: str = ""
     replaced: str = ""
-    looked: int = 0
-    """Rows that `prune` need not look at again: a journal is pruned at each sync, and may hold thousands of rows."""
+    scanned: int = 0
+    """Rows that `prune` need not scan again: a journal is pruned at each sync, and may hold thousands of rows."""
 
     def open(self, name: str) -> Recovered:
         """As opening a journal: the incarnation is counted durably."""
@@ -57,17 +57,25 @@ class Disk:
         """As the real journal when it finds a damage, and there are others to rejoin."""
         image, head = self.image if self.image is not None else ([], 0)
         verdict = verify_rows(image, max(head, self.mark))
-        self.rows, self.image = list(verdict.rows), None
+        self.rows = list(verdict.rows)
+        self.image = None
         if verdict.lost:
             self.rows = salvaged(verdict.rows)
-            self.damage, self.replaced = f"the journal was damaged: {verdict.lost} lost", self._journal_id(name)
+            self.damage = f"the journal was damaged: {verdict.lost} lost"
+            self.replaced = self._journal_id(name)
             self.journal += 1
-        self.synced, self.mark, self.looked = len(self.rows), len(self.rows), 0
+        self.synced = len(self.rows)
+        self.mark = len(self.rows)
+        self.scanned = 0
 
     def wipe(self) -> None:
         """Everything is lost. The next journal counts its incarnations above those of the lost one, as a real one."""
         self.rows.clear()
-        self.synced, self.mark, self.looked, self.journal, self.damage = 0, 0, 0, self.journal + 1, ""
+        self.synced = 0
+        self.mark = 0
+        self.scanned = 0
+        self.journal = self.journal + 1
+        self.damage = ""
 
     def _newest(self) -> int:
         """Index of the newest snapshot; 0 for none."""
@@ -75,13 +83,14 @@ class Disk:
 
     def prune(self) -> int:
         """Let go of what a snapshot that is synced has replaced; returns how many rows that were."""
-        fresh = range(self.synced - 1, self.looked - 1, -1)
+        fresh = range(self.synced - 1, self.scanned - 1, -1)
         index = next((at for at in fresh if self.rows[at].kind == SNAPSHOT), 0)
         kept = [row for row in self.rows[:index] if row.kind == VIEW][-1:]
         self.rows[:index] = kept
         gone = index - len(kept)
-        self.synced, self.mark = self.synced - gone, max(0, self.mark - gone)
-        self.looked = self.synced
+        self.synced = self.synced - gone
+        self.mark = max(0, self.mark - gone)
+        self.scanned = self.synced
         return gone
 
     @property
@@ -103,7 +112,8 @@ class SimJournal:
     """`Journal` of one simulated process on a disk: one sync at a time, with all that was appended before it."""
 
     def __init__(self, world: Process, disk: Disk) -> None:
-        self._world, self._disk = world, disk
+        self._world = world
+        self._disk = disk
         self._waiting: list[Callable[[], None]] = []
         self._syncing = False
         self._pruned = 0
@@ -133,8 +143,10 @@ class SimJournal:
     def _sync(self) -> None:
         if self._waiting and not self._syncing:
             self._syncing = True
-            waiting, self._waiting = self._waiting, []
-            upto, unsynced = len(self._disk.rows) + self._pruned, set(self.unsynced)
+            waiting = self._waiting
+            self._waiting = []
+            upto = len(self._disk.rows) + self._pruned
+            unsynced = set(self.unsynced)
             sync_s = self._disk.rng.uniform(*self._disk.sync_s)
             self._world.call_later(sync_s, lambda: self._synced(upto, unsynced, waiting))
 

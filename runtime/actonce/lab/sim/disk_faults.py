@@ -1,4 +1,4 @@
-"""Damage to what is on a simulated disk, as disks and careless hands do it; and the truth about what it took.
+"""Damage to a simulated disk, as hardware or operators cause it, and the ground truth about what was lost.
 
 tail     the last rows are gone, as when a write-ahead log was cut off: the rest is a sound, older journal
 torn     the last row is not whole
@@ -80,7 +80,8 @@ def lost_for_all(victim: Disk, before: list[Row], others: Iterable[Disk]) -> set
 
 def keys_only_in(rows: Iterable[Row], others: Iterable[Document]) -> set[str]:
     """Keys of entries in the updates of `rows` that none of the other documents holds."""
-    mine, known = make_document(rows), [other.state_vector() for other in others]
+    mine = make_document(rows)
+    known = [other.state_vector() for other in others]
     keys = set()
     for entry in mine.entries():
         client, clock = entry.id

@@ -1,4 +1,4 @@
-"""What must hold of tasks guarded by `majority`, whatever the faults: partitions of any length included.
+"""Invariants of tasks guarded by `majority`. They hold under any faults, including partitions of any length.
 
 The claim of an epoch is a write-once register: `linearizable` checks the history of claims and of what others came to
 see as a history of one (Wing and Gong: "Testing and verifying concurrent objects", 1993, with the memory of visited
@@ -130,7 +130,8 @@ def linearizable(cluster: Cluster) -> Iterator[str]:
     for event in cluster.history.events:
         if event.what not in ("asked", "decided", "begin"):
             continue
-        task, epoch = str(event.facts[1]), int(event.facts[2])
+        task = str(event.facts[1])
+        epoch = int(event.facts[2])
         if not is_guarded(cluster, task):
             continue
         if event.what == "asked":
@@ -156,10 +157,12 @@ def decided_before_acting(cluster: Cluster) -> Iterator[str]:
     decided: dict[str, tuple[int, float, str]] = {}
     for event in cluster.history.events:
         if event.what == "decided":
-            task, epoch = str(event.facts[1]), int(event.facts[2])
+            task = str(event.facts[1])
+            epoch = int(event.facts[2])
             decided[task] = max(decided.get(task, (0, 0.0, "")), (epoch, event.at, str(event.facts[0])))
         elif event.what == "publish" and is_guarded(cluster, str(event.facts[1])):
-            key, epoch = str(event.facts[1]), int(event.facts[2])
+            key = str(event.facts[1])
+            epoch = int(event.facts[2])
             higher, since, name = decided.get(key.rpartition("/")[0], (0, 0.0, ""))
             if higher > epoch:
                 yield (

@@ -1,4 +1,4 @@
-"""The outside world of a simulation: it never forgets what it was asked to do."""
+"""The simulated external service, which records every effect that it performs."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Posted:
 
 @dataclass(slots=True)
 class Feed:
-    """The outside world: carries out every request, unless a sink declares otherwise, and can be asked about a key."""
+    """The external service. It performs every request, unless the sink deduplicates, and can look up a key."""
 
     rng: random.Random
     provider: Provider
@@ -47,13 +47,15 @@ class Feed:
 
 
 class FeedSink:
-    """The feed as one process reaches it. A request that has left is carried out, whatever becomes of its sender."""
+    """One process's sink for the feed. A request that was sent is performed, whatever happens to its sender."""
 
     publish_timeout_s = 0.1
 
     def __init__(self, feed: Feed, world: SimWorld, *, can_lookup: bool = True, dedupe_window_s: float = 0.0) -> None:
-        self._feed, self._world = feed, world
-        self.can_lookup, self.dedupe_window_s = can_lookup, dedupe_window_s
+        self._feed = feed
+        self._world = world
+        self.can_lookup = can_lookup
+        self.dedupe_window_s = dedupe_window_s
 
     async def publish(self, body: Json, key: str, fence: int, gate: Callable[[], None]) -> Json:
         await self._world.alive()

@@ -1,4 +1,4 @@
-"""What happened in one simulation, in order, with its hash; and the truth about who could reach whom."""
+"""The ordered, hashed event history of a simulation, and the ground truth about reachability."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Value = str | int | float
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """`at` in seconds of virtual time; `pid` is that of the process, 0 for the outside; `facts` depend on `what`."""
+    """One event. `at` is virtual seconds; `pid` is the process, or 0 for the outside; `facts` depend on `what`."""
 
     at: float
     what: str
@@ -25,7 +25,7 @@ Runner = tuple[str, int]
 
 
 class History:
-    """Everything that checkers look at. The hash covers every event: same seed, same hash."""
+    """The events that checkers read. The hash covers every event: same seed, same hash."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
@@ -53,7 +53,7 @@ class History:
 
 @dataclass(slots=True)
 class Reachability:
-    """The ground truth about pauses, cuts and deaths, by process and by replica name."""
+    """The ground truth about pauses, partitions and deaths, by process and by replica name."""
 
     now: Callable[[], float]
     pauses: dict[int, list[list[float]]] = field(default_factory=dict)

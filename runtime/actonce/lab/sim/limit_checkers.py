@@ -1,4 +1,4 @@
-"""What must hold of limits: at the provider, after the run; and of rights, at every step."""
+"""Quota invariants: limits at the provider, checked after the run, and permit conservation, checked at every step."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from actonce.lab.sim.world import EPOCH_S
 from actonce.model.quotas import BURST, Resource
 
 STEP_S = 0.02
-"""Rights are counted so often, and at each arrival at the provider."""
+"""Permits are counted at this interval, and at each arrival at the provider."""
 
 
 def limits_kept(cluster: Cluster) -> Iterator[str]:
@@ -52,8 +52,8 @@ def resources(cluster: Cluster) -> list[Resource]:
     return [found[key] for key in sorted(found)]
 
 
-def rights_return(cluster: Cluster) -> Iterator[str]:
-    """Once all agree, every right that was founded is held by somebody."""
+def permits_return(cluster: Cluster) -> Iterator[str]:
+    """Once the replicas have converged, every permit that was created has a holder."""
     for engine in cluster.live()[:1]:
         for key, slot in engine.quotas.slots.items():
             state = slot.account.state()
@@ -65,15 +65,15 @@ def rights_return(cluster: Cluster) -> Iterator[str]:
 
 
 def conserved(cluster: Cluster) -> Iterator[str]:
-    """At this moment: by what each holder itself believes, there are no more rights than the limit; and each one is
-    in one place."""
+    """By each holder's own count, there are no more permits than the limit right now, and each is in one place."""
     believed: dict[str, dict[str, int]] = {}
     limits: dict[str, int] = {}
     for node in cluster.nodes.values():
         if node.engine is None or node.world is None:
             continue
         for key, slot in node.engine.quotas.slots.items():
-            account, permits = slot.account, slot.permits
+            account = slot.account
+            permits = slot.permits
             limits[key] = account.resource.limit
             if account.leased and (node.world.dead or slot.pool.until <= node.world.now()):
                 continue  # its lease has ended: it uses nothing, and a majority may have taken what it believes to hold
@@ -91,21 +91,21 @@ def conserved(cluster: Cluster) -> Iterator[str]:
             yield f"{key}: {rights} are more than {limits[key]}"
 
 
-class Watch:
-    """Counts rights while a simulation runs."""
+class PermitMonitor:
+    """Checks permit conservation while a simulation runs."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        cluster.feed.provider.on_call = self.look
+        cluster.feed.provider.on_call = self.check
 
-    def look(self) -> None:
-        """Now."""
+    def check(self) -> None:
+        """Check now, and record any violations."""
         if len(self._cluster.failures) < 5:
             at = self._cluster.loop.time()
             self._cluster.failures += [f"at {at:.3f} s {text}" for text in conserved(self._cluster)]
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Check at every step, until cancelled."""
         while True:
             await asyncio.sleep(STEP_S)
-            self.look()
+            self.check()

@@ -1,7 +1,8 @@
-"""A lock service in virtual time: one store for all replicas, and each replica's own way to it.
+"""A lock service in virtual time: one store for all replicas, and a separate connection for each.
 
-It keeps its data through every outage, as a service with durable storage does. What goes wrong is the way: it is down,
-one replica cannot reach it, requests and answers are slow or get lost (a lost answer's write has happened).
+Like a service with durable storage, it keeps its data through every outage. The faults are in the connection: the
+service is down, one replica cannot reach it, or requests and replies are slow or lost (if a reply is lost, the write
+has happened).
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ WHERE = "sim://locks"
 
 @dataclass(slots=True)
 class LockStore:
-    """The service itself, and what is wrong with it now."""
+    """The lock service's registers and its current faults."""
 
     rng: random.Random
     registers: dict[str, Register] = field(default_factory=dict)
@@ -45,9 +46,10 @@ class LockStore:
     lost_share: float = 0.0
     """Of messages that never arrive, one way."""
 
-    def end_trouble(self) -> None:
-        """All is well from now on."""
-        self.down, self.lost_share = False, 0.0
+    def end_faults(self) -> None:
+        """End all faults."""
+        self.down = False
+        self.lost_share = 0.0
         self.unreachable.clear()
         self.slow_s.clear()
 
@@ -78,7 +80,8 @@ class SimLockService:
     where = WHERE
 
     def __init__(self, store: LockStore, client: str) -> None:
-        self._store, self._client = store, client
+        self._store = store
+        self._client = client
 
     async def get(self, key: str) -> Register | None:
         return await self._ask(lambda: self._store.get(key))
@@ -135,7 +138,8 @@ class SimLocks:
     where = WHERE
 
     def __init__(self, process: Process, service: SimLockService) -> None:
-        self._process, self._service = process, service
+        self._process = process
+        self._service = service
         self._requests: set[asyncio.Task[None]] = set()
 
     def get(self, key: str, reply: Callable[[Register | LockError | None], None]) -> None:

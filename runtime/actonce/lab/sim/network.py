@@ -1,4 +1,4 @@
-"""A simulated network: links with delay, cuts that hold what is sent, ends that everybody sees in order."""
+"""A simulated network: links with delay, partitions that hold frames back, and link ends delivered in order."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Network:
                     self.cuts |= {(a, b) for a in here for b in there}
 
     def heal(self) -> None:
-        """All cuts end; what was held arrives."""
+        """End all partitions and deliver the held frames."""
         for source, target in sorted(self.cuts):
             self.uncut(source, target)
 
@@ -71,7 +71,7 @@ class Network:
             arrive()
 
     def carry(self, source: str, target: str, at: float, arrive: Callable[[], None]) -> None:
-        """Run `arrive` at time `at`, or after the cut from `source` to `target` ends."""
+        """Run `arrive` at time `at`, or once the partition from `source` to `target` ends."""
 
         def land() -> None:
             if (source, target) in self.cuts:
@@ -94,13 +94,16 @@ class SimLink:
     host = ""
 
     def __init__(self, network: Network, transport: SimTransport, peer: Identity, address: str) -> None:
-        self.network, self.transport, self.peer, self.address = network, transport, peer, address
+        self.network = network
+        self.transport = transport
+        self.peer = peer
+        self.address = address
         self.dialed = bool(address)
         self.other: SimLink
         self.open = True
         self.queued_bytes = 0
         self._last_arrival = 0.0
-        self._under_way: deque[Callable[[], None]] = deque()
+        self._in_flight: deque[Callable[[], None]] = deque()
 
     def send(self, frame: bytes) -> bool:
         world = self.transport.world
@@ -131,14 +134,14 @@ class SimLink:
         """This side's process is gone: the kernel still delivers what was sent, or resets and loses its tail."""
         self.open = False
         network = self.network
-        if self._under_way and network.rng.random() < network.reset:
-            for _ in range(network.rng.randint(1, len(self._under_way))):
-                self._under_way.pop()
+        if self._in_flight and network.rng.random() < network.reset:
+            for _ in range(network.rng.randint(1, len(self._in_flight))):
+                self._in_flight.pop()
         self._carry(lambda: self.other.end(End.EOF))
 
     def broken(self) -> None:
         """The connection breaks: what is under way is lost."""
-        self._under_way.clear()
+        self._in_flight.clear()
         self.end(End.EOF)
 
     def _arrive(self, frame: bytes) -> None:
@@ -152,24 +155,27 @@ class SimLink:
 
     def _carry(self, arrive: Callable[[], None], size: int = 0) -> None:
         # Never before what was sent earlier; equal times keep their order in asyncio's heap only by luck.
-        here, there = self.transport.name, self.other.transport.name
+        here = self.transport.name
+        there = self.other.transport.name
         at = max(self.network.loop.time() + self.network.delay(here, there), self._last_arrival + 1e-7)
         at += size / self.network.bytes_per_s
         self._last_arrival = at
-        self._under_way.append(arrive)
+        self._in_flight.append(arrive)
         self.network.carry(here, there, at, self._land)
 
     def _land(self) -> None:
         """The next of what is under way, if it was not lost."""
-        if self._under_way:
-            self._under_way.popleft()()
+        if self._in_flight:
+            self._in_flight.popleft()()
 
 
 class SimTransport:
     """`Transport` of one simulated process."""
 
     def __init__(self, network: Network, world: Process, name: str) -> None:
-        self.network, self.world, self.name = network, world, name
+        self.network = network
+        self.world = world
+        self.name = name
         self.address = name
         self.links: dict[str, SimLink] = {}
         self._dialing: dict[str, int] = {}
@@ -181,7 +187,8 @@ class SimTransport:
         self.begin(me, receiver)
 
     def begin(self, me: Identity, receiver: Receiver) -> None:
-        self.me, self.receiver = me, receiver
+        self.me = me
+        self.receiver = receiver
         self.network.hosts[self.name] = self
 
     def dial(self, address: str) -> None:
@@ -220,7 +227,8 @@ class SimTransport:
 
     def _connect(self, address: str, done: Callable[[Reach], None]) -> None:
         """A bare connection: there and back, or a timeout."""
-        here, loop = self.name, self.network.loop
+        here = self.name
+        loop = self.network.loop
         if (here, address) in self.network.cuts or (address, here) in self.network.cuts:
             loop.call_later(CONNECT_TIMEOUT_S, lambda: self.world.guard(lambda: done(Reach.SILENT)))
             return
@@ -262,8 +270,10 @@ class SimTransport:
                 old.end(End.REPLACED)
         mine = SimLink(self.network, self, target.me, address)
         theirs = SimLink(self.network, target, self.me, "")
-        mine.other, theirs.other = theirs, mine
-        self.links[address], target.links[self.name] = mine, theirs
+        mine.other = theirs
+        theirs.other = mine
+        self.links[address] = mine
+        target.links[self.name] = theirs
         self._dialing[address] = 0
         self.network.linked(self.world, target.world, True)
         target.world.guard(lambda: target.receiver.link_up(theirs))

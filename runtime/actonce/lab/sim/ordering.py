@@ -1,4 +1,4 @@
-"""Orders in a simulation: given at any replica, and what must hold of effects once they are read and acknowledged."""
+"""Control commands in a simulation, and the invariants of effects after a command is read and acknowledged."""
 
 from __future__ import annotations
 
@@ -16,12 +16,13 @@ from actonce.tasks.control_state import target_of
 RESUME_EVERY_S = 0.5
 
 
-def give(cluster: Cluster, name: str, mode: str, key: str = "agent") -> None:
-    """Order it at this replica, if it runs. A paused one takes the order when it goes on."""
+def issue_command(cluster: Cluster, name: str, mode: str, key: str = "agent") -> None:
+    """Issue a control command at this replica, if it is up. A paused replica handles it when it resumes."""
     node = cluster.nodes[name]
     if node.world is None or node.engine is None:
         return
-    world, engine = node.world, node.engine
+    world = node.world
+    engine = node.engine
 
     def acknowledged(ordered: Ordered) -> None:
         cluster.history.sometimes[f"{mode} acknowledged"] += 1
@@ -38,12 +39,12 @@ def give(cluster: Cluster, name: str, mode: str, key: str = "agent") -> None:
 
 
 async def resume_all(cluster: Cluster) -> None:
-    """Undo every order, again and again, until no replica knows of any: a resume undoes only what its author knew."""
+    """Resume repeatedly until no replica knows of a command in force: a resume undoes only what its author knew."""
     while True:
         await asyncio.sleep(RESUME_EVERY_S)
         known = {(engine.me.name, switch.key) for engine in cluster.live() for switch in engine.controls.all}
         for name, key in sorted(known):
-            give(cluster, name, "run", key)
+            issue_command(cluster, name, "run", key)
 
 
 def halted_quiet(cluster: Cluster) -> Iterator[str]:
@@ -63,9 +64,9 @@ def halted_quiet(cluster: Cluster) -> Iterator[str]:
 
 
 def acknowledged_quiet(cluster: Cluster) -> Iterator[str]:
-    """Nothing passes any gate after an emergency stop was acknowledged, until somebody orders to go on.
+    """Nothing passes any gate between the acknowledgement of an emergency stop and the next resume.
 
-    But for a process that was long cut off from where the order was given. It was not in play.
+    The exception is a process that was long partitioned from the replica that issued the stop. It was not in play.
     """
     asked: dict[str, float] = {}
     acknowledged: dict[str, Event] = {}
@@ -85,7 +86,8 @@ def acknowledged_quiet(cluster: Cluster) -> Iterator[str]:
                 halt = acknowledged.get(one)
                 if halt is None:
                     continue
-                runner, other = (str(event.facts[0]), event.pid), (str(halt.facts[0]), halt.pid)
+                runner = (str(event.facts[0]), event.pid)
+                other = (str(halt.facts[0]), halt.pid)
                 if not long_apart(cluster, runner, other, event.at, pauses=False):
                     yield (
                         f"{event.facts[1]}: left {event.facts[0]} at {event.at:.3f}, after {halt.facts[0]} was told at "

@@ -1,4 +1,4 @@
-"""Plain (not async) handlers in a simulation: a thread that runs only while everything else waits for it."""
+"""Sync handlers in a simulation: each runs in a thread, and only while everything else waits for it."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from actonce.core.world import RunAsync, nothing
 
 LAST_CALLS_MAX = 100
 """Async calls that a cancelled handler may still try."""
-STILL_S = 30.0
-"""So long, in real time, the simulation waits for a thread without a word."""
+STALL_S = 30.0
+"""Real seconds that the simulation waits for a thread before it prints a warning."""
 Outcome = Callable[[], Any]
 """Returns the result, or raises the error."""
 
@@ -46,9 +46,9 @@ async def hand_over(work: Callable[[RunAsync], Any]) -> Any:
     thread.start()
     while True:
         try:
-            function, outcome = calls.get(timeout=STILL_S)
+            function, outcome = calls.get(timeout=STALL_S)
         except Empty:
-            tell(thread)
+            report_stall(thread)
             function, outcome = calls.get()
         if function is None:
             thread.join()
@@ -68,11 +68,11 @@ async def hand_over(work: Callable[[RunAsync], Any]) -> Any:
             answers.put(_returning(answer))
 
 
-def tell(thread: Thread) -> None:
-    """Say where it is."""
+def report_stall(thread: Thread) -> None:
+    """Print the stack of a thread that stalls the simulation."""
     where = "".join(traceback.format_stack(sys._current_frames().get(thread.ident or 0), limit=5))
     why = "a plain handler works, or waits; if it waits for another one, as for a lock, that will never end"
-    print(f"the simulation has stood still for {STILL_S:g} s: {why}:\n{where}", file=sys.stderr, flush=True)
+    print(f"the simulation has stood still for {STALL_S:g} s: {why}:\n{where}", file=sys.stderr, flush=True)
 
 
 def _returning(value: Any) -> Outcome:

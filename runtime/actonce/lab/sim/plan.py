@@ -19,8 +19,8 @@ from actonce.lab.sim.disk_faults import WAYS, Damage
 
 
 @dataclass(frozen=True, slots=True)
-class _OfOne:
-    """What befalls one replica, and lasts."""
+class _ReplicaFault:
+    """A fault that affects one replica for some time."""
 
     at: float
     replica: str
@@ -28,17 +28,17 @@ class _OfOne:
 
 
 @dataclass(frozen=True, slots=True)
-class Crash(_OfOne):
+class Crash(_ReplicaFault):
     """kill -9; the unsynced part of the disk is lost; a new process starts after `for_s`."""
 
 
 @dataclass(frozen=True, slots=True)
-class Pause(_OfOne):
+class Pause(_ReplicaFault):
     """SIGSTOP, and SIGCONT after `for_s`: sockets fill, timers come due, all clocks go on."""
 
 
 @dataclass(frozen=True, slots=True)
-class Suspend(_OfOne):
+class Suspend(_ReplicaFault):
     """A laptop sleeps for `for_s`: as a pause, but its timers stand still meanwhile; only its clock has jumped."""
 
 
@@ -130,12 +130,12 @@ class SlowDisk:
 
 
 @dataclass(frozen=True, slots=True)
-class DiskFull(_OfOne):
+class DiskFull(_ReplicaFault):
     """The next write of a replica fails: it stops on its own, and is started again after `for_s`."""
 
 
 @dataclass(frozen=True, slots=True)
-class Leave(_OfOne):
+class Leave(_ReplicaFault):
     """A replica drains, says goodbye and ends; a new process starts after `for_s` (a rolling restart)."""
 
 
@@ -156,13 +156,13 @@ class Burst:
 
 
 @dataclass(frozen=True, slots=True)
-class Wipe(_OfOne):
+class Wipe(_ReplicaFault):
     """kill -9, and the disk is lost; a new process starts after `for_s`, on an empty disk."""
 
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """Somebody asks `replica` to let another replica vote ("add"), or vote no longer ("remove")."""
+    """An operator asks `replica` to add the voter `name` to the roster ("add"), or to remove it ("remove")."""
 
     at: float
     replica: str
@@ -179,7 +179,7 @@ class LockDown:
 
 
 @dataclass(frozen=True, slots=True)
-class LockCut(_OfOne):
+class LockCut(_ReplicaFault):
     """One replica gets no answer from the lock service."""
 
 
@@ -195,7 +195,7 @@ class LockSlow:
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """Somebody orders `replica` that the target be in this mode, and after `for_s` that it go on.
+    """A control command at `replica` puts `target` in `mode`, and a resume follows after `for_s`.
 
     `target` is "agent", "kind:NAME" or "replica:NAME"; `mode` one of drain, pause, stop, halt (`stop --now`).
     """
@@ -238,7 +238,7 @@ KINDS: dict[str, type[Fault]] = {kind.__name__: kind for kind in get_args(Fault)
 
 @dataclass(frozen=True, slots=True)
 class Mix:
-    """What a random plan is drawn from. A weight of 0 leaves a fault out. Durations in seconds."""
+    """The distribution from which a random plan is drawn. A weight of 0 omits a fault. Durations are in seconds."""
 
     weights: tuple[tuple[str, int], ...] = (
         ("Crash", 4),
@@ -260,17 +260,17 @@ class Mix:
     between_s: tuple[float, float] = (0.2, 5.0)
     pause_s: tuple[float, float] = (0.05, 5.0)
     partition_s: tuple[float, float] = (0.05, 1.3)
-    """Up to just below suspicion + grace by default: nothing may double. Make it longer to see sides."""
+    """Just below suspicion + grace by default, so that no duplicate is allowed. Make it longer to get two sides."""
     down_s: tuple[float, float] = (0.0, 4.0)
     cut_s: tuple[float, float] = (0.5, 8.0)
-    """Of one link, while a third replica reaches both: however long, nothing may double."""
+    """For one link, while a third replica reaches both ends. However long it lasts, no duplicate is allowed."""
     slow_s: tuple[float, float] = (0.01, 0.3)
     """A third of the contact window at most, both ways: beyond that a link is as good as cut."""
     locks_s: tuple[float, float] = (0.1, 8.0)
     """How long the lock service, or the way to it, is away. No fault of it is drawn by default."""
 
     order_s: tuple[float, float] = (0.1, 4.0)
-    """How long an order stands. None is drawn by default."""
+    """How long a control command stays in force. None is drawn by default."""
 
     def without(self, *kinds: str) -> Mix:
         """The same with some kinds of fault left out."""
@@ -333,7 +333,8 @@ def _draw_one(rng: random.Random, kind: str, names: Sequence[str], at: float, mi
         case "Join":
             return Join(at, max(name, other))  # never the first: somebody has to be there
         case "Order":
-            mode, target = rng.choice(["drain", "pause", "stop", "halt", "halt"]), rng.choice(["agent", "agent", other])
+            mode = rng.choice(["drain", "pause", "stop", "halt", "halt"])
+            target = rng.choice(["agent", "agent", other])
             return Order(at, name, mode, target if target == "agent" else f"replica:{target}", some(mix.order_s))
         case "Vote":
             return Vote(at, name, rng.choice(["add", "remove"]), rng.choice(sorted(names)))

@@ -1,4 +1,4 @@
-"""One simulated process as its disk and its links see it: it may be paused or dead."""
+"""A simulated process, which may be paused or dead, as its disk and links see it."""
 
 from __future__ import annotations
 
@@ -37,7 +37,8 @@ class Process:
     """Runs calls unless it is dead, later when it is paused, and counts the points where it can be killed."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str) -> None:
-        self.loop, self.name = loop, name
+        self.loop = loop
+        self.name = name
         self._context = copy_context()  # as between the threads of a real replica, the caller's goes nowhere
         self.dead = False
         self.paused = False
@@ -101,12 +102,14 @@ class Process:
     def resume(self) -> None:
         """As SIGCONT: all that came due runs, in order."""
         self._asleep_since = None
-        overslept, self._overslept = self._overslept, []
+        overslept = self._overslept
+        self._overslept = []
         for remaining_s, due in overslept:
             self.loop.call_later(remaining_s, due)
         self.paused = False
         self._resumed.set()
-        deferred, self._deferred = self._deferred, deque()
+        deferred = self._deferred
+        self._deferred = deque()
         for call in deferred:
             self.loop.call_soon(self.guard, call)
 

@@ -1,4 +1,4 @@
-"""A provider with limits, and an oracle that knows nothing of rights: it looks at what arrived, and when."""
+"""A simulated rate-limited provider, and limit checks that use only arrival times and know nothing of permits."""
 
 from __future__ import annotations
 
@@ -36,7 +36,8 @@ class Provider:
     async def call(self, world: SimWorld, quota: str = "llm", **units: int) -> None:
         """A request that has left arrives, whatever becomes of its sender."""
         await world.alive()
-        travel_s, loop = self.rng.uniform(*self.delay_s), world.loop
+        travel_s = self.rng.uniform(*self.delay_s)
+        loop = world.loop
 
         def arrive() -> None:
             self.calls.append(Call(loop.time(), world.name, world.process.pid, quota, units))
@@ -66,9 +67,11 @@ def over_window(uses: Uses, limit: int, window_s: float) -> Iterator[str]:
 
 def over_bucket(uses: Uses, size: int, per_s: float) -> Iterator[str]:
     """A bucket of `size` that fills with `per_s` a second: each use needs as much in it."""
-    level, last = float(size), 0.0
+    level = float(size)
+    last = 0.0
     for at, count in uses:
-        level, last = min(size, level + (at - last) * per_s), at
+        level = min(size, level + (at - last) * per_s)
+        last = at
         level -= count
         if level < -1e-6:
             yield f"the bucket of {size} is {-level:.3f} short at {at:.3f} s"
@@ -81,7 +84,8 @@ def over_periods(
     period beside it, by a clock that is off by `error_s` then."""
     totals: dict[int, int] = {}
     for at, count in uses:
-        period, later = period_of(at - error_s(at)), period_of(at + error_s(at))
+        period = period_of(at - error_s(at))
+        later = period_of(at + error_s(at))
         if totals.get(period, 0) + count > limit:
             period = later
         totals[period] = totals.get(period, 0) + count

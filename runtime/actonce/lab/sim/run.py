@@ -1,4 +1,4 @@
-"""One seed: a mesh, a workload, a plan of faults; then everything healed; then the checkers.
+"""Runs one seed: a mesh, a workload and a fault plan, then healing, then the checkers.
 
 Two phases, as TigerBeetle's simulator has them: first safety, with any faults; then all faults end and the mesh has a
 bounded time to finish everything it ever acknowledged and to agree on every byte.
@@ -24,8 +24,8 @@ from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.disk_faults import Damage
 from actonce.lab.sim.elections import ELECTIONS
 from actonce.lab.sim.feed import Feed
-from actonce.lab.sim.limit_checkers import Watch, limits_kept, rights_return
-from actonce.lab.sim.person import Person
+from actonce.lab.sim.limit_checkers import PermitMonitor, limits_kept, permits_return
+from actonce.lab.sim.operator import Operator
 from actonce.lab.sim.plan import Mix, Plan, draw
 from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
 from actonce.lab.sim.world import SimWorld
@@ -48,7 +48,7 @@ class Work:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """What one seed is made of, besides the seed."""
+    """The parameters of a simulation, apart from its seed."""
 
     replicas: tuple[int, int] = (3, 3)
     """At least and at most; drawn."""
@@ -62,7 +62,7 @@ class Scenario:
     voters: int | None = None
     """Of the replicas, by name, how many vote from the start where a kind of task needs it; None: all."""
     cancels: float = 0.0
-    """The share of tasks that is called off, at any replica, up to a second later."""
+    """The share of tasks that is cancelled, at any replica, up to a second after submission."""
     one_host: bool = True
     """False: each replica is on a host of its own, where no process table proves its death."""
     patience_s: float = 0.0
@@ -71,7 +71,7 @@ class Scenario:
 
 @dataclass(slots=True)
 class Outcome:
-    """What became of one seed. Times in virtual seconds."""
+    """The result of one seed. Times are in virtual seconds."""
 
     seed: int
     plan: Plan
@@ -91,7 +91,7 @@ class Outcome:
     events: list[str]
     """The history, an event a line."""
     errors: dict[str, str]
-    """By kind, the first error of a task that failed for good."""
+    """By kind, the first error of a task that permanently failed."""
     worked: list[str]
     """Kinds of which a handler ended well."""
 
@@ -113,15 +113,17 @@ def run_seed(seed: int, scenario: Scenario, make_agent: MakeAgent, plan: Plan | 
 
 
 class Run:
-    """One seed under way. Made and used inside a virtual loop."""
+    """One running seed. Create and use it inside a virtual loop."""
 
     def __init__(self, seed: int, scenario: Scenario, make_agent: MakeAgent, plan: Plan | None) -> None:
-        self.seed, self.scenario = seed, scenario
+        self.seed = seed
+        self.scenario = scenario
         self.rng, self.names = begin(seed, scenario)
         drawn = draw(random.Random(f"{seed}/plan"), self.names, scenario.seconds, scenario.mix)
         self.plan = drawn if plan is None else plan
         self.cluster = Cluster(seed, self.names, make_agent, scenario.settings, tuple(self.names[: scenario.voters]))
-        self.cluster.network.delay_s, self.cluster.network.loss = scenario.delay_s, scenario.loss
+        self.cluster.network.delay_s = scenario.delay_s
+        self.cluster.network.loss = scenario.loss
         self.cluster.one_host = scenario.one_host
         slow = [fault for fault in self.plan if isinstance(fault, faults.SlowLink | faults.SlowPeer)]
         slowest = max((fault.delay_s for fault in slow), default=0.0)
@@ -134,21 +136,21 @@ class Run:
         cluster = self.cluster
         formed = await self._form()
         if any(engine.quotas.slots for engine in cluster.live()):
-            self._spawn(Watch(cluster).run())
+            self._spawn(PermitMonitor(cluster).run())
         if any(spec.on_doubt == "ask" for engine in cluster.live() for spec in engine.agent.tasks.values()):
-            self._spawn(Person(cluster).run())
+            self._spawn(Operator(cluster).run())
         self._spawn(self._submit_all())
         began = cluster.loop.time()
         for fault in sorted(self.plan, key=lambda fault: fault.at):
             await asyncio.sleep(max(0.0, began + fault.at - cluster.loop.time()))
-            self._spawn(self._carry_out(fault))
+            self._spawn(self._inject(fault))
         await asyncio.sleep(max(0.0, began + self.scenario.seconds - cluster.loop.time()))
         self._heal()
         healed = cluster.loop.time()
         finished = await cluster.until(self._finished, max(LIVENESS_S, self.scenario.patience_s))
-        finished = finished or await cluster.rests()
+        finished = finished or await cluster.only_scheduled_left()
         violations = [] if formed else ["the mesh did not form"]
-        checkers = (*SAFETY, *ELECTIONS, limits_kept, *ordering.SAFETY, *LIVENESS, rights_return)
+        checkers = (*SAFETY, *ELECTIONS, limits_kept, *ordering.SAFETY, *LIVENESS, permits_return)
         violations += [text for checker in checkers for text in checker(cluster)]
         violations = [text for text in violations if not self._excused(text)]
         if not finished and not violations:
@@ -229,7 +231,8 @@ class Run:
     def _submit(self, copies: int) -> None:
         if not self.scenario.work:
             return
-        number, self.numbers = self.numbers, self.numbers + 1
+        number = self.numbers
+        self.numbers = self.numbers + 1
         work = self.scenario.work[number % len(self.scenario.work)]
         for name in self.rng.sample(self.names, copies):
             world = self.cluster.nodes[name].world
@@ -254,7 +257,7 @@ class Run:
         if not task.cancelled() and task.exception() is not None:
             self.cluster.failures.append(f"the simulation itself failed: {task.exception()!r}")
 
-    async def _carry_out(self, fault: faults.Fault) -> None:
+    async def _inject(self, fault: faults.Fault) -> None:
         self.cluster.history.add("fault", 0, repr(fault))
         match fault:
             case faults.Crash() | faults.DiskFull() | faults.Leave() | faults.Wipe() | Damage():
@@ -285,7 +288,8 @@ class Run:
                 self.cluster.nodes[fault.replica].rate = fault.rate
             case faults.SlowDisk():
                 disk = self.cluster.nodes[fault.replica].disk
-                usual, disk.sync_s = disk.sync_s, (0.0, fault.sync_s)
+                usual = disk.sync_s
+                disk.sync_s = (0.0, fault.sync_s)
                 await asyncio.sleep(fault.for_s)
                 disk.sync_s = usual
             case faults.Join():
@@ -294,11 +298,11 @@ class Run:
             case faults.Vote():
                 self._vote(fault)
             case faults.LockDown() | faults.LockCut() | faults.LockSlow():
-                await self._trouble_locks(fault)
+                await self._fault_locks(fault)
             case faults.Order():
-                ordering.give(self.cluster, fault.replica, fault.mode, fault.target)
+                ordering.issue_command(self.cluster, fault.replica, fault.mode, fault.target)
                 await asyncio.sleep(fault.for_s)
-                ordering.give(self.cluster, fault.replica, "run", fault.target)
+                ordering.issue_command(self.cluster, fault.replica, "run", fault.target)
             case faults.Burst():
                 for _ in range(fault.count):
                     self._submit(len(self.names))
@@ -318,7 +322,7 @@ class Run:
 
         node.world.guard(ask)
 
-    async def _trouble_locks(self, fault: faults.LockDown | faults.LockCut | faults.LockSlow) -> None:
+    async def _fault_locks(self, fault: faults.LockDown | faults.LockCut | faults.LockSlow) -> None:
         locks = self.cluster.locks
         match fault:
             case faults.LockDown():
@@ -335,7 +339,8 @@ class Run:
                 locks.slow_s.pop(fault.replica, None)
 
     async def _down(self, fault: Down) -> None:
-        cluster, name = self.cluster, fault.replica
+        cluster = self.cluster
+        name = fault.replica
         world = cluster.nodes[name].world
         by_itself = isinstance(fault, faults.DiskFull | faults.Leave)
         if world is None or world.dead or (world.paused and by_itself):
@@ -389,7 +394,7 @@ class Run:
             cluster.uncut(source, target)
         cluster.network.slow_s.clear()
         cluster.network.slow_peers_s.clear()
-        cluster.locks.end_trouble()
+        cluster.locks.end_faults()
         cluster.network.loss = 0.0
         for name in self.names:
             node = cluster.nodes[name]

@@ -1,4 +1,4 @@
-"""What the simulator writes down of a process beside faults and effects: steps, orders, rare branches."""
+"""Hooks that record a process's steps, control commands and rare branches in the history."""
 
 from __future__ import annotations
 
@@ -36,15 +36,17 @@ def steps(history: History, world: SimWorld) -> Callable[[str, Run, str], None]:
 
 
 def facts(history: History, world: SimWorld, engine: Engine) -> None:
-    """When a process reads what others have to go by."""
+    """Record when the process reads cancellations, emergency stops and outcomes."""
     cancels(history, world, engine)
     halts(history, world, engine)
     outcomes(history, world, engine)
 
 
-def rights_forgotten(before: Engine | None, engine: Engine) -> Iterator[str]:
-    """A process could have used rights that its successor, on the same journal, does not count as open: they had been
-    handed out before that was on disk."""
+def unrecorded_permits(before: Engine | None, engine: Engine) -> Iterator[str]:
+    """Find permits that a process could use but that its successor on the same journal does not count as open.
+
+    Such permits were handed out before their reservation was on disk.
+    """
     for key, slot in engine.quotas.slots.items():
         old = before.quotas.slots.get(key) if before is not None else None
         if old is None or old.account.holder != slot.account.holder or old.pool.closed:
@@ -52,12 +54,13 @@ def rights_forgotten(before: Engine | None, engine: Engine) -> Iterator[str]:
         same = not slot.account.resource.calendar or old.permits.period == slot.account.period
         usable = min(old.permits.total, max(0, slot.account.held))
         if same and usable > slot.account.open:
-            name, opened = engine.me.name, slot.account.open
+            name = engine.me.name
+            opened = slot.account.open
             yield f"{key}: {name} could use {usable} rights; after a crash it takes {opened} for open"
 
 
 def cancels(history: History, world: SimWorld, engine: Engine) -> None:
-    """When a process has read that a task is called off, wherever that was ordered."""
+    """Record when the process reads that a task is cancelled, at whichever replica."""
     changed = engine.claims.changed
 
     def looked(keys: Iterable[str]) -> None:
@@ -83,7 +86,8 @@ def damage(history: History, failures: list[str], name: str, *, lossy: bool, rep
 
 def halts(history: History, world: SimWorld, engine: Engine) -> None:
     """When a process has read an emergency stop, and when that one is in force no more."""
-    refresh, known = engine.control.changed, set[str]()
+    refresh = engine.control.changed
+    known = set[str]()
 
     def changed() -> None:
         refresh()
@@ -129,7 +133,8 @@ def count(history: History, engine: Engine) -> None:
 def endings(history: History, states: Iterable[TaskState]) -> tuple[dict[str, str], list[str]]:
     """Count by kind the tasks that failed for good. Returns the first error of each such kind, and the kinds of which a
     handler ended well."""
-    errors, worked = dict[str, str](), set[str]()
+    errors = dict[str, str]()
+    worked = set[str]()
     for state in states:
         if state.task is None or state.done is None or state.cancel is not None:
             continue
@@ -160,4 +165,5 @@ def first_client(update: bytes) -> int:
         client |= (update[at] & 127) << shift
         if update[at] < 128:
             return client
-        at, shift = at + 1, shift + 7
+        at = at + 1
+        shift = shift + 7

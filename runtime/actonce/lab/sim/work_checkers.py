@@ -1,4 +1,4 @@
-"""What must hold of the work itself: steps, cancellations. Checkers as in `checkers.py`; the tables of all of them."""
+"""Invariants of steps and cancellations, written as in `checkers.py`, and the full tables of checkers."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def steps_ran(cluster: Cluster) -> Iterator[str]:
 
 
 def cancelled_quiet(cluster: Cluster) -> Iterator[str]:
-    """No effect of a task passes the gate of a process that has read that the task was called off."""
+    """No effect of a task passes the gate of a process that has read the task's cancellation."""
     tasks = checkers.effect_tasks(cluster)
     read: dict[tuple[int, str], float] = {}
     for event in cluster.history.of("cancel read"):

@@ -26,7 +26,8 @@ class _Job:
             self._began = True
             await job()
 
-        self._process, self._began = process, False
+        self._process = process
+        self._began = False
         self.task = process.loop.create_task(run())
 
     def cancel(self) -> None:
@@ -35,7 +36,7 @@ class _Job:
     def _cancel(self) -> None:
         if self._began:
             self.task.cancel()
-        else:  # as the real hands do: a task cancelled before its first step would never report its end
+        else:  # like the real runner: a task cancelled before its first step would never report its end
             self._process.call_soon(self._cancel)
 
 
@@ -43,7 +44,8 @@ class SimRunner:
     """Handlers in the same virtual loop."""
 
     def __init__(self, process: Process) -> None:
-        self._process, self.loop = process, process.loop
+        self._process = process
+        self.loop = process.loop
         self._jobs: set[_Job] = set()  # the loop itself keeps only weak references to tasks
 
     def start(self, job: Callable[[], Coroutine[Any, Any, None]]) -> Cancel:

@@ -1,4 +1,4 @@
-"""What handlers really did, and when, told by themselves to a file: independent of what any replica believes.
+"""An event log that handlers write themselves, so that it is independent of any replica's state.
 
 One line for each event: `monotonic seconds, what, subject, fence, process id`, separated by tabs. Lines of this size,
 appended with one write(2) to a local file, come whole and in order, and survive SIGKILL.
@@ -12,7 +12,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-BEGAN, PASSED, REFUSED, ENDED = "began", "passed", "refused", "ended"
+BEGAN = "began"
+PASSED = "passed"
+REFUSED = "refused"
+ENDED = "ended"
 """A handler began (of this task); an effect (with this key) passed the gate, or did not; a handler ended, somehow."""
 
 
@@ -29,7 +32,7 @@ class Line:
 
 
 class Writer:
-    """Appends to a diary, from any thread."""
+    """Appends to an event log, from any thread."""
 
     def __init__(self, file: Path) -> None:
         self._file = os.open(file, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
@@ -40,7 +43,7 @@ class Writer:
 
 
 class Reader:
-    """Follows a diary: `lines` grows with each `read`."""
+    """Follows an event log: `lines` grows with each `read`."""
 
     def __init__(self, file: Path) -> None:
         self._file = file

@@ -1,4 +1,4 @@
-"""Replica processes that a measurement starts, gives orders (see `worker.py`) and ends."""
+"""The pool of replica processes that a benchmark starts, sends commands to (see `worker.py`) and stops."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from actonce.lab.bench.worker import Start
 from actonce.lab.demo.children import STOP_LIMIT_S
 from actonce.lab.demo.mesh import free_port
 
-ORDER_LIMIT_S = 300.0
+COMMAND_LIMIT_S = 300.0
 LINE_BYTES_MAX = 256 * 1024 * 1024
 NAMES = "abcdefghijklmnopqrstuvwxyz"
 
@@ -30,8 +30,8 @@ class WorkerFailed(ActonceError):
     """A worker process ended early, or does not answer."""
 
 
-class Hand:
-    """One process that takes orders, from outside."""
+class WorkerProcess:
+    """The controlling side of one worker process."""
 
     def __init__(
         self,
@@ -43,9 +43,11 @@ class Hand:
         """
         Args:
             environment: added to our own.
-            log: what it complains about is appended there; without it, it goes where our complaints go.
+            log: the file to which its stderr is appended; by default it shares ours.
         """
-        self.name, self._command, self._log = name, command, log
+        self.name = name
+        self._command = command
+        self._log = log
         self._environment = {**os.environ, **(environment or {})}
         self._process: asyncio.subprocess.Process | None = None
 
@@ -75,9 +77,9 @@ class Hand:
         assert self._process is not None
         assert self._process.stdout is not None
         try:
-            line = await asyncio.wait_for(self._process.stdout.readline(), ORDER_LIMIT_S)
+            line = await asyncio.wait_for(self._process.stdout.readline(), COMMAND_LIMIT_S)
         except TimeoutError:
-            raise WorkerFailed(f"worker {self.name} does not answer within {ORDER_LIMIT_S:g} s") from None
+            raise WorkerFailed(f"worker {self.name} does not answer within {COMMAND_LIMIT_S:g} s") from None
         if not line:
             raise WorkerFailed(f"worker {self.name} ended early; {self._where()}")
         return json.loads(line)
@@ -85,16 +87,17 @@ class Hand:
     def _where(self) -> str:
         return f"see {self._log}" if self._log is not None else "its error is above"
 
-    async def tell(self, do: str, **order: Any) -> Any:
-        """Give an order; its answer."""
+    async def send(self, do: str, **command: Any) -> Any:
+        """Send a command and return the reply."""
         assert self._process is not None
         assert self._process.stdin is not None
-        self._process.stdin.write(json.dumps({"do": do, **order}).encode() + b"\n")
+        self._process.stdin.write(json.dumps({"do": do, **command}).encode() + b"\n")
         return await self.read()
 
     async def end(self) -> None:
         """Close its input; kill it if it does not end soon."""
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is None:
             return
         assert process.stdin is not None
@@ -106,8 +109,8 @@ class Hand:
             await process.wait()
 
 
-class Crew:
-    """`async with Crew(folder, 3) as crew`: so many settled replicas in as many processes."""
+class WorkerPool:
+    """A pool of caught-up replicas, one per process: `async with WorkerPool(folder, 3) as pool`."""
 
     def __init__(
         self,
@@ -125,12 +128,14 @@ class Crew:
             settings: of `Start`, for all.
         """
         rng = random.Random()
-        self._via, self._module, self._settings = via, module, settings
+        self._via = via
+        self._module = module
+        self._settings = settings
         self.posts = folder / "posts"
         self.posts.touch()
         self.addresses = {name: f"127.0.0.1:{free_port(rng)}" for name in NAMES[:replicas]}
         self._folder = folder
-        self.hands: list[Hand] = []
+        self.workers: list[WorkerProcess] = []
 
     async def __aenter__(self) -> Self:
         for name, listen in self.addresses.items():
@@ -139,12 +144,12 @@ class Crew:
             data = str(self._folder / name)
             first = name == "a"
             start = Start(name, listen, [to for to in join if to], data, first, str(self.posts), **self._settings)
-            self.hands.append(Hand(name, (sys.executable, "-m", self._module, start.encode())))
+            self.workers.append(WorkerProcess(name, (sys.executable, "-m", self._module, start.encode())))
         try:
-            for hand in self.hands:
-                await hand.begin()
-            for hand in self.hands:
-                await hand.read()
+            for worker in self.workers:
+                await worker.begin()
+            for worker in self.workers:
+                await worker.read()
             await self.until_whole()
         except BaseException:
             await self._end()
@@ -157,11 +162,11 @@ class Crew:
         await self._end()
 
     async def _end(self) -> None:
-        await asyncio.gather(*(hand.end() for hand in self.hands))
+        await asyncio.gather(*(worker.end() for worker in self.workers))
 
-    async def all(self, do: str, **order: Any) -> list[Any]:
-        """Give all the same order at once; their answers."""
-        return await asyncio.gather(*(hand.tell(do, **order) for hand in self.hands))
+    async def all(self, do: str, **command: Any) -> list[Any]:
+        """Send the same command to all workers at once and return their replies."""
+        return await asyncio.gather(*(worker.send(do, **command) for worker in self.workers))
 
     async def until_whole(self) -> None:
         """All are in the views of all.
@@ -169,7 +174,7 @@ class Crew:
         Raises:
             WorkerFailed: not within half a minute.
         """
-        await self.until(lambda facts: all(one["members"] == len(self.hands) for one in facts), "form a mesh", 30.0)
+        await self.until(lambda facts: all(one["members"] == len(self.workers) for one in facts), "form a mesh", 30.0)
 
     async def until(
         self, condition: Callable[[Sequence[dict[str, Any]]], bool], what: str, limit_s: float
