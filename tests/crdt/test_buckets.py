@@ -13,6 +13,7 @@ from random import Random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.marks import first_is_quick
 
 from actonce_crdt import EMPTY_UPDATE, CrdtError, Delta, Document, Rules, StateVectorInvalid, Task, encode
 from actonce_crdt.buckets import (
@@ -213,7 +214,7 @@ def test_what_changed_after_the_comparison_is_sent_as_well() -> None:
 # The laws of compaction
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", first_is_quick(range(SEEDS)))
 @pytest.mark.parametrize("away", [True, False])
 def test_the_laws_of_compaction_hold(seed: int, away: bool) -> None:
     history = Talks(seed, replicas=2 + seed % 3, away=away)

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
+from tests.marks import first_is_quick
 
 from actonce_crdt import (
     Cancel,
@@ -58,7 +59,7 @@ KEEP = Rules(lambda task: 100, lambda task: False)
 LATER = pack(("later", "u", 2, "a"))
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", first_is_quick(range(SEEDS)))
 @pytest.mark.parametrize("away", [True, False])
 def test_a_live_value_never_changes_and_nothing_is_runnable_again(seed: int, away: bool) -> None:
     logs = Logs(seed, replicas=2 + seed % 3, away=away)

@@ -1,11 +1,12 @@
 """Genuine traffic is never refused, and everybody ends with the same content."""
 
 import pytest
+from tests.marks import first_is_quick
 
 from .histories import Mesh, check
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", first_is_quick(range(60)))
 def test_random_histories_converge(seed: int) -> None:
     mesh = Mesh(seed, replicas=2 + seed % 3)
     for _ in range(6):

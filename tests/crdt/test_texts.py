@@ -7,6 +7,7 @@ from itertools import pairwise
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.marks import first_is_quick
 
 from actonce_crdt import EMPTY_UPDATE, DocumentPoisoned, TextDocument, UpdateGap, UpdateInvalid, merge_text_updates
 from actonce_crdt import texts as module
@@ -31,7 +32,7 @@ def give(document: TextDocument, data: bytes) -> None:
     document.take(document.parse(data))
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", first_is_quick(range(12)))
 def test_replicas_that_exchanged_all_have_equal_texts(seed: int) -> None:
     editors = Editors(seed)
     editors.run(40)

@@ -13,6 +13,7 @@ import re
 from pathlib import Path
 
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.engine.engine import Engine
 from actonce.lab.sim import batch
@@ -57,7 +58,7 @@ def violations(seed: int, faults: tuple[Fault, ...], seconds: float, tasks: int)
     return [text for text in found if set(re.findall(r"\b([abc])\b", text.partition(": ")[2])) not in apart]
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", first_is_quick(SEEDS))
 def test_two_that_accuse_each_other_leave_each_others_work_alone(seed: int) -> None:
     assert violations(seed, plan(seed), 12.0, 80) == []
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 from itertools import permutations
 
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.core.settings import LAN
 from actonce.lab.sim.checkers import posted_once
@@ -16,7 +17,7 @@ NEW_VIEW_S = 0.05
 """Until all have heard, and stored, that somebody leaves."""
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", first_is_quick(range(12)))
 @pytest.mark.parametrize("names", ["a", "ab", "abc", "abcde"])
 def test_every_message_is_answered_once(names: str, seed: int) -> None:
     async def scenario() -> None:
@@ -30,7 +31,7 @@ def test_every_message_is_answered_once(names: str, seed: int) -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", first_is_quick(range(5)))
 def test_a_message_that_reached_all_is_answered_by_its_owner_without_a_word_between_them(seed: int) -> None:
     async def scenario() -> None:
         mesh = Mesh(seed, "abc")
@@ -80,7 +81,7 @@ def test_on_another_host_an_end_and_two_refusals_are_proof() -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", first_is_quick(range(5)))
 def test_a_death_that_nobody_sees_is_taken_over_after_suspicion_and_grace(seed: int) -> None:
     async def scenario() -> None:
         mesh = Mesh(seed, "abc", Plan(work_s=(0.2, 0.2)))
@@ -99,7 +100,7 @@ def test_a_death_that_nobody_sees_is_taken_over_after_suspicion_and_grace(seed: 
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", first_is_quick(range(6)))
 def test_rolling_restarts_under_load(seed: int) -> None:
     async def scenario() -> None:
         mesh, keys = Mesh(seed, "abc"), []
@@ -119,7 +120,7 @@ def test_rolling_restarts_under_load(seed: int) -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", first_is_quick(range(5)))
 def test_who_leaves_in_good_order_is_not_waited_for(seed: int) -> None:
     """A rolling restart under load: each message is begun as soon as without it, give or take a new view."""
 
@@ -169,7 +170,7 @@ def test_after_a_cold_start_nobody_acts_before_all_of_the_last_view_are_back(ord
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_is_quick(range(10)))
 @pytest.mark.parametrize("gap_s", [0.0, 0.001, 0.01, 0.3])
 def test_after_a_cold_start_every_open_task_is_taken_up_once(gap_s: float, seed: int) -> None:
     async def scenario() -> None:
@@ -207,7 +208,7 @@ async def _older_journal(seed: int) -> Mesh:
     return mesh
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_is_quick(range(10)))
 def test_a_restart_on_an_older_journal_does_nothing_again(seed: int) -> None:
     async def scenario() -> None:
         mesh = await _older_journal(seed)

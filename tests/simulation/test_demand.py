@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 import anyio
 import pytest
+from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import GateClosed, QuotaTimeout
@@ -271,7 +272,7 @@ def test_a_dead_replicas_rights_are_named_and_come_back_with_it() -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_is_quick(range(3)))
 def test_who_leaves_gives_everything_back(seed: int) -> None:
     async def scenario() -> None:
         lab, resource = await lab_of(30, 2.0, seed=seed)

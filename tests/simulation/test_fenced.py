@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.engine.status.reporting import explain, status
 from actonce.lab.sim.plan import Burst, LockCut, LockDown, Partition, Plan, to_json
@@ -133,7 +134,7 @@ async def sides(seed: int) -> Run:
     return cut
 
 
-@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("seed", first_is_quick(range(1, 4)))
 def test_what_one_side_has_done_the_other_waits_for(seed: int) -> None:
     """It is not run again, to be found done at the sink: the service remembers it."""
     assert most_ends(seed) == 1

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from tests.marks import first_is_quick
 
 from .mesh import Mesh, Plan, run
 
@@ -33,7 +34,7 @@ async def joining_on_one_side(seed: int) -> Mesh:
     return mesh
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", first_is_quick(range(6)))
 def test_a_joiner_does_not_act_beside_a_member_that_it_never_met(seed: int) -> None:
     run(joining_on_one_side, seed)
 
@@ -60,7 +61,7 @@ async def introduced_by_one_that_dies(seed: int) -> Mesh:
     return mesh
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", first_is_quick(range(6)))
 def test_a_joiner_waits_for_a_member_that_it_knows_from_a_dead_one(seed: int) -> None:
     run(introduced_by_one_that_dies, seed)
 

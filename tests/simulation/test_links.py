@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from tests.marks import first_is_quick
 
 from actonce_transports import End
 
@@ -41,7 +42,7 @@ async def breaking(seed: int) -> None:
     assert set(mesh.lost()) <= {f"reply/{key}" for key in aside}, mesh.story()
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_is_quick(range(10)))
 def test_links_that_break(seed: int) -> None:
     run(breaking, seed)
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.marks import first_is_quick
 from tests.runtime.harness import Lab
 
 from actonce import Agent, Context, SourceContext
@@ -100,7 +101,7 @@ async def _each_once(seed: int) -> Listening:
     return cluster
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_is_quick(range(3)))
 def test_what_all_replicas_hear_is_answered_once(seed: int) -> None:
     cluster = run(_each_once, seed)
     assert Counter(post.body for post in cluster.feed.posts) == Counter(range(MESSAGES))

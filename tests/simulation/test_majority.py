@@ -28,6 +28,7 @@ from dataclasses import dataclass, replace
 from functools import cache
 
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.core.settings import LAN
 from actonce.lab.sim import run as sim_run
@@ -172,13 +173,13 @@ def found_without_a_fault(hunt: Hunt, seed: int) -> tuple[str, ...]:
     return tuple(found(hunt, seed))
 
 
-@pytest.mark.parametrize("seed", range(1, 9))
+@pytest.mark.parametrize("seed", first_is_quick(range(1, 9)))
 @pytest.mark.parametrize("hunt", [SIDES, ANYTHING, ROSTERS], ids=["sides", "anything", "rosters"])
 def test_once_and_all_done(hunt: Hunt, seed: int) -> None:
     assert found_without_a_fault(hunt, seed) == ()
 
 
-@pytest.mark.parametrize("seed", range(1, 13))
+@pytest.mark.parametrize("seed", first_is_quick(range(1, 13)))
 @pytest.mark.parametrize("hunt", [RESTLESS, RESTLESS_ROSTERS], ids=["restless", "rosters"])
 def test_once_whoever_claims(hunt: Hunt, seed: int) -> None:
     assert found_without_a_fault(hunt, seed) == ()

@@ -10,6 +10,7 @@ from typing import Any
 import anyio
 import pytest
 from msgspec.structs import replace
+from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 
 from actonce.engine.context import Context, SyncContext
@@ -116,7 +117,7 @@ CRASHES = Scenario(
 SPLITS = Scenario(replicas=(5, 5), seconds=15.0, tasks=60, mix=only((0.5, 4.0), Partition=3, Crash=1), work=WORK)
 
 
-@pytest.mark.parametrize("seed", range(1, 5))
+@pytest.mark.parametrize("seed", first_is_quick(range(1, 5)))
 @pytest.mark.parametrize("scenario", [CRASHES, SPLITS], ids=["crashes", "splits"])
 def test_no_write_disappears_and_none_counts_twice(scenario: Scenario, seed: int) -> None:
     outcome = run_seed(seed, scenario, remembering_agent)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.core.placement import Traits
 from actonce.engine.context import Context
@@ -60,7 +61,7 @@ def go(scenario: Callable[[int], Coroutine[Any, Any, None]], seed: int) -> None:
     run(scenario, seed)
 
 
-SEEDS = pytest.mark.parametrize("seed", range(3))
+SEEDS = pytest.mark.parametrize("seed", first_is_quick(range(3)))
 
 
 @SEEDS

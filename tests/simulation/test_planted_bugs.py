@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from functools import cache
 
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.core.settings import LAN, Settings
 from actonce.lab.sim.plan import Crash, DropLink, Mix, OneWay, Pause, Plan, SlowDisk, to_json
@@ -170,7 +171,7 @@ async def first_begin_s(seed: int) -> float:
     return mesh.started[0].at - asked
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", first_is_quick(range(5)))
 def test_a_lost_wake_up_costs_a_tick(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     assert run(first_begin_s, seed) == 0.0, f"seed {seed}"
     planted.wake_does_nothing(monkeypatch)

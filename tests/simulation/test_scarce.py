@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.lab.sim.plan import Crash, CutLink, Drift, Leave, OneWay, Partition, Skew, SlowDisk, Suspend
 from actonce.lab.sim.provider import over_periods
@@ -70,7 +71,7 @@ DEADLOCKS = {
 }
 
 
-@pytest.mark.parametrize("seed", DEADLOCKS)
+@pytest.mark.parametrize("seed", first_is_quick(DEADLOCKS))
 def test_rights_that_were_taken_come_back_to_who_returns(seed: int, monkeypatch: Patch) -> None:
     limited.short_days(monkeypatch, scarce.DAY_S, scarce.SKEW_S)
     outcome, day = scarce.run_day(seed, DEADLOCKS[seed], "leased", "cuts")

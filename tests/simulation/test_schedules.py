@@ -10,6 +10,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN, Settings
@@ -151,7 +152,7 @@ async def keeper_falls_silent(seed: int) -> Clockwork:
     return cluster
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_is_quick(range(3)))
 def test_no_slot_is_lost_while_nobody_knows_that_its_keeper_is_dead(seed: int) -> None:
     cluster = run(keeper_falls_silent, seed)
     assert [slot for slot in expected(40) if cluster.slots()[slot] != 1] == []

@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Callable
 
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.core.errors import GateClosed
 from actonce.core.settings import LAN, Settings
@@ -56,7 +57,7 @@ async def paused_at_the_gate(seed: int) -> Mesh:
     return mesh
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", first_is_quick(range(8)))
 def test_a_pause_at_the_gate_longer_than_the_grace(seed: int) -> None:
     mesh = run(paused_at_the_gate, seed)
     assert StoppedAtTheGate.refused >= 1, mesh.story()
@@ -65,7 +66,7 @@ def test_a_pause_at_the_gate_longer_than_the_grace(seed: int) -> None:
     assert len(mesh.started) == 2, mesh.story()
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", first_is_quick(range(8)))
 def test_a_pause_of_a_replica_that_works_leads_to_a_takeover(seed: int) -> None:
     async def scenario() -> None:
         mesh = Mesh(seed, "abc", Plan(work_s=(0.5, 0.5)))
@@ -83,7 +84,7 @@ def test_a_pause_of_a_replica_that_works_leads_to_a_takeover(seed: int) -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", first_is_quick(range(8)))
 def test_a_pause_shorter_than_the_grace_changes_nothing(seed: int) -> None:
     async def scenario() -> None:
         mesh = Mesh(seed, "abc", Plan(work_s=(0.5, 0.5)))
@@ -101,7 +102,7 @@ def test_a_pause_shorter_than_the_grace_changes_nothing(seed: int) -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", first_is_quick(range(12)))
 @pytest.mark.parametrize("sides", [("a", "bc"), ("ab", "cd"), ("a", "b")], ids=str)
 def test_a_cut_shorter_than_the_grace_doubles_nothing(sides: tuple[str, str], seed: int) -> None:
     async def scenario() -> None:
@@ -121,7 +122,7 @@ def test_a_cut_shorter_than_the_grace_doubles_nothing(sides: tuple[str, str], se
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", first_is_quick(range(6)))
 @pytest.mark.parametrize("sides", [("a", "bc"), ("a", "b"), ("ab", "cd")], ids=str)
 def test_a_longer_partition_acts_once_per_side_and_converges(sides: tuple[str, str], seed: int) -> None:
     async def scenario() -> None:
@@ -149,7 +150,7 @@ def test_a_longer_partition_acts_once_per_side_and_converges(sides: tuple[str, s
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", first_is_quick(range(4)))
 def test_one_direction_cut_shorter_than_the_grace(seed: int) -> None:
     async def scenario() -> None:
         mesh, keys = Mesh(seed, "abc"), [f"m{index}" for index in range(20)]

@@ -11,6 +11,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.engine.context import Context, SyncContext
 from actonce.features.steps.api import StepRunner
@@ -99,7 +100,7 @@ async def killed_after_each_step(seed: int, names: str) -> Writers:
 
 
 @pytest.mark.parametrize("names", ["ab", "abc", "abcde"])
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", first_is_quick(range(5)))
 def test_killed_after_each_step_no_finished_step_runs_again(seed: int, names: str) -> None:
     cluster = run(killed_after_each_step, seed, names)
     assert broken(cluster) == []
@@ -121,7 +122,7 @@ CRASHES = Scenario(
 MIXED = Scenario(replicas=(3, 5), seconds=15.0, tasks=40, work=CRASHES.work)
 
 
-@pytest.mark.parametrize("seed", range(1, 7))
+@pytest.mark.parametrize("seed", first_is_quick(range(1, 7)))
 @pytest.mark.parametrize("scenario", [CRASHES, MIXED], ids=["crashes", "mixed"])
 def test_steps_on_bad_days(scenario: Scenario, seed: int) -> None:
     outcome = run_seed(seed, scenario, stepwise_agent)

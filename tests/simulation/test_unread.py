@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN
@@ -70,7 +71,7 @@ async def posts_and_dies(seed: int) -> list[str]:
     return posts
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_is_quick(range(3)))
 def test_what_the_holder_before_was_about_to_post_is_read_first(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     planted.ownership_off(monkeypatch)
     posts = run(posts_and_dies, seed)

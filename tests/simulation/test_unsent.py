@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Callable
 
 import pytest
+from tests.marks import first_is_quick
 
 import actonce.tasks.claims
 from actonce.core.ownership import View, next_epoch
@@ -55,7 +56,7 @@ async def takeover(
     return found, [(one.author, one.epoch) for one in sorted(claims, key=lambda one: one.stamp)]
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_is_quick(range(3)))
 def test_a_successor_has_a_higher_epoch_than_an_unsent_claim(seed: int) -> None:
     found, claims = run(takeover, seed)
     assert found == []

@@ -3,6 +3,7 @@
 from random import Random
 
 import pytest
+from tests.marks import first_is_quick
 from tests.runtime.mesh.test_membership import A, B, C, D, Replica
 
 from actonce.core.ownership import Member
@@ -56,7 +57,7 @@ def step(replica: Replica, dice: Random) -> None:
         it.tick(replica.now)
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", first_is_quick(range(40)))
 def test_what_is_kept_is_what_would_be_found_anew(seed: int) -> None:
     ours, anew = Replica(), Forgetful()
     dice = Random(seed), Random(seed)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import cast
 
 import pytest
+from tests.marks import first_is_quick
 
 from actonce.core.journal import Row
 from actonce.core.world import World
@@ -192,7 +193,7 @@ def test_a_document_above_the_limit_stays_in_the_journal_as_it_came(missing: int
     assert again.it.document.digest == made.it.document.digest
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_is_quick(range(10)))
 def test_the_state_kept_is_the_state_folded_from_scratch(seed: int) -> None:
     rng, all_ = random.Random(seed), [Made(name, index) for index, name in enumerate("abc", 1)]
     for _ in range(60):
