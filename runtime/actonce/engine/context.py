@@ -1,4 +1,4 @@
-"""What a handler gets: who it is, and how to act on the world."""
+"""The handler context: the task's identity, and the calls for steps, effects, child tasks, quotas and memory."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ from actonce_crdt import Done, unpack_value
 
 @dataclass(frozen=True, slots=True)
 class Child:
-    """A task that a handler asked for; `Context.gather` waits for it."""
+    """A task spawned by a handler. Pass it to `Context.gather` to wait for its result."""
 
     id: str
 
 
 class Context:
-    """The first argument of an async handler. Valid while that handler runs."""
+    """The first argument of an async handler. It is valid only while that handler runs."""
 
     def __init__(self, services: HandlerServices, run: Run) -> None:
         self._services = services
@@ -49,54 +49,61 @@ class Context:
         self._posting = set[str | None]()
         self._keys: set[str] = set()
         self._raised: dict[tuple[str | None, str, bytes], str] = {}
-        """Posts that raised (step or effect, sink, body) -> effect: whoever posts the same again means the same one."""
+        """(step or effect, sink, body) -> effect key, for posts that raised. Repeating such a post reuses its key."""
         self._memory = MemoryView(services.memory, run, services.world.wall, services.agent.merges)
 
     @property
     def task(self) -> str:
-        """Id of the task: the same in every attempt, on every replica."""
+        """The task's id, which is the same in every attempt and on every replica."""
         return self._run.task
 
     @property
     def attempt(self) -> int:
-        """Counted from 1 over all replicas, by recorded failures: a killed attempt is not counted."""
+        """The attempt number, counted from 1 across all replicas.
+
+        Only recorded failures advance it: an attempt whose process was killed is not counted.
+        """
         return self._run.attempt
 
     @property
     def fence(self) -> int:
-        """Epoch of the claim, or its guard's number: a resource that remembers the highest one can refuse others.
+        """The fencing token: the claim's epoch, or the guard's token.
 
-        Of two replicas that both sent effects of a task, the later has the higher one. Not promised: that a claim of
-        which nobody heard before its replica died had another number.
+        A resource that remembers the highest token can refuse lower ones. If two replicas both sent effects of a task,
+        the later one has the higher token.
+
+        Not promised: that the token differs from that of a claim which no peer saw before its replica died.
         """
         return self._run.fence
 
     @property
     def memory(self) -> MemoryView:
-        """What the agent remembers; see `MemoryView`."""
+        """The agent's replicated memory. See `MemoryView`."""
         return self._memory
 
     def step(self, name: str, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
-        """`fn(*args, **kwargs)`, remembered: a handler that runs again, here or elsewhere, gets the first result.
+        """Run `fn(*args, **kwargs)` and record its result. A rerun of the handler, on any replica, gets that result.
 
-        Once this returns, `fn` does not run again for this step, whichever replicas die. If its replica dies earlier,
-        or `fn` raises, it does. (One exception: each side of a partition longer than the takeover grace runs its own.)
+        Once this call returns, `fn` does not run again for this step, whichever replicas die. It does run again if it
+        raises or if its replica dies first. One exception: each side of a partition longer than the takeover grace
+        period runs the step itself.
 
         Args:
-            name: names the step within the task. Several of one name after each other are name, name#2, name#3. Steps
-                may run at once if their names differ.
-            fn: async, or plain, which runs in a worker thread. It may post, but not hold another step.
+            name: the step's name within the task. Repeated names become name, name#2, name#3. Steps with
+                different names may run concurrently.
+            fn: an async function, or a sync one, which runs in a worker thread. It may post, but may not
+                contain another step.
 
         Returns:
-            What `fn` returned, JSON-like, as it comes back from msgpack: a tuple is a list.
+            The JSON-like result of `fn` after a msgpack round trip, so a tuple comes back as a list.
 
         Raises:
-            PayloadInvalid, PayloadTooLarge: the result cannot be remembered; at most `PAYLOAD_BYTES_MAX` bytes.
-            StepsChanged: other steps are remembered; the task's `on_changed` applies. Let it pass.
-            KeyReused: a step of this name is under way.
+            PayloadInvalid, PayloadTooLarge: the result cannot be stored; the limit is `PAYLOAD_BYTES_MAX` bytes.
+            StepsChanged: the recorded steps differ, and the task's `on_changed` applies. Do not catch it.
+            KeyReused: a step of this name is already running.
             GateClosed: another replica has the task; this handler is being cancelled.
         """
-        # Not async itself: steps that are to run at once, as in a `gather`, follow each other as they are written.
+        # Deliberately not async: concurrent steps, as in a `gather`, are ordered as they are written.
         return self._step(self._steps.follow(name), name, fn, args, kwargs)
 
     async def _step(
@@ -123,18 +130,18 @@ class Context:
         delay: str | float | None = None,
         after: Sequence[Child | str] = (),
     ) -> Child:
-        """Ask for another task, which may run on any replica. A handler that runs again asks for the same one.
+        """Submit a child task, which may run on any replica. A rerun of the handler gets the same child.
 
-        The payload that was recorded first is the one that counts. A child outlives its parent, whatever becomes of it.
+        The first recorded payload wins. The child keeps running whatever happens to its parent.
 
         Args:
-            key: names the child within the task; without one it is the position among its children, as with `post`.
+            key: the child's name within the task. It defaults to the child's position, as with `post`.
             priority, delay, after: as in `Replica.submit`.
 
         Raises:
             UnknownKind, PayloadInvalid, PayloadTooLarge: refused; nothing was stored.
-            ConfigError: the kind has "local" placement, which is for what a replica receives from outside.
-            KeyReused: this handler has used the key for another payload.
+            ConfigError: the kind has "local" placement, which is only for tasks submitted from outside.
+            KeyReused: this handler has used the key with another payload.
             GateClosed: another replica has the task, or it was cancelled.
         """
         services = self._services
@@ -159,15 +166,15 @@ class Context:
         return Child(task)
 
     async def gather(self, *tasks: Child | str, return_exceptions: bool = False) -> list[Any]:
-        """The results of these tasks, in order, once all have an outcome.
+        """Wait until all these tasks have finished, and return their results in order.
 
-        While it waits, this handler holds no slot, so its children can run whatever the number of slots; and its
-        `timeout` stands still. It goes on when a slot is free. One that nobody ever submits is waited for without end.
+        While waiting, the handler releases its worker slot, so its children can run however few slots there are, and
+        its `timeout` is paused. It resumes when a slot is free. Waiting for a task that is never submitted never ends.
 
         Raises:
-            PayloadInvalid: something else than a child or the id of a task, or this task itself.
-            TaskFailed: one of them failed, was cancelled or set aside; with `return_exceptions` it takes the place of
-                that result instead.
+            PayloadInvalid: an argument is neither a child nor a task id, or is this task itself.
+            TaskFailed: a task failed, was cancelled or was quarantined. With `return_exceptions` the error is
+                returned in place of that result.
         """
         ids = _ids("gather", tasks)
         if self.task in ids:
@@ -188,22 +195,21 @@ class Context:
         return results
 
     async def post(self, sink: str, body: object, *, key: str | None = None) -> Any:
-        """Make an effect, once, and return the sink's receipt.
+        """Send an effect to a sink once, and return the sink's receipt.
 
-        A handler that runs again, here or elsewhere, gets the receipts of what it posted before. The body that was
-        recorded first is the one that is ever sent, also if the second run computes another. After a post that raised,
-        or ran into a time limit of the handler's own, the same post again means the same effect.
+        A rerun of the handler, on any replica, gets the receipts of its earlier posts. Only the first recorded body is
+        ever sent, even if the rerun computes a different one. If a post raised or hit a timeout that the handler set,
+        repeating the same post refers to the same effect.
 
         Args:
-            sink: name of a sink of the agent.
+            sink: the name of one of the agent's sinks.
             body: JSON-like, at most `PAYLOAD_BYTES_MAX` bytes as msgpack.
-            key: names the effect within the task. Without one it is the position among the posts of this handler,
-                or of the step that it posts in, so that posts without a key must come one after the other, in the
-                same order in each attempt.
+            key: the effect's name within the task. It defaults to the post's position in the handler or in the
+                enclosing step, so posts without a key must be sequential and in the same order in every attempt.
 
         Raises:
-            EffectFailed: the sink refused it for good, or did not do it in a bounded number of attempts.
-            KeyReused: the key was already used in this attempt, or by an earlier one for another sink.
+            EffectFailed: the sink refused it permanently, or it did not succeed within the attempt limit.
+            KeyReused: the key was already used in this attempt, or for another sink in an earlier one.
             PayloadInvalid, PayloadTooLarge: the body cannot be stored.
             GateClosed: another replica has the task; this handler is being cancelled.
         """
@@ -238,24 +244,24 @@ class Context:
         unsent: tuple[type[BaseException], ...] = (),
         **units: int,
     ) -> Spending:
-        """Use a limited resource: `async with ctx.quota("llm", tokens=1200) as spend:` waits for its turn.
+        """Acquire permits of a quota: `async with ctx.quota("llm", tokens=1200) as spend:`.
 
-        All units are reserved together, or none. What the block used counts for a whole window from its end; after an
-        error or a cancellation for `flight` longer, because what was sent may still arrive. While it waits, the
-        `timeout` of the task stands still.
+        All units are reserved together or not at all. Usage counts for a full window from the end of the block. After
+        an error or a cancellation it counts for `flight` longer, because the request may still arrive. The task's
+        `timeout` is paused while the call waits.
 
         Args:
-            timeout: seconds, or text such as "30s", after which `QuotaTimeout` is raised.
+            timeout: seconds, or a string such as "30s", after which `QuotaTimeout` is raised.
             nowait: raise `QuotaBusy` instead of waiting.
-            priority: each step is worth one window of waiting; nobody waits for ever behind higher ones.
-            scope: a key or model of the provider: cool-downs that this call meets are for the same scope only.
+            priority: each level counts as one window of waiting, so low priorities do not starve.
+            scope: a provider key or model. Cool-downs that this call triggers apply only to the same scope.
                 Printable text of at most 200 bytes.
-            unsent: errors that prove that the call never left; then everything is given back at once.
-            units: an estimate of what will be used; one request unless said otherwise. `spend.used` corrects it.
+            unsent: exception types that prove the request was never sent; they return all permits at once.
+            units: the estimated usage, with one request by default. `spend.used` corrects it.
 
         Raises:
-            ConfigError: no such quota or unit, an estimate above a whole limit.
-            QuotaTimeout, QuotaBusy: no right was to be had.
+            ConfigError: there is no such quota or unit, or an estimate exceeds the whole limit.
+            QuotaTimeout, QuotaBusy: no permits were available.
             GateClosed: another replica has the task, or this attempt has ended.
         """
         pool = self._services.quotas.pools.get(name)
@@ -277,7 +283,7 @@ class Context:
         )
 
     def _place(self, counts: Counter[str]) -> str:
-        """Names what has no key: by its position in the handler, or in the step whose function runs here."""
+        """The default key of a post or child: its position in the handler or in the enclosing step."""
         step = inside.get()
         if step is None:
             raise ConfigError("a post or a child needs a key in a thread that the handler started: it knows of no step")
@@ -306,7 +312,7 @@ class Context:
 
 
 class SyncContext:
-    """The first argument of a plain function, which runs in a worker thread. See `Context`."""
+    """The first argument of a sync handler, which runs in a worker thread. See `Context`."""
 
     def __init__(self, context: Context, run: RunAsync) -> None:
         self._context = context
@@ -314,7 +320,7 @@ class SyncContext:
         context._steps.lead()
 
     def _ask(self, call: Callable[[], Awaitable[Any]]) -> Any:
-        """What `call()` returns: on the event loop, but as a part of the step whose function runs here."""
+        """Run `call()` on the event loop, as part of the step that encloses this thread's code."""
         step = inside.get()
         return self._run(lambda: _awaited(step, call()))
 
@@ -339,7 +345,7 @@ class SyncContext:
         return self._context.memory
 
     def step(self, name: str, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-        """As `Context.step`; a plain `fn` runs in this thread, which blocks until the step is remembered."""
+        """As `Context.step`. A sync `fn` runs in this thread, which blocks until the step is recorded."""
         steps = self._context._steps
         label = steps.label(name)
         try:
@@ -391,7 +397,7 @@ class SyncContext:
         unsent: tuple[type[BaseException], ...] = (),
         **units: int,
     ) -> SyncSpending:
-        """As `Context.quota`, in a plain `with`; blocks this thread while it waits."""
+        """As `Context.quota`, for a regular `with` block. It blocks this thread while waiting."""
         spending = self._context.quota(
             name, timeout=timeout, nowait=nowait, priority=priority, scope=scope, unsent=unsent, **units
         )

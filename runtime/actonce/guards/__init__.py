@@ -1,1 +1,1 @@
-"""What a replica needs beside its claim before it acts: nothing, a majority or a lock service."""
+"""Guards decide what a replica needs besides its claim before it acts: nothing, a majority or a lock service."""

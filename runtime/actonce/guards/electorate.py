@@ -1,10 +1,10 @@
-"""Which roster version counts here, whether we vote in it, and changing it by one voter at a time.
+"""The current roster version, this replica's role in it, and roster changes of one voter at a time.
 
-A replica *adopts* the newest version that it knows to be decided: from then on it counts majorities of that one. A
-voter of it grants only once it is *active*: once it has read all that was granted under every version before. That is
-so when, after each of them stopped to grant, it has read all that a majority of the voters before had read; or all that
-one voter that is active already had read. Being active is an entry of ours, written after what it stands for; so it
-survives what our memory does not.
+A replica *adopts* the newest version it knows to be decided and from then on counts majorities of that version. A voter
+grants only once it is *active*, meaning it has read every grant made under all earlier versions. That holds once it has
+read everything that a majority of the previous voters had read after they stopped granting, or everything that one
+already active voter had read. Activation is a log entry written after the entries it vouches for, so it survives a
+restart.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from actonce.storage.ledger import Ledger
 from actonce_crdt import VOTERS_MAX, Roster
 
 BALLOT_WAIT_LEASES = 1.0
-"""Leases after which a ballot that came to nothing is tried again, plus up to as much again by chance."""
+"""Lease lengths to wait before retrying a failed ballot, plus random jitter of up to the same."""
 
 
 class Electorate:
-    """The roster as one replica sees it."""
+    """One replica's view of the roster."""
 
     def __init__(
         self,
@@ -46,18 +46,22 @@ class Electorate:
             declared: names to be added automatically, one change at a time, once they are linked and settled.
             needed: some kind of task needs a roster: the first replica of a new mesh founds it.
         """
-        self._world, self._ledger, self._membership, self._note = world, ledger, membership, note
+        self._world = world
+        self._ledger = ledger
+        self._membership = membership
+        self._note = note
         self.me: Voter = (membership.me.name, journal)
-        self.declared, self._needed = declared, needed
+        self.declared = declared
+        self._needed = needed
         self.version: Version | None = None
         self.closed: frozenset[Voter] = frozenset()
-        """Voters of `version` that accepted a later one: they neither grant nor vouch under this one any more."""
+        """Voters of `version` that accepted a later one. They no longer grant or vouch under this one."""
         self.lease_s = membership.settings.suspicion_s + membership.settings.grace_s
         self.adopted_at = world.now()
         """When, on our clock, we learned of `version`, or started."""
         self._active = 0
         self._is_heir = False
-        """Our journal began with the roster of others: of a mesh that is lost, if we are to make a new one."""
+        """The journal began with other replicas' roster. If we found a new mesh, that roster belongs to a lost one."""
         self._seen: dict[tuple[str, str, str, str, Ballot], float] = {}
         self._wanted: tuple[int, tuple[Voter, ...]] | None = None
         self._replies: list[Callable[[str | None], None]] = []
@@ -79,7 +83,7 @@ class Electorate:
         )
 
     def contact(self, voter: Voter) -> float:
-        """When we sent the newest heartbeat that this voter answered and whose answer we have read up to."""
+        """Send time of the newest heartbeat that this voter answered, provided we have read up to its answer."""
         if voter == self.me:
             return math.inf
         peer = self.peer(voter)
@@ -104,13 +108,16 @@ class Electorate:
     # Progress
 
     def changed(self) -> None:
-        """Entries about rosters came or were written."""
-        rosters, now = self._ledger.state.rosters, self._world.now()
+        """Handle new local or remote roster entries."""
+        rosters = self._ledger.state.rosters
+        now = self._world.now()
         version = roster.newest(rosters)
         if version is not None and version != self.version:
             if self.version is not None:
                 self._note(f"roster {version.number}: {', '.join(version.names)}")
-            self.version, self.adopted_at, self._stalled_since = version, now, math.inf
+            self.version = version
+            self.adopted_at = now
+            self._stalled_since = math.inf
         if version is not None:
             self.closed = roster.closed(rosters, version)
             active = {step.voter for step in roster.steps(rosters, version.number, "active")}
@@ -153,7 +160,9 @@ class Electorate:
             self._propose(version)
 
     def _founds(self) -> bool:
-        """The first replica of a new mesh does, or, where a mesh is older than its need, the first declared one."""
+        """Whether to found the roster: as the first replica of a new mesh, or as the first declared voter of a mesh
+        without one.
+        """
         settled = self._membership.settled
         if settled is Settled.NEW:
             return self._needed or bool(self.declared)
@@ -266,16 +275,21 @@ class Electorate:
         self._ballot_ends = -math.inf
 
     def _answer(self, version: Version) -> None:
-        """Somebody votes by this version, so nobody of the one before is needed any more: whoever waits for a change
-        learns whether it is this one."""
+        """Tell callers waiting for a change whether this version is the one they requested.
+
+        Called once a voter is active in it, so the previous version's voters are no longer needed.
+        """
         if self._wanted is not None and version.number >= self._wanted[0]:
             as_asked = version == Version(*self._wanted)
-            replies, self._replies, self._wanted = self._replies, [], None
+            replies = self._replies
+            self._replies = []
+            self._wanted = None
             for reply in replies:
                 reply(None if as_asked else f"another change came first: voters are now {', '.join(version.names)}")
 
     def _propose(self, version: Version) -> None:
-        now, rosters = self._world.now(), self._ledger.state.rosters
+        now = self._world.now()
+        rosters = self._ledger.state.rosters
         wanted = self._wanted[1] if self._wanted is not None and self._wanted[0] == version.number + 1 else None
         if wanted is None:
             wanted = self._stalled(version, now)
@@ -293,7 +307,7 @@ class Electorate:
             self._write(step)
 
     def _stalled(self, version: Version, now: float) -> tuple[Voter, ...] | None:
-        """A change that some voter has accepted, and that nobody brings to its end: its proposer may be dead."""
+        """The voters of a change that was accepted by some voter but has stalled; its proposer may be dead."""
         accepted = max(
             roster.steps(self._ledger.state.rosters, version.number + 1, "accept"),
             key=lambda step: step.ballot,
@@ -306,8 +320,10 @@ class Electorate:
         return accepted.voters if now - self._stalled_since > 2 * self.lease_s else None
 
     def _declare(self, version: Version) -> None:
-        """Add the next declared name, if we are the first voter in reach: so that one replica does it. Who voted before
-        was removed by a person, and stays so."""
+        """Add the next declared name. Only the first reachable voter does this, so there is one proposer.
+
+        A former voter was removed by an operator and is not added again.
+        """
         names = version.names
         missing = [name for name in self.declared if name not in names]
         if not missing or self._wanted is not None or not self.votes or self._membership.settled is None:

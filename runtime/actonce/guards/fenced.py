@@ -1,18 +1,19 @@
-"""The guard `fenced`: a lock service, besides the claim, says who may run a task. Between claim and handler.
+"""The `fenced` guard: a lock service, in addition to the claim, decides who may run a task.
 
-Claims are won by the rules of ownership as ever; on two sides of a long partition, one on each. Then the claimant
-asks the lock service for the task, and its handler starts with the token that it gets. Until then the task waits, and
-takes no slot. What the three rules of this module add to one holder at a time:
+Claims are won by the usual ownership rules, so each side of a long partition may have one. The claimant then acquires
+the task's lock, and its handler starts with the fencing token. Until then the task waits without a worker slot. Three
+rules add to mutual exclusion:
 
-- *Done is remembered.* The service keeps for days who has done a task, so that the other side of a partition waits
+- *Completion is recorded.* The service remembers for days who finished a task, so the other side of a partition waits
   for the outcome instead of running it again.
-- *Readers.* The record of a task names the incarnations that read each intent before its effect leaves. A new holder
-  that is not one of them (it was cut off) treats every effect as a doubt, known intent or not: see `Outbox.prepare`.
-- *Nothing is given back while it may still arrive*: a task whose effects passed the gate is held for the longest
+- *Readers.* A task's record names the incarnations that read each intent before its effect is sent. A new holder that
+  is not among them (it was partitioned) treats every effect as in doubt, whether or not it knows an intent: see
+  `Outbox.prepare`.
+- *No release while an effect may be in flight.* A task whose effects passed the gate stays locked for the longest
   publish timeout after the last one.
 
-Not promised: anything when the service forgets (storage in memory, a bucket that was deleted, a restored backup); or
-about a partition that outlasts `RETENTION_S` of the locks.
+Not promised: anything if the service loses data (in-memory storage, a deleted bucket, a restored backup), or if a
+partition outlasts the locks' `RETENTION_S`.
 """
 
 from __future__ import annotations
@@ -36,18 +37,18 @@ from actonce.storage.ledger import Ledger
 from actonce_crdt import Claim, TaskState
 
 REQUESTS_MAX = 16
-"""Tasks that are asked for at once; the others wait for their turn."""
+"""Maximum concurrent lock requests; further tasks queue."""
 
 RETRY_S = 0.05
-"""After a write that came second, or found the service away."""
+"""Delay after a write conflict or an unreachable service."""
 
 POLL_S = 0.4
-"""Between two looks at a task that somebody else holds, at first; later a tenth of the time that it has waited."""
+"""Initial polling interval for a task locked by another replica; later a tenth of the time waited."""
 
 POLL_S_MAX = 10.0
 
 WRITE_AGAIN_S = RETENTION_S_MIN / 3
-"""A record that is older is written again, so that the service does not forget who holds the task."""
+"""Older records are rewritten, so that the service does not expire them."""
 
 
 class LocalTasks(Protocol):
@@ -78,7 +79,9 @@ class Fenced:
             journal: id of the journal.
             note: remember an event for people.
         """
-        self._world, self._ledger, self._membership = world, ledger, membership
+        self._world = world
+        self._ledger = ledger
+        self._membership = membership
         self._me = me
         self._note = note
         self.granted: Granted = Event()
@@ -87,7 +90,7 @@ class Fenced:
         self.local_tasks: Port[LocalTasks] = Port()
         self.session: LockSession | None = None
         self.holds_of: dict[str, Hold] = {}
-        """Tasks that we claimed, or have to give back."""
+        """Tasks that we claimed or must release."""
         self._leaving = self._was_trouble = False
         self._retention_s = {
             kind: settings.retention_s if spec.retention_s is None else spec.retention_s
@@ -108,12 +111,13 @@ class Fenced:
         hold = self.holds_of.get(task)
         if hold is None:
             hold = self.holds_of[task] = Hold(task, epoch, next_at=math.inf)
-        hold.epoch, hold.since = epoch, self._world.now()
+        hold.epoch = epoch
+        hold.since = self._world.now()
         # What the claim was based on is on disk before others can learn from the service that we have the task.
         self._ledger.when_durable(lambda: self._durable(hold))
 
     def asking(self) -> int:
-        """Those that nobody is known to hold."""
+        """The number of requested locks with no known holder."""
         return sum(hold.permit is None and not hold.why for hold in self.holds_of.values()) if self.may_ask() else 0
 
     def claimants(self, state: TaskState) -> frozenset[Member]:
@@ -129,14 +133,14 @@ class Fenced:
         return True
 
     def until(self, run: Run) -> float:
-        """Whatever leaves has arrived, or never will, before the lease ends."""
+        """The lease end less the publish timeout: an effect sent by then arrives within the lease or never."""
         hold = self.holds_of.get(run.task)
         if hold is None or hold.permit is None or hold.epoch != run.epoch or hold.permit.token != run.fence:
             return -math.inf
         return hold.permit.lease.until - self._settle_s
 
     def kept(self, run: Run, clock: int, others: Mapping[int, int]) -> bool:
-        """Also those readers that are not in play have read it: the record says that they know all."""
+        """Require all recorded readers, even those not in play, because the record says that they know every intent."""
         hold = self.holds_of.get(run.task)
         readers = hold.permit.readers if hold is not None and hold.permit is not None else frozenset()
         known = {**others, self._ledger.client_id: clock}
@@ -154,13 +158,14 @@ class Fenced:
             hold.permit.left_at = self._world.now()
 
     def ended(self, task: str, epoch: int) -> None:
-        """`tick` sees it by the claim, and gives the task back when its handler has ended."""
+        """Nothing to do: `tick` notices the ended claim and releases the lock once the handler has ended."""
 
-    # For people
+    # Status
 
     def waiting(self, task: str) -> str:
-        """Why a task does not go on here: "" when that is not because of a lock."""
-        state, hold = self._ledger.state.tasks.get(task), self.holds_of.get(task)
+        """The wait reason of a task, or "" if it is not waiting for a lock."""
+        state = self._ledger.state.tasks.get(task)
+        hold = self.holds_of.get(task)
         if state is None or state.task is None or state.done is not None or state.task.kind not in self._retention_s:
             return ""
         if self.session is not None and self.session.trouble and not self.session.live:
@@ -192,11 +197,11 @@ class Fenced:
 
     @property
     def waits(self) -> bool:
-        """There is a lock service to look after."""
+        """Whether there is a lock session that needs ticks."""
         return self.session is not None
 
     def tick(self) -> None:
-        """Time passed, or something changed: look after the lease, and after each task."""
+        """Renew the lease and advance each task's lock."""
         if self.session is None:
             return
         self.session.pump()
@@ -216,11 +221,11 @@ class Fenced:
 
     @property
     def idle(self) -> bool:
-        """Nothing is to be told to the service, or it cannot be told now."""
+        """Whether there is nothing to send to the service, or no live lease to send it under."""
         return self.session is None or not self.session.live or not self.holds_of
 
     def leave(self) -> None:
-        """What does not run is given back."""
+        """Release the locks of tasks that are not running."""
         self._leaving = True
         self.tick()
 
@@ -267,8 +272,10 @@ class Fenced:
         return False
 
     def _note_void(self, hold: Hold) -> None:
-        """What the service knows to be done does not count if it was tried again, or forgotten, since. What is above a
-        floor nobody has forgotten: if we do not know of it, it was done on the other side of a cut."""
+        """Record which completions in the service are void because the task was retried or forgotten since.
+
+        Nothing above a floor has been forgotten: if we do not know of it, it finished on the other side of a partition.
+        """
         state = self._ledger.task(hold.task)
         assert state.task is not None
         hold.reopened = state.reopen.epoch if state.reopen is not None else 0
@@ -283,7 +290,7 @@ class Fenced:
     def _is_claimed(self, hold: Hold) -> bool:
         """The winning claim is ours, and there is no outcome."""
         state = self._ledger.task(hold.task)
-        # Of one that others forgot a claim of ours may be left, which asks for nothing.
+        # A claim of ours may outlive a task that others have forgotten. It requests nothing.
         return state.task is not None and state.done is None and self._me in self.claimants(state)
 
     def _is_wanted(self, hold: Hold) -> bool:
@@ -293,7 +300,8 @@ class Fenced:
     def _give_back(self, hold: Hold) -> bool:
         if self.local_tasks.get().has(hold.task):
             return False
-        state, now = self._ledger.task(hold.task), self._world.now()
+        state = self._ledger.task(hold.task)
+        now = self._world.now()
         done = state.done is not None or state.task is None
         if hold.unsure is None and (hold.permit is None or hold.permit.lease.lost):
             del self.holds_of[hold.task]
@@ -319,7 +327,7 @@ class Fenced:
         self.tick()
 
     def _readers(self, readers: frozenset[Member], in_play: frozenset[Member]) -> frozenset[Member]:
-        """Of those in play: who was a reader already, and who has read all that we have."""
+        """The members in play that are readers already or have read everything we have, and this replica."""
         return frozenset(member for member in in_play if member in readers or self._has_read_all(member)) | {self._me}
 
     def _has_read_all(self, member: Member) -> bool:
@@ -330,7 +338,7 @@ class Fenced:
         return peer is not None and peer.member == member and peer.covers(clocks)
 
     def _tell(self) -> None:
-        """Notes for people, at the beginning and at the end of trouble."""
+        """Log an event when the lock service starts or stops failing."""
         assert self.session is not None
         trouble = bool(self.session.trouble)
         if trouble != self._was_trouble:

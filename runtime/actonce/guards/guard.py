@@ -1,7 +1,7 @@
-"""The seam between a winning claim and what is done under it: who must agree, and for how long that lasts.
+"""The guard interface: who must agree before a winning claim is acted on, and for how long that holds.
 
-Ordinary ownership decides who *asks*; a guard decides whether it *may*. `available` says yes at once. `majority` and
-`fenced` get their yes from elsewhere. Everything here is called on the engine's thread.
+Ownership decides who *requests* a task; the guard decides whether it *may* run. `available` agrees at once, while
+`majority` and `fenced` need remote agreement. Everything here runs on the engine thread.
 """
 
 from __future__ import annotations
@@ -32,11 +32,13 @@ class Guard(Protocol):
         ...
 
     def asking(self) -> int:
-        """Claims that were asked for, may soon be granted, and will need a slot then."""
+        """The number of requested claims that may soon be granted and will then need a worker slot."""
         ...
 
     def claimants(self, state: TaskState) -> frozenset[Member]:
-        """Whom nobody may replace while they may be alive: the holder, and whoever asked last. Empty: it is free."""
+        """The holder and the latest requester, who must not be replaced while possibly alive. Empty if the task is
+        free.
+        """
         ...
 
     def holds(self, task: str, state: TaskState, epoch: int) -> bool:
@@ -57,8 +59,9 @@ class Guard(Protocol):
         ...
 
     def unknown_since(self, run: Run) -> float | None:
-        """None, if we know all intents of whoever held the task before. Otherwise the unix time of the first holder:
-        an effect without an intent may have been made since then, and is a doubt.
+        """None if we know all intents of earlier holders; otherwise the unix time of the first holder.
+
+        An effect with no known intent may have been sent since that time and is in doubt.
         """
         ...
 
@@ -72,7 +75,7 @@ class Guard(Protocol):
 
 
 class Available:
-    """The default: a claim is as good as the contact with everybody in play."""
+    """The default guard: a claim is valid as long as all members in play are in contact."""
 
     def __init__(self, me: Member) -> None:
         self._me = me
@@ -107,7 +110,7 @@ class Available:
         return None
 
     def leaving(self, run: Run) -> None:
-        """Whoever comes next knows of it by its intent."""
+        """Nothing to record: the next holder learns of the effect from its intent."""
 
     def ended(self, task: str, epoch: int) -> None:
         """Nothing was taken, so nothing is given back."""
@@ -121,7 +124,8 @@ class Guards:
         Args:
             guards: by their names in `@agent.task(..., guard=...)`; "available" is one of them.
         """
-        self._agent, self._guards = agent, guards
+        self._agent = agent
+        self._guards = guards
 
     def of(self, kind: str) -> Guard:
         """The guard of this kind; of a kind that only other replicas know, the default."""
@@ -129,5 +133,5 @@ class Guards:
         return self._guards[spec.guard if spec is not None else "available"]
 
     def asking(self) -> int:
-        """Slots that are spoken for."""
+        """The number of worker slots reserved for pending claims."""
         return sum(guard.asking() for guard in self._guards.values())

@@ -1,10 +1,10 @@
-"""This replica's lease at the lock service, and the end of other replicas' leases.
+"""This replica's lease at the lock service, and the expiry of other replicas' leases.
 
-One lease a replica, not one a task: a renewal is one write, however many tasks are held under it. It counts `ttl_s`
-from when its write was *sent*. Whoever wants to end the lease of another reads its register, waits `ttl_s` (and some,
-for the rate of clocks) on the own clock from the *arrival* of that read, and writes "ended" only if the register has
-not changed. So when that write happens, the lease had run out by its holder's clock; and it can never be renewed any
-more. No clock of the service, and no two clocks' agreement about the time, are part of this.
+There is one lease per replica, so a renewal is one write however many tasks are locked. The lease lasts `ttl_s` from
+when that write was *sent*. To expire another replica's lease, a replica reads its register, waits `ttl_s` (plus a
+clock-rate margin) on its own clock from the *arrival* of the read, and writes "ended" only if the register is
+unchanged. By then the lease has run out on its holder's clock, and it can never be renewed. This relies neither on the
+service's clock nor on two clocks agreeing about the time.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ RENEWALS = 3
 
 @dataclass(slots=True, eq=False)
 class Lease:
-    """One session of ours."""
+    """One lock session of this process."""
 
     session: str
     until: float = -math.inf
     """On our clock."""
     lost: bool = False
-    """Others may hold by now what we held under it, and it cannot come back."""
+    """The lease is permanently lost; others may now hold its locks."""
 
 
 class LockSession:
@@ -47,8 +47,13 @@ class LockSession:
             journal: id of the journal that this process has open.
             ttl_s: how long a lease lasts.
         """
-        self._world, self._locks, self._settings = world, locks, settings
-        self._agent, self._replica, self._journal, self.ttl_s = agent, replica, journal, ttl_s
+        self._world = world
+        self._locks = locks
+        self._settings = settings
+        self._agent = agent
+        self._replica = replica
+        self._journal = journal
+        self.ttl_s = ttl_s
         self._key = session_key(agent, replica)
         self.lease: Lease | None = None
         self.record = SessionRecord("", journal, int(ttl_s * 1000), 0)
@@ -59,7 +64,7 @@ class LockSession:
         self._seen: dict[str, tuple[int, float]] = {}
         """Session -> the revision of its register, and since when it has not changed, on our clock."""
         self.trouble = ""
-        """Why the service does not do what we want; "" when it does."""
+        """The current lock service error, or ""."""
         self.trouble_since = 0.0
         self.over = False
 
@@ -68,7 +73,7 @@ class LockSession:
         """Whether we hold a lease at this moment."""
         return self.lease is not None and self._world.now() < self.lease.until
 
-    # Our own
+    # This replica's lease
 
     def pump(self) -> None:
         """Begin, renew, or try again, when it is time."""
@@ -116,7 +121,8 @@ class LockSession:
         if self.over:
             return
         if self.lease is not None:
-            self.lease.lost, self.lease.until = True, -math.inf
+            self.lease.lost = True
+            self.lease.until = -math.inf
         self.lease = Lease(f"{self._replica}:{self._world.new_id()}")
         self.record = SessionRecord(self.lease.session, self._journal, int(self.ttl_s * 1000), 0)
         self._busy = True
@@ -127,7 +133,8 @@ class LockSession:
         self._write(revision)
 
     def _write(self, expected: int) -> None:
-        lease, sent = self.lease, self._world.now()
+        lease = self.lease
+        sent = self._world.now()
         assert lease is not None
         self._revision = None
         self._locks.put(self._key, encode(self.record), expected, lambda answer: self._written(lease, sent, answer))
@@ -152,10 +159,10 @@ class LockSession:
         self.trouble = str(error)
         self._next_at = self._world.now() + RETRY_S
 
-    # Others
+    # Other replicas' leases
 
     def judge(self, session: str, ttl_ms: int, reply: Callable[[bool | LockError], None]) -> None:
-        """Whether a session has ended for good; ends it if it has run out. Ask again until it has."""
+        """Reply whether a session has ended permanently, ending it if it has expired. Call again until it has."""
         key = session_key(self._agent, session.partition(":")[0])
         self._locks.get(key, lambda answer: self._judged(key, session, ttl_ms, answer, reply))
 

@@ -1,15 +1,16 @@
-"""The holder's side of `majority`: a claim counts once a majority granted it, and acts while a majority answers.
+"""The holder's side of the `majority` guard: a claim needs a majority's grants, and acts while a majority responds.
 
-A claim is *decided* when a majority of the roster version that we know granted it under that version, on their disks.
-If any of them had granted an earlier epoch to somebody else, we first read all that a majority has read since then:
-what the holder before us was about to post, it had put on the disks of a majority.
+A claim is *decided* when a majority of the known roster version has durably granted it under that version. If any of
+those voters had granted an earlier epoch to another claimant, we first read everything that a majority has read since,
+because the previous holder stored each intent on a majority before sending it.
 
-An effect passes the gate while a majority, of voters that granted this claim and are not bound to a later roster, have
-answered heartbeats that we sent less than a contact window ago, and we have read all that they had read when they did.
+An effect passes the gate while a majority of voters have answered heartbeats sent less than a contact window ago, and
+we have read everything they had read when they answered. Only voters that granted this claim and are not bound to a
+later roster count.
 
-The length of a sink's `publish_timeout_s` plays no part: it is usually longer than any contact window. What left the
-gate in time and arrives late is a doubt, its intent is known to whoever comes next, and its "absent" counts only after
-that time.
+A sink's `publish_timeout_s` plays no part; it is usually longer than any contact window. An effect that passed the gate
+in time but arrives late is in doubt: the next holder knows its intent, and trusts an "absent" from the sink only after
+that timeout.
 """
 
 from __future__ import annotations
@@ -41,11 +42,14 @@ class Majority:
         electorate: Electorate,
         voting: Voting,
     ) -> None:
-        self._world, self._ledger, self._membership = world, ledger, membership
-        self._electorate, self._voting = electorate, voting
+        self._world = world
+        self._ledger = ledger
+        self._membership = membership
+        self._electorate = electorate
+        self._voting = voting
         self.granted: Granted = Event()
         self._asked: dict[str, tuple[int, float]] = {}
-        """Claims of ours that are not decided: task -> epoch, since when."""
+        """Our undecided claims: task -> (epoch, since)."""
         self._reading: dict[str, tuple[int, float]] = {}
         """Decided, but we have not read all that the voters have read: task -> epoch, since when."""
         self._held: dict[str, tuple[int, float]] = {}
@@ -81,7 +85,7 @@ class Majority:
         return not self._is_lost(state, epoch)
 
     def begun(self, state: TaskState, claim: Claim) -> bool:
-        """Without any grant it was surely not decided; one that we have not read is a death that is not counted."""
+        """Whether any grant for the claim is known. An unread grant only means that one death goes uncounted."""
         asked = (claim.epoch, Member(*claim.claimant))
         return any((grant.epoch, holder(grant)) == asked for grant in state.grants)
 
@@ -102,7 +106,7 @@ class Majority:
         return None  # see `_reading`
 
     def leaving(self, run: Run) -> None:
-        """Whoever comes next knows of it by its intent."""
+        """Nothing to record: the next holder learns of the effect from its intent."""
 
     def ended(self, task: str, epoch: int) -> None:
         self._release(task, epoch)
@@ -110,7 +114,7 @@ class Majority:
     # Progress
 
     def changed(self, tasks: list[str]) -> None:
-        """Entries about these tasks came or were written."""
+        """Handle new local or remote entries for these tasks."""
         for task in tasks:
             if task in self._asked or task in self._reading:
                 self._look(task)
@@ -166,16 +170,20 @@ class Majority:
         self._held.pop(task, None)
 
     def _is_lost(self, state: TaskState, epoch: int) -> bool:
-        """Somebody granted a higher epoch to another claimant, or ordered that the task be tried again, or we gave this
-        one up: from now on we must not act under it."""
+        """Whether this epoch is over: a higher one was granted to another claimant, the task was retried, or we
+        released it.
+        """
         me = self._membership.me
         higher = any(grant.epoch > epoch and holder(grant) != me for grant in state.grants)
         return higher or epoch <= void_epoch(state) or released(state, me, epoch)
 
     def _is_stuck(self, state: TaskState, epoch: int, since: float) -> bool:
-        """For a lease no majority has vouched for this epoch, and others cannot step in: whoever knows of a grant to
-        somebody else in the same epoch gives none."""
-        version, me = self._electorate.version, self._membership.me
+        """Whether the vote is split: no majority has vouched for this epoch for a lease, and a rival has a grant in it.
+
+        Other voters cannot break the tie, because a voter that knows of a rival's grant in the same epoch gives none.
+        """
+        version = self._electorate.version
+        me = self._membership.me
         if version is None or all(grant.epoch != epoch or holder(grant) == me for grant in state.grants):
             return False
         since = max(since, self._electorate.adopted_at, self._contact(state, version, epoch))
@@ -189,12 +197,16 @@ class Majority:
         return self._kth_contact(version, frozenset(grant.voter for grant in grants) - self._electorate.closed) > since
 
     def _release_void(self, task: str) -> None:
-        """The task failed, and is to be tried again; or it was forgotten but for some grants, older than the task that
-        has its key now. Whoever held it gives it up: voters have its word, and need not wait for a lease that it renews
-        as long as it lives. (Our handler, if there was one, is revoked by now.)"""
+        """Release grants that a retry has voided, or that are left over from a forgotten task with the same key.
+
+        Without an explicit release, voters would wait for a lease that we renew for as long as we live. Our handler, if
+        there was one, is already revoked.
+        """
         state = self._ledger.state.tasks.get(task)
         if state is not None and state.grants:
-            me, claim, void = self._membership.me, state.standing, void_epoch(state)
+            me = self._membership.me
+            claim = state.standing
+            void = void_epoch(state)
             claimed = task in self._held or (claim is not None and Member(*claim.claimant) == me)
             asked = state.task.stamp if state.task is not None and state.done is None and not claimed else 0
             ours = [one.epoch for one in state.grants if holder(one) == me and (one.epoch <= void or one.stamp < asked)]
@@ -202,9 +214,12 @@ class Majority:
                 self._release(task, max(ours))
 
     def _release_before(self, task: str, epoch: int) -> None:
-        """We ask anew: what we were granted before, by some, is given up, or two that were granted an earlier epoch by
-        one voter each would be in each other's way for as long as they live."""
-        me, grants = self._membership.me, self._ledger.state.tasks[task].grants
+        """Release our grants of earlier epochs before a new request.
+
+        Otherwise two claimants that each hold one voter's grant would block each other for as long as they live.
+        """
+        me = self._membership.me
+        grants = self._ledger.state.tasks[task].grants
         ours = [grant.epoch for grant in grants if holder(grant) == me and grant.epoch < epoch]
         if ours:
             self._release(task, max(ours))
@@ -244,7 +259,7 @@ class Majority:
         return self._kth_contact(version, granted - self._electorate.closed)
 
     def _kth_contact(self, version: Version, voters: frozenset[Voter]) -> float:
-        """Contact with a majority: that of the one which makes the majority; minus infinity when there is none."""
+        """The latest time at which a majority of the roster, from `voters`, was in contact; minus infinity if never."""
         contacts = sorted((self._electorate.contact(voter) for voter in voters), reverse=True)
         return contacts[version.majority - 1] if len(contacts) >= version.majority else -math.inf
 

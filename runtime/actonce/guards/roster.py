@@ -1,11 +1,11 @@
-"""Who votes: the roster, its versions, and the next step towards the next version. Pure functions, no state, no clock.
+"""Roster versions and the Paxos steps between them, as pure functions.
 
-Version n + 1 is decided by a majority of version n, as one instance of Paxos for each version (`actonce_crdt.roster`
-holds its entries). It differs from version n by one voter, so that any majority of the one meets any majority of the
-other. A voter that has accepted anything for n + 1 grants nothing under n any more.
+A majority of version n decides version n + 1, in one Paxos instance per version (`actonce_crdt.roster` holds the
+entries). Consecutive versions differ by one voter, so any majority of one intersects any majority of the other. A voter
+that has accepted anything for n + 1 no longer grants under n.
 
-A voter is a name *and* a journal. A replica that lost its journal has forgotten what it granted: it is another voter,
-to be removed and added again. Not promised: anything, once a majority of the voters has lost its journals.
+A voter is a name *and* a journal. A replica that lost its journal has forgotten its grants, so it is a different voter
+and must be removed and added again. Not promised: anything once a majority of the voters has lost its journals.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ def _numbers(rosters: Rosters) -> list[int]:
 
 
 def highest(rosters: Rosters) -> int:
-    """Of the versions that anybody spoke of; 0 for none."""
+    """The highest version number in any entry, or 0."""
     return max(_numbers(rosters), default=0)
 
 
@@ -123,7 +123,7 @@ def highest_ballot(rosters: Rosters, number: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """What to write next. The caller adds its name, its journal and a stamp."""
+    """The next roster entry to write. The caller adds its name, journal and stamp."""
 
     number: int
     act: str
@@ -133,7 +133,7 @@ class Step:
 
 
 def as_acceptor(rosters: Rosters, version: Version, me: Voter) -> Step | None:
-    """What a voter of `version` owes to the ballots for the next one."""
+    """The promise or acceptance that a voter of `version` owes to the ballots for the next version."""
     number = version.number + 1
     promised = _mine(rosters, number, "promise", me)
     accepted = _mine(rosters, number, "accept", me)
@@ -152,9 +152,10 @@ def as_acceptor(rosters: Rosters, version: Version, me: Voter) -> Step | None:
 
 
 def as_witness(rosters: Rosters, version: Version, me: Voter) -> Step | None:
-    """A voter that learned of a decision before it could accept it does so now: it grants nothing under the version
-    before either. So whoever has to read all that was granted there needs any majority of its voters, not just those
-    that decided.
+    """The late acceptance of a voter that learned of a decision before it could accept it.
+
+    It no longer grants under the previous version either. A replica that must read all grants of that version can then
+    use any majority of its voters, not only the deciding one.
     """
     if _mine(rosters, version.number - 1, "active", me) is None or _mine(rosters, version.number, "accept", me):
         return None

@@ -1,9 +1,9 @@
-"""Holding single tasks at the lock service: acquire, tell it who has read our intents, give back.
+"""Per-task locks at the lock service: acquire, record the readers of our intents, release.
 
-A `Hold` is one task that this replica wants or has. Every write expects the revision that was read before, so of
-several that want a task one gets it; and the revision of the write that makes us the holder is the token: larger than
-any before it. An answer that got lost is found again by reading: the record names our session. A write that may still
-be on its way is made harmless by one more write, before the hold is forgotten.
+A `Hold` is one task that this replica wants or has locked. Every write is a compare-and-set on the revision last read,
+so exactly one contender wins. The revision of the winning write is the fencing token, larger than any before it. A lost
+reply is recovered by reading, because the record names our session. Before a hold is dropped, one more write
+invalidates any write of ours that may still be in flight.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ OnRead = Callable[[Register | None], None]
 
 @dataclass(slots=True, eq=False)
 class Permit:
-    """What the service granted for one task."""
+    """A granted lock on one task."""
 
     token: int
-    """Larger than that of every holder before: what sinks get as fence."""
+    """The fencing token passed to sinks; larger than that of every earlier holder."""
     lease: Lease
     readers: frozenset[Member]
     """Who must have read an intent before its effect leaves, besides those in play."""
     doubtful: bool
-    """An earlier holder may have posted what we cannot know of: no intent does not mean "not posted"."""
+    """An earlier holder may have sent effects unknown to us: a missing intent does not mean "not sent"."""
     since_s: float
     """Unix time of the first holder."""
     left_at: float = -math.inf
@@ -43,7 +43,7 @@ class Permit:
 
 @dataclass(slots=True, eq=False)
 class Hold:
-    """One task at the lock service, as far as this process knows."""
+    """This process's state for one task's lock."""
 
     task: str
     epoch: int
@@ -51,14 +51,14 @@ class Hold:
     since: float = 0.0
     """When that claim was made, on our clock."""
     reopened: int = 0
-    """Epoch of the order to try the task again, 0 for none: what the service knows to be done up to it, is not."""
+    """Epoch of the latest retry, or 0. Completions that the service recorded up to it are void."""
     forgotten_ms: float = -math.inf
     """What was done by then, in Unix time, was an earlier task with the same key, which is forgotten."""
     busy: bool = False
     """A request is under way."""
     next_at: float = 0.0
     why: str = ""
-    """Why it is not ours, for people; "" when it is."""
+    """The wait reason while we do not hold the lock; "" when we do."""
     permit: Permit | None = None
     record: TaskRecord | None = None
     """What the service held last, as far as we know, when it is ours."""
@@ -69,7 +69,7 @@ class Hold:
     unsure: int | None = None
     """A write that expected this revision got no answer: it may still come to pass."""
     before: TaskRecord | None = None
-    """What stood there when we took it."""
+    """The record that we replaced when acquiring the lock."""
     taken_over: bool = False
     """`before` is known."""
 
@@ -80,10 +80,14 @@ class Hold:
 
 
 class TaskLocks:
-    """All requests about tasks. Each ends with `then`, once, on the engine; what came of it stands in the hold."""
+    """Lock requests for tasks. Each calls `then` once on the engine thread and leaves its result in the hold."""
 
     def __init__(self, world: World, locks: Locks, session: LockSession, agent: str, me: Member) -> None:
-        self._world, self._locks, self._session, self._agent, self._me = world, locks, session, agent, me
+        self._world = world
+        self._locks = locks
+        self._session = session
+        self._agent = agent
+        self._me = me
 
     def acquire(self, hold: Hold, in_play: frozenset[Member], then: Then) -> None:
         """Try to get the task under our present lease. `in_play` are to be its readers where nobody held it before."""
@@ -107,15 +111,16 @@ class TaskLocks:
         self._write(hold, record, hold.revision, done, written)
 
     def give_back(self, hold: Hold, done: int | None, then: Then) -> None:
-        """When that is written, or there is nothing to write, it is not ours.
+        """Release the lock. The hold stops being ours once that is written or there is nothing to write.
 
         Args:
-            done: epoch of the claim that brought the outcome: nobody is to run it again. None: somebody may.
+            done: epoch of the claim that finished the task, so that nobody reruns it; None if it may run again.
         """
         end = _begin(hold, then)
 
         def decide(found: Register | None) -> None:
-            record, revision = self._decode(hold, found), found.revision if found is not None else 0
+            record = self._decode(hold, found)
+            revision = found.revision if found is not None else 0
             if record is not None and _is_held(record, self._session.lease):
                 self._write(hold, self._given_back(hold, record, revision, done), revision, end, lambda: _gone(hold))
             elif hold.unsure == revision:
@@ -143,7 +148,8 @@ class TaskLocks:
     # Steps
 
     def _decide(self, hold: Hold, lease: Lease, found: Register | None, in_play: frozenset[Member], then: Then) -> None:
-        record, revision = self._decode(hold, found), found.revision if found is not None else 0
+        record = self._decode(hold, found)
+        revision = found.revision if found is not None else 0
         if record is not None and record.state == "done" and record.done_ms <= hold.forgotten_ms:
             record = None
         if record is None or record.state in ("free", "void") or _is_void(record, hold):
@@ -198,11 +204,15 @@ class TaskLocks:
             then()
             return
         record = self._taken(before, hold, in_play)
-        hold.before, hold.taken_over = before, True
+        hold.before = before
+        hold.taken_over = True
         self._write(hold, record, revision, then, lambda: self._ours(hold, lease, record, hold.revision or 0))
 
     def _ours(self, hold: Hold, lease: Lease, record: TaskRecord, revision: int) -> None:
-        hold.record, hold.revision, hold.why, hold.unsure = record, revision, "", None
+        hold.record = record
+        hold.revision = revision
+        hold.why = ""
+        hold.unsure = None
         readers = frozenset(member_of(name) for name in record.readers)
         token = token_of(record, revision)
         if hold.permit is None or hold.permit.lease is not lease:
@@ -211,7 +221,7 @@ class TaskLocks:
             hold.permit.readers |= readers  # of two writes of ours, either may be the one that stands
 
     def _resync(self, hold: Hold, then: Then) -> None:
-        """After a write without an answer: what does stand there?"""
+        """Reread the record after a write whose reply was lost."""
 
         def look(found: Register | None) -> None:
             record = self._decode(hold, found)
@@ -258,7 +268,9 @@ class TaskLocks:
                 if not isinstance(answer, LockConflict):
                     hold.why = str(answer)
             else:
-                hold.revision, hold.record, hold.unsure = answer, record, None
+                hold.revision = answer
+                hold.record = record
+                hold.unsure = None
                 hold.written_at = self._world.now()
                 written()
             then()
@@ -289,7 +301,7 @@ def _is_held(record: TaskRecord, lease: Lease | None) -> bool:
 
 
 def _is_void(record: TaskRecord, hold: Hold) -> bool:
-    """Whether somebody ordered the task to be tried again after it was done, and failed."""
+    """Whether the recorded completion was a failure that has since been retried."""
     return record.state == "done" and record.epoch <= hold.reopened
 
 

@@ -1,13 +1,13 @@
-"""The voter's side of `majority`: whom this replica grants an epoch of a task, and whom not yet.
+"""The voter's side of the `majority` guard: which claimant is granted each epoch of a task.
 
-A voter grants an epoch to one claimant, and never a lower one than it knows to be granted to somebody else. It grants a
-higher epoch only when whoever was granted a lower one is surely not acting any more: it has given the claim up, its
-process has certainly ended, or this voter has read no heartbeat of it for a lease. A lease is longer than the contact
-window in which the holder may count on an answer (`settings`), so the holder stops first. Leases after Gray and
-Cheriton 1989; the clocks need a bounded rate, never the right time.
+A voter grants an epoch to one claimant, and never one below an epoch it knows another claimant was granted. It grants a
+higher epoch only when the holder of a lower one has certainly stopped: it released the claim, its process is proven
+dead, or this voter has read no heartbeat from it for a lease. A lease is longer than the contact window during which
+the holder may rely on a reply (`settings`), so the holder stops first. Leases follow Gray and Cheriton 1989; clocks
+need a bounded rate, not the correct time.
 
-What a voter granted is in its log, so it outlives its process. When it heard whom does not: a voter that was restarted,
-or adopted another roster, first waits for a lease.
+Grants are in the voter's log and survive its process. Heartbeat times do not, so a voter that restarted or adopted a
+new roster first waits for one lease.
 """
 
 from __future__ import annotations
@@ -38,7 +38,10 @@ class Voting:
         Args:
             is_guarded: whether tasks of this kind need grants.
         """
-        self._world, self._ledger, self._membership, self._electorate = world, ledger, membership, electorate
+        self._world = world
+        self._ledger = ledger
+        self._membership = membership
+        self._electorate = electorate
         self._is_guarded = is_guarded
         self._started = world.now()
         self.refused: dict[str, str] = {}
@@ -50,10 +53,10 @@ class Voting:
         self._muted: dict[Member, int] = {}
 
     def mutes(self, member: Member) -> bool:
-        """Whether heartbeats of this member must not be answered now.
+        """Whether heartbeats from this member must go unanswered for now.
 
-        We grant what it holds to somebody else, since we had not answered it for a lease; that is on its way to the
-        disk. Were it to get an answer meanwhile that does not name the grant, it could act on that.
+        We granted its task to another claimant after a lease of silence, and that grant is not yet durable. A reply
+        that does not reflect the grant would let the member go on acting.
         """
         clock = self._muted.get(member)
         if clock is not None and self._ledger.durable_clock >= clock:
@@ -61,7 +64,7 @@ class Voting:
         return member in self._muted
 
     def changed(self, tasks: Iterable[str]) -> None:
-        """Entries about these tasks came or were written."""
+        """Handle new local or remote entries for these tasks."""
         states = self._ledger.state.tasks
         for task in tasks:
             state = states.get(task)
@@ -169,7 +172,7 @@ def requests(state: TaskState) -> set[tuple[int, Member]]:
 
 
 def void_epoch(state: TaskState) -> int:
-    """Claims and grants up to this epoch count no more: the task was ordered to be tried again. 0: none."""
+    """The epoch up to which a retry has voided claims and grants, or 0."""
     return state.reopen.epoch if state.reopen is not None else 0
 
 

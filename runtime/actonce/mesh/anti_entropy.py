@@ -1,31 +1,31 @@
-"""Anti-entropy by digest first: what a link costs when it comes up, however many processes there ever were.
+"""Digest-first anti-entropy, which bounds the cost of a new link however many processes have ever run.
 
-Every process run is a client id, and a document never forgets one. Up to `CLIENTS_FEW` of them a new link begins as
-ever: a state vector in the first heartbeat, a state vector in `Ask`, and an answer with all removals. Beyond that both
-would be as long as the past. Instead each side sends the fingerprints of its chains (`Sums`, at most 8 KiB); the other
-one compares them with its own and answers with its rows in the buckets that differ (`Rows`); from that the first knows
-*all* that the other one holds, and sends what it lacks, with the removals that it lacks and no others.
+Every process run is a client id, and a document never forgets one. Up to `CLIENTS_FEW` clients, a new link starts with
+a state vector in the first heartbeat, a state vector in `Ask`, and an answer with all removals. Beyond that these would
+grow with history. Instead each side sends the fingerprints of its chains (`Sums`, at most 8 KiB). The peer compares
+them with its own and replies with its rows in the differing buckets (`Rows`). From this *statement* the first side
+knows *everything* the peer holds, and sends exactly the entries and removals it lacks.
 
-What both rest on, so that neither order, nor doubles, nor losses, nor removals in between can do harm:
+Three rules make reordering, duplicates, losses and concurrent removals harmless:
 
-1. *A statement is about one moment.* Rows are compared with the table that we had when we sent the sums, which we keep
-   until then, never with what we have when the answer comes: in the buckets that were equal the other one has what we
-   had, not what we have. On a slow link more sums leave before the first answer comes, so several tables are kept.
-   Moments are never numbered twice: a link that is used again may still bring an answer from before, which is ignored.
-2. *A statement is whole.* It says all that its sender holds at one moment. So what we send, made from all of that, is
-   as good as an answer to a state vector: a removal comes with what it rests on, or that is there already, also if both
-   came here between the sums and the answer. (Answering for the differing buckets alone would part them.)
-3. *A heartbeat counts for what was said before it.* It carries only changes, so it names the statement that they add
-   to; without one, the first on a link says that it is. Whoever has not had that does not know what the sender has
-   read, and counts on nothing that it promises (`Peer.summary_pending`) until it comes. It asks: at once for a first
-   one, else after `ask_again_s`. No loss of a message passes unseen, whoever lost it (nor one from before the two sides
-   left this link for another way, and came back to it); a message that comes twice, or late, says nothing new: all of
-   it is maxima.
+1. *A statement refers to one moment.* Rows are compared with the table we had when we sent the sums, never with the
+current one: in the equal buckets the peer has what we had then. On a slow link more sums leave before the first answer
+arrives, so several tables are kept. Moment numbers are never reused, so a stale answer on a reused link is ignored.
 
-The same when a replica has learnt of so much at once that a heartbeat would be long: it states anew.
+2. *A statement is complete.* It describes everything its sender holds at one moment, so our reply is as safe as the
+answer to a state vector. A removal comes with the entries it depends on unless the peer has them, even if both arrived
+here between the sums and the answer. Answering only for the differing buckets would separate them.
 
-Not bounded: what is really missing. A replica that comes for the first time is told every chain that ever was, about 30
-bytes each, once.
+3. *A heartbeat depends on what preceded it.* It carries only changes, so it names the statement they extend; without
+one, the first heartbeat on a link is marked as first. A replica that missed this base does not know what the sender has
+read, and relies on none of its promises (`Peer.summary_pending`) until the base arrives. It requests a first heartbeat
+at once, and a statement after `ask_again_s`. No lost message goes unnoticed, even one from before both sides left this
+link for another route and returned. Duplicate and late messages add nothing, because all values are maxima.
+
+A replica that learns too much at once to fit into a heartbeat also sends a new statement.
+
+Not bounded: data that is really missing. A new replica receives every chain that ever existed once, at about 30 bytes
+each.
 """
 
 from __future__ import annotations
@@ -77,11 +77,11 @@ class _Sent:
 
 @dataclass(slots=True)
 class _Side:
-    """One link: what we said on it, and what the peer did."""
+    """The anti-entropy state of one link, in both directions."""
 
     session: PeerSession
     last_sent: int = 0
-    """Our statements."""
+    """Statements that we have sent."""
     basis: int = 0
     """The one that our heartbeats add to; 0: they say it all. Above `said` while we owe it."""
     version: int = 0
@@ -150,7 +150,7 @@ class AntiEntropy:
         if (side := self._sides.get(session.name)) is not None and side.session is session:
             del self._sides[session.name]
 
-    # What we lack
+    # Requesting missing entries
 
     def ask(self, session: PeerSession) -> None:
         """Ask for all that we lack; and for a statement, where the peer owes us one."""

@@ -1,8 +1,8 @@
-"""When a replica may trust its memory (ownership rule 0). Pure.
+"""When a replica has caught up and may trust its state (ownership rule 0). Pure.
 
-Without this rule: A dies, B does a task, B dies, A restarts on its older journal and does the task again. So a
-replica is *settled* only after it has read everything that those had read who may have acted in its absence. The
-same holds when A did not die but slept, long enough for B to give it up: sleeping is a kind of restarting.
+Without this rule: A dies, B runs a task, B dies, and A restarts on its older journal and runs the task again. So a
+replica is caught up (`Settled`) only after reading everything known to the replicas that may have acted in its absence.
+The same applies if A was only suspended, long enough for B to give it up: a suspension is treated like a restart.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from actonce.mesh.peers import Peer
 
 
 class Settled(Enum):
-    """How a replica came to trust its memory."""
+    """How a replica caught up."""
 
     NEW = "first replica of a new mesh"
     PEER = "synced with a settled replica"
@@ -25,7 +25,7 @@ class Settled(Enum):
 
 
 class Waited(Enum):
-    """How long a replica has been trying to settle."""
+    """How long a replica has been trying to catch up."""
 
     NOT = 0
     A_MOMENT = 1
@@ -35,7 +35,9 @@ class Waited(Enum):
 
     @classmethod
     def by(cls, waited_s: float, undenied_s: float, settings: Settings) -> Waited:
-        """What so many seconds are, the last of them without a refusal: whoever refuses us may be acting."""
+        """Classify a wait. `undenied_s` is the time since the last denial, because a replica that denies us may be
+        acting.
+        """
         if min(waited_s, undenied_s) >= settings.start_alone_after_s:
             return cls.ENOUGH
         return cls.A_MOMENT if waited_s >= settings.contact_window_s else cls.NOT
@@ -44,16 +46,14 @@ class Waited(Enum):
 def try_settle(
     me: str, last: View | None, new: bool, peers: Iterable[Peer], since: float, waited: Waited
 ) -> Settled | None:
-    """Whether the replica `me`, whose last view on disk is `last`, may settle now, and why.
+    """How the replica `me`, whose last view on disk is `last`, has caught up; None if it has not yet.
 
-    `new` is the user's word that no mesh exists yet; it counts only on an empty journal. A peer counts as synced
-    when it is linked, has answered a heartbeat that we sent after `since`, and we have read all that it had read.
+    `new` is the user's assertion that no mesh exists yet; it counts only on an empty journal. A peer is synced when it
+    is linked, has answered a heartbeat sent after `since`, and we have read everything it had read.
 
-    Of settled peers only those count that *vouch*: one that settled on a third one's word, and has not been admitted
-    by it, does not know what that one did meanwhile; and two such could settle on each other's word.
-
-    And who comes without a view may not count for the process of its name that was in our last view: see
-    `Peer.speaks_for`.
+    A caught-up peer counts only if it *vouches*. One that caught up from a third replica but has not been admitted by
+    it does not know what that replica did meanwhile, and two such peers could catch up from each other. A peer without
+    a view may not stand for the process of its name in our last view: see `Peer.speaks_for`.
     """
     known = last.members | last.lingering if last is not None else frozenset()
     synced = {
@@ -75,11 +75,11 @@ def try_settle(
 
 
 def first_members(me: Member, peers: Iterable[Peer], *, alone: bool) -> set[Member]:
-    """The first view after settling: us, and whoever the settled peers hold to be live, reachable from here or not.
+    """The first view after catching up: us, and everyone the caught-up peers consider live, reachable or not.
 
-    `alone`, without a settled peer: us and whoever we are linked with. They may settle this moment too; that they are
-    in our view makes us wait for their promise, and them for ours. One without a view on its disk will not settle but
-    on the word of one that may act, which then admits it: nobody has to wait for what it never knew.
+    With `alone` (no caught-up peer) it is us and every linked peer. They may catch up at the same moment; having them
+    in our view makes each side wait for the other's promise. A peer without a view on disk is left out. It can catch up
+    only from a replica that may act, which then admits it, so nobody has to wait for it.
     """
     members = {me}
     for peer in peers:
@@ -91,11 +91,11 @@ def first_members(me: Member, peers: Iterable[Peer], *, alone: bool) -> set[Memb
 
 
 def newcomers(members: frozenset[Member], peers: Iterable[Peer], since: float) -> frozenset[Member]:
-    """Those of these peers, all members, that said after `since` that they have never settled on their journal.
+    """The members among `peers` that reported after `since` that they have never caught up on their journal.
 
-    They wait for the word of one that may act; were it to wait for their promise, all would wait for ever. (A replica
-    that settles by reunion takes whoever is linked into its first view: it might settle in the same moment.) Since they
-    said so after they came into our view, nobody had admitted them by then, whoever else's view they are in.
+    They wait for a replica that may act, so waiting for their promise would deadlock. (They enter a view because a
+    replica that catches up by reunion includes every linked peer, which might catch up at the same moment.) They
+    reported it after entering our view, so nobody had admitted them by then, whichever other views contain them.
     """
     return frozenset(
         peer.member for peer in peers if peer.never_settled and peer.contact > since and peer.member in members
@@ -105,12 +105,13 @@ def newcomers(members: frozenset[Member], peers: Iterable[Peer], since: float) -
 def may_have_acted_alone(
     me: Member, member: Member, peers: Mapping[str, Peer], members: frozenset[Member], since: float
 ) -> bool:
-    """Whether a member that we lose had not admitted us, or died before we had read all that it knew when it did: what
-    it, or others before it, did last, nobody who is left need have read.
+    """Whether a departing member may know of actions that no remaining member has read.
 
-    `members` of our next view are who is left: their promises we will need, and so read what they know. Not so of one
-    that fell silent, too; nor is an earlier process of ours left, which may still be in the last view of another.
-    Whom we have not heard `since` we have waited for in vain: to wait again would be to wait for ever.
+    That is so if it had not admitted us, or died before we had read everything it knew when it did.
+
+    `members`, our next view, are those remaining: we will need their promises and so read what they know. That excludes
+    a member that also fell silent, and an earlier process of ours that may still be in another's last view. A member
+    not heard `since` has already been awaited in vain; waiting again would never end.
     """
     peer = peers.get(member.name)
     if peer is None or peer.member != member or peer.heard < since:

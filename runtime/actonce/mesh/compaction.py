@@ -1,17 +1,17 @@
-"""Keeping a replica small for years: floors, shortened logs, snapshots. Why it is safe: `actonce_crdt.compaction`.
+"""Compaction: floors, log truncation and snapshots keep a replica small. For safety see `actonce_crdt.compaction`.
 
-One replica, the first by rank, is the *keeper*: while it is in contact with all in play, it raises the floor to
-`forget_after_s` ago. Every replica shortens its own log, whatever its contact; that of a replica that is gone for
-`forget_after_s` is looked after by the first by rank for it. Two who do the same at once do no harm, only work.
+The replica ranked first is the *keeper*. While in contact with all members in play, it raises the floor (the compaction
+watermark) to `forget_after_s` ago. Every replica truncates its own log regardless of contact. The log of a replica
+absent for `forget_after_s` is truncated by the replica ranked first for it. Two replicas doing the same concurrently
+only waste work.
 
-A log is gone through in a *pass*: from its front, `FRONT` entries a turn, what is still needed to the end of our own.
-A pass begins when the log has doubled since the last, in entries or in bytes, or `forget_after_s` after it; so each
-entry is copied a bounded number of times, and a log is never much longer than twice what is alive, or four times while
-it grows fast. Nothing here blocks the loop for longer than it takes to look at `FRONT` entries, or at `KEEP_UP` times
-what came meanwhile.
+A log is processed in a *pass*: from its front, `FRONT` entries per turn, with live entries copied to the end of our own
+log. A pass starts when the log has doubled in entries or bytes since the last one, or `forget_after_s` after it. Each
+entry is thus copied a bounded number of times, and a log stays within about twice its live size, or four times while it
+grows fast. A turn blocks the loop only for `FRONT` entries, or `KEEP_UP` times the number that arrived meanwhile.
 
-A task is remembered for its retention after its end, and at most `forget_after_s` and a few passes longer. A replica
-that was away for longer than `forget_after_s` joins like any other: what it alone had been asked for is *late*.
+A finished task is kept for its retention, plus at most `forget_after_s` and a few passes. A replica absent for longer
+than `forget_after_s` rejoins normally, but tasks that only it had received are *late*.
 """
 
 from __future__ import annotations
@@ -34,28 +34,30 @@ from actonce_crdt import AUTHORS_MAX, Cell, CellState, Cut, Rules, TaskState, Un
 FRONT = 256
 """Entries of a log that one turn goes through, at least."""
 KEEP_UP = 4
-"""Times as many as have come since the last turn, if that is more: a pass that lets half as many come as it goes
-through would end with a log as long as before."""
+"""A turn processes this multiple of the entries added since the last turn, if that exceeds `FRONT`.
+
+A pass that admitted half as many entries as it processed would leave the log as long as before.
+"""
 FRONT_MAX = 2048
 """At most, so that no turn takes long."""
 PASS_MIN = 512
-"""A log shorter than this is left alone, but for a raised floor."""
+"""Shorter logs are compacted only when the floor has risen."""
 PASS_BYTES_MIN = 4 * 1024 * 1024
-"""Nor is our own one gone through for its bytes before we have written so many."""
+"""Minimum bytes written before the size of our own log triggers a pass."""
 STEPS_A_FORGET = 8
 """How often the floor is raised within `forget_after_s`."""
 SNAPSHOT_BYTES_MIN = 1024 * 1024
-"""A journal shorter than this, since its last snapshot, is left alone."""
+"""Minimum journal growth since the last snapshot before another is taken."""
 
 EXPIRED_BYTES_MIN = 4 * 1024 * 1024
-"""With less than this in memory, half of what it may hold, values that have expired are left alone."""
+"""Expired values are removed only once memory holds this much, half its limit."""
 EXPIRED_S = 120.0
-"""For so long, too: the clock of whoever reads them may be behind."""
+"""How long expired values are kept in any case, because a reader's clock may be behind."""
 
 
 @dataclass(slots=True)
 class Pass:
-    """Going through a log once."""
+    """One compaction pass over a log."""
 
     log: str
     left: int
@@ -67,7 +69,7 @@ class Pass:
 
 
 class Compactor:
-    """What one replica does to stay small."""
+    """Runs compaction on one replica."""
 
     def __init__(
         self,
@@ -136,9 +138,11 @@ class Compactor:
             self._ledger.snapshot()
 
     def _time(self, now: float) -> float:
-        """Unix seconds, by the replicas together: to be asked while we are in contact, for without we know only our own
-        clock. A jump ahead counts once it has lasted for `forget_after_s`: those who would outvote a wrong clock may be
-        cut off, or somebody tries out a date, and what is forgotten is gone."""
+        """The replicas' common time in unix seconds. Call only while in contact; otherwise it is just our own clock.
+
+        A forward jump counts only after lasting `forget_after_s`. The replicas that would outvote a wrong clock may be
+        partitioned, or someone may be testing a date, and forgetting is irreversible.
+        """
         ahead = self._wall() - now
         if now - self._read_at >= self._settings.forget_after_s / STEPS_A_FORGET:
             self._read_at = now
@@ -188,7 +192,7 @@ class Compactor:
     # Memory
 
     def _take_expired_away(self, time: float) -> None:
-        """What has expired is read no more, and takes its place until something replaces it: a removal does."""
+        """Write deletions for expired values, which take up space until they are replaced."""
         ledger = self._ledger
         cells = self._ledger.state.cells
         if ledger.state.cell_bytes < EXPIRED_BYTES_MIN or not self._is_ours("expired"):
@@ -263,9 +267,9 @@ class Compactor:
         return self._stamp(kept_s) if kept_s != math.inf else 1 << 63
 
     def _is_needed(self, task: str) -> bool:
-        """Something that is not over, or may be tried again, waits for its outcome, or would begin it again."""
+        """Whether an unfinished or retryable task needs this task's outcome, or would start it again."""
         state = self._ledger.state.tasks.get(task)
-        if task in self._needed or task.startswith(f"{RECLAIM}/"):  # by these, sessions of rights are counted
+        if task in self._needed or task.startswith(f"{RECLAIM}/"):  # these tasks number the permit sessions
             return True
         parent = state.task.parent if state is not None and state.task is not None else ""
         over = self._ledger.state.tasks.get(parent) if parent else None
@@ -274,8 +278,10 @@ class Compactor:
         return self._is_above_mark(task)
 
     def _named_by_others(self) -> Iterable[str]:
-        """What tasks come after that are not over, or may be tried again. The latter only for their retention: where
-        each comes after the one before, and all fail, nothing would ever be forgotten."""
+        """The predecessors of unfinished or retryable tasks.
+
+        Retryable ones count only for their retention. Otherwise a chain of failed tasks would never be forgotten.
+        """
         for key, state in self._ledger.state.tasks.items():
             if state.task is None or not state.task.after:
                 continue
@@ -284,7 +290,7 @@ class Compactor:
                 yield from state.task.after
 
     def _is_above_mark(self, task: str) -> bool:
-        """A slot that its schedule has not settled: without its task it would begin again after a restart."""
+        """Whether this is an occurrence above its schedule's mark. Without its task it would rerun after a restart."""
         for name, schedule in self._agent.schedules.items():
             if task.startswith(f"{schedule.kind}:"):
                 mark = self._ledger.state.marks.get(name)

@@ -1,4 +1,4 @@
-"""Looks for proof after a link has ended: only a proved death is taken over without suspicion and grace."""
+"""Seeks proof of a peer's death after its link ends. Only a proven death skips suspicion and the grace period."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from actonce.mesh.peer_metadata import PeerMetadata
 from actonce_transports import Reach, TransportError
 
 CHECK_DELAYS_S = (0.0, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4)
-"""Waits before each look at the process table: a killed process closes its sockets before it is gone."""
+"""Delays before each check of the process table: a killed process closes its sockets before it is gone."""
 
 
 class DeathProver:
-    """Detective work of one replica. Any answer but a proof means nothing."""
+    """Checks the process table and probes the address. Anything short of proof is ignored."""
 
     def __init__(
         self,

@@ -1,10 +1,10 @@
-"""Addresses of members that we were told, and dial: the newest of each replica, and no more than so many.
+"""A bounded set of learned member addresses to dial, with the latest one for each replica.
 
-A replica that comes back elsewhere, as pods do, leaves an address at which nobody is any more. Nobody says so of those
-that come back under another name: so when there are too many, whoever was named longest ago makes room.
+A replica that restarts elsewhere, as pods do, leaves a dead address. If it also changes its name nothing reports that,
+so when the set is full the least recently named address is evicted.
 
-Never let go: an address that the user gave; one of a replica that we are linked with, or that may be in play, since
-that may be all that two sides of a partition know of each other.
+Never evicted: addresses that the user gave, and those of replicas that are linked or may be in play, which may be all
+that two sides of a partition know of each other.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ PEERS_MAX = 1024
 
 
 class Discovery:
-    """Those of one replica."""
+    """The learned addresses of one replica."""
 
     def __init__(self, world: World, membership: Membership, own: str) -> None:
         self._world = world

@@ -1,10 +1,9 @@
-"""Links and what flows over them: eager push, acknowledgement, anti-entropy, heartbeats.
+"""The member links and their traffic: eager push, acknowledgements, anti-entropy and heartbeats.
 
-Every local update is pushed to every linked peer the moment it is on disk (full mesh). What a push missed - a full
-queue, a link that came up later, a gap - is asked for (`comparing`): on every new link, whenever a heartbeat shows
-that a peer has read more than we have for longer than a moment, and when two equal state vectors show different
-digests. Anti-entropy is part of correctness here, not an optimisation: pycrdt must never be given an update that
-starts beyond what it knows, so such a push is refused and asked for again.
+Every local update is pushed to every linked peer as soon as it is on disk (full mesh). Whatever a push missed (a full
+queue, a later link, a gap) is requested through `anti_entropy`: on every new link, when heartbeats show a peer ahead of
+us for more than a moment, and when equal state vectors have different digests. Anti-entropy is needed for correctness.
+pycrdt must never get an update that starts beyond what it knows, so such a push is refused and requested again.
 """
 
 from __future__ import annotations
@@ -139,7 +138,7 @@ class Gossip:
     # The transport's receiver
 
     def accept(self, peer: Identity, dialed: bool) -> str | None:
-        """Refuse strangers and doubles with a sentence for their user."""
+        """Refuse replicas of other agents and duplicate names, with a reason for their operator."""
         try:
             metadata = self._metadata.meet(self._membership.me.name, peer)
         except MessageInvalid as error:
@@ -282,8 +281,10 @@ class Gossip:
                 self._refuse(session, "a message for followers on a link of members")
 
     def _has_read(self, peer: Peer) -> None:
-        """A peer said what it has read. If it is more of ours than we wrote, we are an older copy of this process: what
-        we write now would seem to have been read."""
+        """Handle a peer's read position, and fail if it has more of our entries than we wrote.
+
+        We are then a rolled-back copy of this process, and our new entries would appear to be read already.
+        """
         if self._metadata.client in peer.behind:
             why = f"{peer.member.name} holds entries of this process that it does not know: its machine was set back"
             self.failed.emit(ReplicaFailed(f"{why}; move its --data folder aside, and start it with --join"))
@@ -358,7 +359,7 @@ class Gossip:
     # Heartbeats and views
 
     def beat(self) -> None:
-        """A heartbeat to every linked peer, and a look at who lags."""
+        """Send a heartbeat to every linked peer, and sync with those that are ahead."""
         self._report_silent_peers()
         self.tell_kept({})
         for name, session in list(self.sessions.items()):
@@ -375,7 +376,9 @@ class Gossip:
                 self.ask(name)
 
     def _report_silent_peers(self) -> None:
-        """Counted in our own heartbeats, not in time: one that we did not send for being stopped was not answered."""
+        """Seek a relay to unresponsive members. Silence is counted in heartbeats sent, so our own pauses do not
+        count.
+        """
         for member in sorted(self._membership.in_play() - {self._membership.me}):
             session = self.sessions.get(member.name)
             self._silent[member.name] = 0 if session is not None else self._silent[member.name] + 1
@@ -401,7 +404,7 @@ class Gossip:
         return session.announced_at == now
 
     def tell(self, message: Bye | Want) -> None:
-        """Every linked peer."""
+        """Send a message to every linked peer."""
         for session in list(self.sessions.values()):
             session.send(message)
 

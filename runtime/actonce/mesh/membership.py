@@ -1,12 +1,12 @@
-"""Views: who is live, who is suspected, whom we may act beside.
+"""Membership views: which replicas are live, which are suspected, and when this one may act.
 
-Each replica keeps its own view and announces it. Failure detection is by silence, after SWIM (Das et al. 2002) in
-its simplest form for a full mesh, with Lifeguard's first lesson (arXiv 1707.00788): our own slowness must not look
-like others' death, so silence is counted in our own active time. Certain death is acted on at once.
+Each replica keeps and announces its own view. Failures are detected by silence, after SWIM (Das et al. 2002) in its
+simplest full-mesh form. Following Lifeguard (arXiv 1707.00788), our own slowness must not look like a peer's death, so
+silence is counted in our own active time. A certain death is acted on at once.
 
-No input or output here: the engine feeds it, asks `act_until`, and carries out what `on_view` tells it.
+The module does no I/O: the engine feeds it, asks `act_until`, and reacts to view changes.
 
-Not promised: that views agree. `ownership` is what makes disagreeing views safe.
+Not promised: that views agree. `ownership` makes disagreeing views safe.
 """
 
 from __future__ import annotations
@@ -47,10 +47,10 @@ class Membership:
         self.peers: dict[str, Peer] = {}
         self.settled: Settled | None = None
         self.vouches = False
-        """Once settled we could act: we had read all of everybody in play. Only then others may settle on our word."""
+        """Since catching up we have read everything from all members in play. Only then may others catch up from us."""
         self.leaving = False
         self.view = last if last is not None else View(0, frozenset())
-        """Before it is settled, this is the last view on disk: what it announces, but does not act under."""
+        """Until we have caught up this is the last view on disk, which we announce but do not act under."""
         self.durable = 0
         """Number of the newest view on disk. Only then is a view announced and acted under."""
         self.announced = self.view
@@ -78,11 +78,11 @@ class Membership:
         self._pending: list[Peer] | None = None
         """Whoever `_progress` may find something new about, at most."""
         self._oldest: tuple[Peer, float] | None = None
-        """Whose promise ends first, and its date: that only grows, but for a new word."""
+        """The peer whose promise expires first, and its date. The date only grows until a new announcement."""
         self.version = 0
         """Grows whenever the owner of some task may have changed."""
 
-    # What others say
+    # Messages from peers
 
     def met(self, name: str, metadata: PeerMetadata) -> None:
         """A link to `name` came up. A later incarnation proves that the earlier one ended (it held the journal)."""
@@ -179,14 +179,14 @@ class Membership:
     # Time
 
     def observe_clock(self, now: float) -> None:
-        """Look at the clock; before anything else, whenever something comes in or a tick is due.
+        """Update our active time. Call first whenever a message arrives or a tick is due.
 
-        Silence, and how long we have waited to settle, are counted in our own active time: a look that comes late (we
-        were stopped, asleep, starved, or read a long journal) counts as one tick only. Waiting longer is always safe.
+        Silence and the catch-up wait are counted in active time: a late call (we were stopped, suspended, starved, or
+        reading a long journal) counts as one tick. Waiting longer is always safe.
 
-        And if we slept while we were out of contact for as long as it takes to be suspected, others may have given us
-        up, acted, and died before we woke: then we settle anew, as after a restart (rule 0). Who is cut off alone needs
-        no contact, so there naps do not add up: one that is only busy goes on.
+        If we were suspended while out of contact long enough to be suspected, others may have given us up, acted and
+        died before we woke. We then catch up again, as after a restart (rule 0). A replica that is partitioned alone
+        needs no contact, so its short pauses do not add up and a merely busy one continues.
         """
         passed = now - self._ticked
         most = 2 * self.settings.tick_s
@@ -226,7 +226,7 @@ class Membership:
         self.unsettled.emit()
 
     def tick(self, now: float) -> None:
-        """Suspect, give up, settle, admit."""
+        """Advance failure detection, catch-up and admission."""
         self.observe_clock(now)
         if self.settled:
             self._give_up(now)
@@ -300,7 +300,7 @@ class Membership:
     # Views
 
     def _progress(self, now: float) -> None:
-        """Settle if we can; once settled, admit whoever is settled and synced with us."""
+        """Catch up if possible; then admit peers that are caught up and synced with us."""
         if self.settled and self._pending == []:
             return
         for peer in self._unfinished():
@@ -326,14 +326,16 @@ class Membership:
             self._change(members | joining, self.view.lingering - joining)
 
     def _unfinished(self) -> list[Peer]:
-        """All but the members of which we have in mind that they admitted us: of these only a new word can change
-        anything that `_progress` looks at. In a mesh at rest nobody, however large it is."""
+        """All peers except the members known to have admitted us, for whom only a new announcement changes anything.
+
+        The list is empty in a quiescent mesh of any size.
+        """
         peers = self.peers.values() if self._pending is None else self._pending
         self._pending = [p for p in peers if not p.flushed or p.member not in self.view.members]
         return self._pending
 
     def _adopt(self) -> None:
-        """First view after settling."""
+        """Install the first view after catching up."""
         members = first_members(self.me, self.peers.values(), alone=self.settled is not Settled.PEER)
         current = {member for member in members - self._dead if member == self.me or self._know(member)}
         for member in current - {self.me}:
@@ -359,7 +361,7 @@ class Membership:
         self.view_changed.emit(self.view)
 
     def _reconsider(self) -> None:
-        """A view, or what a name stands for, has changed: nothing that was concluded from these holds any more."""
+        """Invalidate the cached results after a view or a peer's incarnation changed."""
         self._in_play = self._pending = self._oldest = None
         self.version += 1
 
@@ -370,7 +372,7 @@ class Membership:
 
     @property
     def settled_durably(self) -> bool:
-        """Whether others may count on our having settled: the view we settled into, or a later one, is on disk."""
+        """Whether peers may rely on our having caught up: the resulting view, or a later one, is on disk."""
         return self.settled is not None and self.durable > (self._last.number if self._last is not None else 0)
 
     def view_durable(self, number: int) -> None:

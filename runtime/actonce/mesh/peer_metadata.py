@@ -1,4 +1,4 @@
-"""What a replica says of itself when a link comes up."""
+"""The metadata that replicas exchange when a link comes up."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from actonce_transports import ABOUT_BYTES_MAX, Identity, Link
 JOURNAL_CHARS_MAX = 64
 PORT_CHARS_MAX = 6
 LATER = "; the later one is incarnation "
-"""Ends the word to two live replicas of one name: that one gives way."""
+"""Ends the denial sent to two live replicas of one name. The later incarnation gives way."""
 
 
 @dataclass(frozen=True, slots=True)
 class PeerMetadata:
-    """What a replica says of itself in the handshake; fixed for an incarnation."""
+    """A replica's self-description in the handshake, fixed for an incarnation."""
 
     agent: str
     journal: str

@@ -1,4 +1,4 @@
-"""What one replica knows of another: its link, its word, and how fresh both are.
+"""One replica's record of a peer: its link, its announced view, and the freshness of both.
 
 A `Peer` lives as long as this process knows the name; a new incarnation of the name starts a new one.
 """
@@ -41,7 +41,7 @@ class Peer:
     """It has admitted us, and we have had its promise since: of what it knew before, nothing is missing here."""
     settled: bool = False
     vouches: bool = False
-    """It is settled, and has read all of everybody in play since."""
+    """It has caught up, and has since read everything from all members in play."""
     leaving: bool = False
     refused: frozenset[str] = frozenset()
 
@@ -81,7 +81,7 @@ class Peer:
     """Client ids of which it has read more than we have."""
     behind_since: float = math.inf
     summary_pending: bool = False
-    """It owes us a statement of what it has read on this link (see `comparing`): we may be behind, and not know it."""
+    """Its statement of what it has read is outstanding (see `anti_entropy`), so we may be behind unknowingly."""
     digest: bytes = b""
     kept: int = 0
     """Our entries below this clock are on its disk."""
@@ -97,11 +97,11 @@ class Peer:
     """Its address refused us although it lived: that it does so later proves no death."""
 
     def announce(self, announcement: Announce) -> None:
-        """A new view. Its promise counts again only after a heartbeat sent under this view was flushed.
+        """Record an announced view. The peer's promise counts again only after a heartbeat under this view is flushed.
 
-        An older one than it announced before went another way, and came late: it says nothing any more. So may an older
-        word on the same view. Under one in which it counts itself, a replica vouches after it settled, may leave after
-        that, and once it unsettles, never acts again: whatever the order in which they come, the later word holds.
+        An older view arrived late by another route and is ignored. Announcements of one view may be reordered too.
+        Within a view that includes itself, a replica first catches up, then vouches, then may leave, and never acts
+        again once it falls behind. The later state therefore wins in any arrival order.
         """
         if self.view is not None and announcement.view.number < self.view.number:
             return
@@ -181,10 +181,10 @@ class Peer:
         self.summary_pending = False
 
     def refusal_reason(self, metadata: PeerMetadata, *, live: bool) -> str | None:
-        """Why another process may not link under its name, as a sentence for whoever started that one.
+        """Why another process may not link under this name, as a message for its operator.
 
         Args:
-            live: it is linked, or counts as a member.
+            live: this peer is linked or counts as a member.
         """
         name = self.member.name
         known = self.metadata
@@ -222,7 +222,7 @@ class Peer:
 
     @property
     def never_settled(self) -> bool:
-        """It says that it has not settled, and that no view is on its disk."""
+        """Whether it reports that it has not caught up and has no view on disk."""
         return not self.settled and self.view is not None and not self.view.members | self.view.lingering
 
     def promises(self, me: Member) -> bool:

@@ -1,19 +1,19 @@
-"""How to reach a peer: directly, or through a third replica where the direct link is cut, one-way or too slow.
+"""Routes to peers: direct, or relayed through a third replica when the direct link is down, one-way or too slow.
 
-Stands between the transport and `Gossip`, which sees one link to each peer and need not know which way it goes. Without
-this a single cut link among three replicas stalls two thirds of all tasks, since acting needs everybody's promise.
+This layer sits between the transport and `Gossip`, which sees one link per peer whatever its route. Without it, one
+broken link among three replicas stalls two thirds of all tasks, because acting needs every member's promise.
 
-A *relayed link* is a link in the sense of `actonce_transports.contract`: frames in order, at most once, or its end. The
-third replica forwards single frames, keeps nothing, and only between those it has direct links with (one hop):
+A *relayed link* is a link as in `actonce_transports.contract`: frames arrive in order and at most once, or the link
+ends. The relay forwards single frames, keeps no state, and serves only peers it is directly linked to (one hop):
 
-    leader -> all it is linked with -> follower: OPEN     the one with the smaller name asks, on all ways at once
-    follower -> the same ways -> leader: ACCEPT           the first answer is the fastest way
-    DATA, both ways, numbered                             the first one makes the follower use it
-    END                                                   closed, a frame was lost on the way, or no link to forward on
+leader -> all its links -> follower: OPEN      the smaller name leads, and asks on all routes at once
+    follower -> the same routes -> leader: ACCEPT  the first answer is the fastest route
+    DATA, both ways, numbered                      the first one makes the follower use the route
+    END                                            closed, a frame was lost, or the relay has no link
 
-A direct link that is there but was given up is *tried* by the leader; once it answers fast enough, USE brings it back.
+The leader probes a direct link that exists but is not in use. Once it answers fast enough, USE restores it.
 
-Not promised: that a relayed frame was not forged by the replica that forwards it. Whoever has the secret is trusted.
+Not promised: that the relay did not forge a frame. Every holder of the secret is trusted.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class RelayedLink:
 
 @dataclass(slots=True)
 class _Search:
-    """A way to one peer that we asked for."""
+    """A pending route request to one peer."""
 
     number: int
     began: float
@@ -169,12 +169,10 @@ class Routes:
     # Relayed links
 
     def seek(self, name: str) -> None:
-        """The link to `name` does not answer, or there is none: the leader of the two looks for a way around.
+        """Look for another route to `name`, whose link is missing or unresponsive. Only the leader of the pair does.
 
-        Asked again each heartbeat while that is so. Does nothing for a follower, whose leader sees the same.
-
-        If a relayed link does not answer, and the direct one does, however slowly, that is the way: the third replica
-        may be stopped, or dead, while nothing is wrong between us two.
+        It is called at each heartbeat while that lasts. If a relayed link is unresponsive and the direct one answers,
+        however slowly, the direct one is used: the relay may be stopped or dead while both ends are healthy.
         """
         now = self.world.now()
         trial = self._trials.get(name)
@@ -201,7 +199,7 @@ class Routes:
         return len(data) <= FRAME_BYTES_MAX and self.direct.get(via.peer.name) is via and via.send(data)
 
     def _pass_on(self, link: Link, envelope: Envelope, data: bytes) -> None:
-        """We are the third. What cannot be passed on ends the relayed link, so that no frame is missing unnoticed."""
+        """Forward a frame as the relay. A failure ends the relayed link, so that no frame is lost unnoticed."""
         target = self.direct.get(envelope.target)
         if envelope.source != link.peer.name or (target is not None and target.send(data)):
             return
@@ -257,7 +255,7 @@ class Routes:
         """`above` closed it; it is told in a later turn, as by a transport."""
         self.world.call_soon(lambda: self._drop(link, End.CLOSED))
 
-    # Which way
+    # Route selection
 
     def _use(self, link: Link) -> None:
         name = link.peer.name

@@ -1,4 +1,4 @@
-"""One live link and what we said on it: messages as frames, large ones in chunks, never more than the queue takes."""
+"""A peer session: one live link, with framing, chunking of large messages, and backpressure."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class PeerSession:
     link: Link
     metadata: PeerMetadata
     counts: Counter[str]
-    """Of all lines together: frames and bytes sent, overflows."""
+    """Shared by all sessions: frames and bytes sent, overflows."""
     is_live: Callable[[PeerSession], bool]
     unanswered: int = 0
     """Heartbeats that we sent since the newest one that was answered."""
@@ -49,7 +49,7 @@ class PeerSession:
     announced_at: float = -math.inf
     """When we last told it our view."""
     missed: bool = False
-    """We asked for what the peer had said on this link before we used it again: see `comparing`."""
+    """We have requested what the peer sent on this link before we resumed using it: see `anti_entropy`."""
     kept: int = 0
     """What we told of the peer's entries on our disk."""
     backlog: deque[bytes] = field(default_factory=deque)
@@ -72,7 +72,7 @@ class PeerSession:
         return self.send_frames(frames(message))
 
     def send_frames(self, parts: list[bytes]) -> bool:
-        """What `frames` made; it may be sent on several lines."""
+        """Send the output of `frames`, which may be shared between sessions."""
         if len(parts) == 1:
             return self._send(parts[0])
         idle = not self.backlog

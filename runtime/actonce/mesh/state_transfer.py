@@ -1,22 +1,20 @@
-"""State transfer: a large answer comes from one peer, in parts, with a checksum, and resumes where it broke off.
+"""State transfer: a large sync answer is pulled from one peer, in parts, with a checksum, and can be resumed.
 
-A replica that joins, or comes back, asks all that it is linked to for what it lacks. An answer of less than
-`OFFER_BYTES_MIN` is sent at once, a larger one is only offered. The replica takes the first offer and leaves the
-others; nor does it ask anybody while parts come in. It requests as many bytes at a time as come in a moment (`PACE`):
-heartbeats are never long behind them. Whose offer was taken keeps the very bytes for `KEEP_S`, and offers them again
-when the same replica asks again, as it does on its next link. Replicas that hold the same give the same answer, byte
-for byte: each of them can go on where another one stopped. When no part has come for a while, or the peer is slow, the
-replica asks everybody, and takes another answer beside the first: nothing is lost where all links are slow. When all is
-there, it asks for what was written meanwhile.
+A joining or returning replica asks all linked peers for what it lacks. An answer below `OFFER_BYTES_MIN` is sent at
+once; a larger one is only offered. The replica takes the first offer, ignores the others, and asks nobody else while
+parts arrive. Each request is sized to take only a moment (`PACE`), so heartbeats never queue long behind it.
 
-The answer is applied in one step, when it is whole: a part of it would not do. Compaction writes down what is still
-needed of a log before it shortens that, in another log; so both come together, or neither (`compaction`). Raft's
-InstallSnapshot does the same (Ongaro and Ousterhout, 2014, section 7), with the offset as its only state.
+The offering peer keeps the exact bytes for `KEEP_S` and offers them again if the same replica asks again, as it does on
+its next link. Replicas with equal state give byte-identical answers, so any of them can continue where another stopped.
+If parts stall or the peer is slow, the replica asks everyone and pulls a second answer beside the first, so nothing is
+lost when all links are slow. When the answer is complete it asks for what was written meanwhile.
 
-Late is harmless: an answer is true of what the replica had when it asked, and it has not lost anything since.
+The answer is applied atomically. Compaction copies a log's live entries into another log before truncating it, so both
+must arrive together (`compaction`). Raft's InstallSnapshot does the same (Ongaro and Ousterhout, 2014, section 7), with
+the offset as its only state. A late answer is harmless: it fits what the replica had when it asked, and the replica has
+lost nothing since.
 
-Not promised: parts survive neither the process that takes them nor the one that offers them; one answer has at most
-`MESSAGE_BYTES_MAX`.
+Not promised: that parts survive a restart of either process. One answer has at most `MESSAGE_BYTES_MAX`.
 """
 
 from __future__ import annotations
@@ -66,7 +64,7 @@ OVER_MAX = 16
 
 @dataclass(slots=True)
 class _Kept:
-    """What we offered to one process."""
+    """An answer offered to one process."""
 
     digest: bytes
     data: bytes
@@ -76,7 +74,7 @@ class _Kept:
 
 @dataclass(slots=True)
 class _Coming:
-    """What we take."""
+    """An incoming transfer."""
 
     session: PeerSession
     digest: bytes
@@ -92,7 +90,7 @@ class _Coming:
 
 
 class StateTransfer:
-    """Large answers on all links of one kind: those that we give, and the one that we take."""
+    """The outgoing and incoming large answers on all links of one kind."""
 
     def __init__(
         self,
@@ -125,7 +123,7 @@ class StateTransfer:
         self._over: dict[bytes, None] = {}
         """Checksums of what came last, and of what was given up for that. Newest last."""
 
-    # What we give
+    # Outgoing transfers
 
     def asked(self, session: PeerSession, state_vector: bytes) -> None:
         """A peer asks for all that a replica with this state vector lacks."""
@@ -149,8 +147,11 @@ class StateTransfer:
         return True
 
     def give(self, session: PeerSession, message: Push | Edit) -> None:
-        """Answer: at once, or with an offer. An earlier one stands, unless much less is missing by now: on a slow link
-        the next question is here before the word that the first answer is taken."""
+        """Send an answer at once, or offer it if it is large.
+
+        An earlier offer stands unless much less is missing now: on a slow link the next request arrives before the
+        `Take` for the first answer.
+        """
         size = sum(map(len, _bytes_of(message)))
         key = (session.metadata.client, type(message))
         if size < OFFER_BYTES_MIN:
@@ -189,7 +190,7 @@ class StateTransfer:
             for at in range(wanted.offset, end, PART_BYTES):
                 session.send(Part(kept.digest, at, kept.data[at : min(at + PART_BYTES, end)]))
 
-    # What we take
+    # Incoming transfers
 
     @property
     def busy(self) -> bool:

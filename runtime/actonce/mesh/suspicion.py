@@ -1,22 +1,24 @@
-"""When a member leaves the view against its will: silence, and answers that come too late. Pure functions of a `Peer`.
+"""Eviction of members for silence or late answers, as pure functions of a `Peer`.
 
-Silence, after SWIM (Das et al. 2002) with Lifeguard's lesson (arXiv 1707.00788): our own slowness must not look like
-the death of others, so silence is counted in our own *active* time, in which a pause of ours takes one tick.
+Silence follows SWIM (Das et al. 2002) and Lifeguard (arXiv 1707.00788): our own slowness must not look like a peer's
+death, so silence is counted in our *active* time, in which a pause of ours takes one tick.
 
-Lateness: a member that lives, but whose answers take longer than the contact window, stops everybody who needs its
-promise. So it is *accused*: it leaves the view, hears so, and stays passive until it is fast again. Two halves of a
-mesh must not accuse each other: only those may accuse who are in good touch with more than half of all in play (with
-exactly half, if the first by name is among them). It stops counting as in play once it has answered that it read the
-view without it: from then on it lacks a promise, and may not even drop its accusers and act alone (it settles anew
-instead). One that goes silent before it answers is given up like any other. (A fixed wait of a contact window instead
-was wrong: a slow member that is then cut off drops its accusers after suspicion, and goes on with its own tasks.)
+Lateness: a live member whose answers take longer than the contact window blocks everyone who needs its promise. It is
+therefore *accused*: it is removed from the view, is told so, and stays passive until it is fast again. To keep two
+halves of a mesh from accusing each other, only replicas in good contact with more than half of those in play may accuse
+(exactly half suffices if it includes the first by name).
 
-Two that a third is in good touch with may accuse each other before either has heard of it. Then neither lacks the
-other's promise, so neither answers: each leaves alone what the other owns, and goes on with its own, until one of them
-takes the other in again. That one gives up what it does, and only then answers.
+The accused stops counting as in play once it acknowledges the view without it. From then on it lacks a promise, and may
+not drop its accusers and act alone; it catches up again instead. If it goes silent before acknowledging, it is given up
+like any other member. A fixed wait of one contact window would be unsafe: a slow member that is then partitioned drops
+its accusers after suspicion and continues with its tasks.
 
-Not promised: that all accuse the same member. One whose answers are just at the limit may be late for some and not for
-others; those then wait for it.
+Two replicas in good contact with a third may accuse each other concurrently. Neither then lacks the other's promise, so
+neither acknowledges. Each runs only its own tasks until one readmits the other, which then abandons its runs before it
+acknowledges.
+
+Not promised: that all replicas accuse the same member. One whose answers are at the limit may be late for some and not
+for others, who then wait for it.
 """
 
 from __future__ import annotations

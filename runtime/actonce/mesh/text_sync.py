@@ -1,7 +1,7 @@
-"""How what a push missed of the texts comes after all: by digest with each heartbeat, then by state vector.
+"""Anti-entropy for texts: a digest with each heartbeat, then a state vector exchange.
 
-Asked for on each new link, and whenever a peer's digest has been another than ours for longer than a moment. A replica
-without texts says nothing, so that a mesh that has none pays nothing.
+A sync is requested on each new link, and whenever a peer's digest has differed from ours for more than a moment. A
+replica without texts sends nothing, so a mesh without texts pays nothing.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class TextSync:
             session.send(TextAsk(self.texts.document.encoded_state_vector()))
 
     def beat(self, session: PeerSession) -> None:
-        """With each heartbeat: our digest, if it is another than the one that we told; and a look at the peer's."""
+        """At each heartbeat, send our digest if it changed, and compare it with the peer's."""
         peer = self._peer(session)
         document = self.texts.document
         if not document.is_empty and peer.told != document.digest and session.send(TextDigest(document.digest)):

@@ -1,12 +1,12 @@
-"""Collaborative texts, on the engine's side: a document of their own, kept in step with the ledger.
+"""The engine side of collaborative texts: a separate document kept in step with the ledger.
 
-An edit and the outcome of the task that made it are one: what changed in the texts is a row of the journal beside the
-row of the entries that were written in the same turn, in one append, and leaves in one message with them. So whoever
-has the outcome by push has the edit, and a crash keeps both or neither. Who edited, when, and for which task is an
-entry of the ledger: the newest edit of each replica in the state, earlier ones in the history until they are compacted.
+An edit and its task's outcome are atomic. The text change is a journal row appended together with the row of that
+turn's entries, and both are pushed in one message. A replica that got the outcome by push has the edit, and a crash
+keeps both or neither. A ledger entry records who edited, when and for which task: the state holds each replica's latest
+edit, and the history holds earlier ones until they are compacted.
 
-Not guaranteed: that both come at once by anti-entropy, on a link that just came up, where the entries come first. If
-the only replica that has the edit dies in between, it is missing until that replica is back.
+Not guaranteed: that both arrive together by anti-entropy on a new link, where the entries come first. If the only
+replica with the edit dies in between, the edit is missing until that replica returns.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What follows when replicas come and go: views are stored, then announced; deaths are proved; denials remembered."""
+"""Reactions to membership changes: store and then announce views, seek proof of deaths, record denials."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from actonce.mesh.wire.messages import pack_view
 from actonce.model.run import Gate
 
 ELSEWHERE = ("this is agent ", "a follower: ")
-"""How somebody refuses us who does not act for our agent."""
+"""Prefixes of denials from replicas that do not act for our agent."""
 
 
 class Views:
-    """The reactions of one replica. `Membership` decides what the views are; here is only what has to be done then."""
+    """Carries out the side effects of view changes. `Membership` decides the views."""
 
     def __init__(
         self,
@@ -65,9 +65,9 @@ class Views:
         self._gate.until = min(self._gate.until, self._membership.act_until())
 
     def unsettled(self) -> None:
-        """We have to settle anew before we act."""
+        """Close the gate until we have caught up again."""
         self._gate.until = -math.inf
-        self._gossip.announce()  # before any heartbeat: nobody may settle on our word
+        self._gossip.announce()  # before any heartbeat, so that nobody catches up from us
 
     def _store(self, view: View) -> None:
         if view is self._membership.view:
@@ -107,8 +107,8 @@ class Views:
         if self.denials.get(address) != reason:  # it is dialed, and says so, again and again
             self.denials[address] = reason
             self._note(f"{address} refused us: {reason}")
-        # A newcomer gives way. Who is at work already does not stop because somebody else took its name elsewhere; nor
-        # who has a new journal in place of a damaged one: the others will soon have given up the process before it.
+        # The newcomer gives way. A working replica does not stop because its name was taken elsewhere. Nor does one
+        # whose journal replaces a damaged one: peers will soon give up its previous process.
         me = self._membership.me
         taken = reason.startswith("name taken:") and repr(me.name) in reason  # else we refused it
         is_later = LATER not in reason or reason.endswith(f"{LATER}{me.incarnation}")

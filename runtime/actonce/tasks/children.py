@@ -1,8 +1,8 @@
-"""Fan-out and gathering, seen from the engine: tasks that a handler asks for, and waiting for their outcomes.
+"""The engine side of fan-out: child tasks, and waiting for their outcomes.
 
-The ids of children come from their parent's id, so a parent that runs again asks for the same children and finds them
-begun, or done. A parent that waits holds no slot: with every slot taken by waiting parents, their children still run.
-It goes on when a slot is free, before anything new begins.
+A child's id derives from its parent's, so a rerun of the parent finds the same children, started or done. A waiting
+parent holds no worker slot, so children run even if parents had filled every slot. It resumes when a slot is free,
+ahead of new tasks.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class Children:
 
         for index, task in enumerate(tasks):
             known = self._inbox.outcome(task)
-            if known is not None:  # not waited for: else a handler that kills its process would seem to have got on
+            if known is not None:  # no wait, or a handler that kills its process would seem to progress
                 outcomes[index] = known
                 continue
             stops.append(self._inbox.result(task, lambda done, index=index: arrive(index, done)))  # type: ignore[misc]

@@ -1,4 +1,4 @@
-"""Which open tasks are ours, and claiming them when we may."""
+"""Decides which open tasks this replica owns, and claims them when it may."""
 
 from __future__ import annotations
 
@@ -67,27 +67,29 @@ class Claims:
         self._ready = Readiness(world, self.changed)
         self._rescan = RescanTracker(membership)
         self._apart: dict[str, None] = {}
-        """Ready, but they saw a process die, and so did a task that runs here: see `poison`. Looked at again once that
-        has changed."""
+        """Ready tasks that saw a process die, kept from running beside another such task (see `poison`).
+
+        They are rescanned when that changes.
+        """
         self._apart_from: object = None
         self._barred: dict[str, dict[str, None]] = {}
-        """Kind -> ready tasks whose guard cannot be asked now, or that may not begin: by order, or in a crowd."""
+        """Kind -> ready tasks blocked by an unavailable guard, a control command or throttling."""
         self._granted: dict[str, tuple[int, int]] = {}
         """Claims of ours that may be acted under, and wait for a slot: task -> epoch, fence."""
         self._waited: dict[str, float] = {}
-        """Until when, on our clock, we leave alone what a dead replica was to try again later."""
+        """Task -> the end, on our clock, of the retry delay that a dead replica recorded."""
         self._given_up: dict[str, None] = {}
-        """Stopped here, by order or because we were too slow, while the claim is still ours: to be claimed anew."""
+        """Tasks stopped by a control command or our eviction while the claim is still ours. They are claimed again."""
         self._delegated: dict[str, float] = {}
-        """What others gave us, and waits for a slot, or what we leave behind -> when we hand it on."""
+        """Delegated tasks that await a worker slot, and tasks we leave behind -> when we hand them on."""
         self._still_here: dict[str, None] = {}
-        """What others gave us, and runs here: perhaps under an earlier claim, and then it is to begin anew."""
+        """Delegated tasks that run here. If that run is under an earlier claim, the task must start again."""
         self._seen_version = -1
         self.enabled = True
-        """False while the replica leaves: what it has it finishes, new work it does not take."""
+        """False while the replica leaves: it finishes its tasks and takes no new ones."""
 
     def changed(self, keys: Iterable[str]) -> None:
-        """Entries of these keys came or were written."""
+        """Handle new local or remote entries for these keys."""
         tasks = self._ledger.state.tasks
         for key in keys:
             state = tasks.get(key)
@@ -100,7 +102,7 @@ class Claims:
                 self._brought_on(key)
 
     def _brought_on(self, key: str) -> None:
-        """A step or an effect of a task came: it may show that its last claimant did not die of it."""
+        """Handle a new step or effect, which may show that its task did not kill its last claimant."""
         state = self._ledger.state
         effect = state.effects.get(key)
         record = effect.intent if effect is not None else state.steps.get(key)
@@ -136,7 +138,7 @@ class Claims:
             self._sort(task, state, state.task.kind, state.task.priority)
 
     def _sort(self, task: str, state: TaskState, kind: str, priority: int) -> None:
-        """An open task is ready, or waits, or was delegated to us, or is not ours."""
+        """Classify an open task as ready, waiting, delegated to us, or not ours."""
         has = self._executor.has(task)
         given = is_delegated_to(self._membership.me, state.standing)
         if given and has:
@@ -160,7 +162,7 @@ class Claims:
             self._remember(task, state, waits=wait is not None)
 
     def _remember(self, task: str, state: TaskState, *, waits: bool) -> None:
-        """What a look at a task has found, if only time, the replicas and what is known of it can change that."""
+        """Cache a scan's result, if only time, membership or new entries for the task can change it."""
         asked = state.task
         spec = self._kinds.get(asked.kind) if asked is not None else None
         if asked is None or asked.after or state.cancel is not None or (spec is not None and spec.guard != "available"):
@@ -192,10 +194,10 @@ class Claims:
         return self._owns(task, kind)
 
     def _owns(self, task: str, kind: str) -> bool:
-        """Whether we come first among those that may be given it, by each placement that somebody declares.
+        """Whether we rank first among the eligible members, under every declared placement.
 
-        Whoever stands by, by order, keeps owning tasks of ordinary kinds, and has others do them: who owns what must
-        not depend on who has read the order. Where a guard says who acts, it may.
+        A replica on standby keeps owning unguarded tasks and delegates them, because ownership must not depend on who
+        has read the control command. For guarded kinds it may, since the guard decides who acts.
         """
         me = self._membership.me
         placements, able = self._contenders.of(kind)
@@ -204,12 +206,12 @@ class Claims:
         return me in able and all(is_first(me, task, able, placement) for placement in placements)
 
     def controls_changed(self) -> None:
-        """Orders have changed: look at everything anew, and begin again what may go on."""
+        """Rescan all tasks after the control state changed, and restart those that may continue."""
         self._seen_version = -1
         self._rescan.mark_all_dirty(self.open)
 
     def hand_over(self, task: str) -> None:
-        """By order: what runs here, or waits here for another attempt, is for others to do."""
+        """Give up a running or retrying task to other replicas, as a control command requires."""
         self._executor.revoke(task)
         self._given_up[task] = None
         self.changed([task])
@@ -229,7 +231,7 @@ class Claims:
         return self._controls.held(kind) or (kind in self._executor.throttled and not self._controls.on_standby)
 
     def abandon_if_evicted(self) -> bool:
-        """If others are about to take over what runs here, as we are too slow: stop it. Whether there was anything."""
+        """Stop all runs if peers are evicting us as too slow. Return whether there were any."""
         if not is_out(self._membership.me, self._membership.required(), self._membership.peers):
             return False
         tasks = self._executor.revoke_all()
@@ -282,8 +284,10 @@ class Claims:
             self._apart |= {task: None for task in apart if task not in self._apart}
 
     def _apart_is_due(self, apart: Mapping[str, None]) -> bool:
-        """Whether anything that `Executor.must_wait` looks at has changed since the last look, but for these tasks
-        themselves: when entries about one of them come, it is looked at anyway."""
+        """Whether the inputs of `Executor.must_wait` have changed since the last scan.
+
+        The tasks themselves are not compared: new entries for one of them cause a rescan anyway.
+        """
         before = self._apart_from
         self._apart_from = None
         if apart:
@@ -306,7 +310,7 @@ class Claims:
             kind = self._kind(task)
             state = self._ledger.state.tasks[task]
             out = self._controls.on_standby
-            if self._is_held(kind) and state.cancel is None:  # one that was called off only gets its outcome
+            if self._is_held(kind) and state.cancel is None:  # a cancelled task only needs its outcome
                 self._barred.setdefault(kind, {})[task] = None
             elif not out and self._executor.has_room(kind, self._guards.asking()):
                 if self._guards.of(kind).may_ask():
@@ -314,7 +318,7 @@ class Claims:
                 else:
                     self._barred.setdefault(kind, {})[task] = None
             elif kind in stuck or self._kinds[kind].guard != "available" or (self._poison.deaths(state) and not out):
-                kept.append(place)  # whoever holds it was granted it; and what may kill its process is not handed round
+                kept.append(place)  # guarded tasks need a grant; possible poison tasks are not delegated
             elif not self._delegate(task, kind):
                 kept.append(place)
                 stuck.add(kind)
@@ -368,7 +372,7 @@ class Claims:
             kind = self._kind(task)
             assert state.standing is not None
             trusted = kind in self._kinds and may_start(self._membership.view, state.standing)
-            # When it may begin, the owner said by its clock. What it comes after, its handler may have to look at.
+            # The owner judged the start time by its clock. The handler may need its predecessors' results here.
             ready = trusted and waits(state, self._ledger.state.tasks, math.inf) is None
             if ready and self.enabled and self._may_start(task):
                 del self._delegated[task]
@@ -382,13 +386,13 @@ class Claims:
                     self._write(task, state, to)
 
     def _waits(self, task: str, state: TaskState) -> bool:
-        """Not yet: its next attempt is due later, or who comes before us may return. It is looked at again then."""
+        """Whether to defer the task, because its retry is due later or a preferred replica may return. Sets a timer."""
         now = self._world.now()
         if state.tries is not None and task not in self._waited:  # once, and capped: its wall clock may be wrong
             wait_s = state.tries.retry_at_ms / 1000 - self._world.wall()
             self._waited[task] = now + min(max(0.0, wait_s), RETRY_WAIT_S_MAX)
         wait_s = self._waited.get(task, now) - now
-        if wait_s <= 0 or state.cancel is not None:  # one that was called off only gets its outcome
+        if wait_s <= 0 or state.cancel is not None:  # a cancelled task only needs its outcome
             wait_s = stand_in_s(self._membership, self._kinds[self._kind(task)], task, now)
         if wait_s > 0:
             self._world.call_later(wait_s, lambda: self.changed([task]))

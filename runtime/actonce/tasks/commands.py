@@ -1,8 +1,8 @@
-"""What a person or a program orders for one task: call it off, try it again, drop it from the list of the dead.
+"""Commands on a single task: cancel it, retry it, or drop it from the dead-letter list.
 
-An order is answered when it is on disk here and read by one live peer, like a submission. A cancelled handler stops at
-its next await; from the moment that its replica has read the order none of its effects passes the gate. What had left
-before, has left. A plain function cannot be stopped: it goes on in its thread, and its next `post` is refused.
+Like a submission, a command is acknowledged once it is on disk here and read by one live peer. A cancelled handler
+stops at its next await, and none of its effects passes the gate once its replica has read the command. Effects already
+sent stay sent. A sync handler cannot be stopped: it continues in its thread, and its next `post` is refused.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from actonce.tasks.inbox import Inbox
 from actonce_crdt import Cancel, Done, Record, Reopen, TaskState, pack_value
 
 Reply = Callable[[str], None]
-"""Told what became of the task, in a word: cancelled, retried, dropped, or the state that it was in already."""
+"""Receives the result: "cancelled", "retried", "dropped", or the state that the task was already in."""
 
 
 @dataclass(frozen=True, slots=True)
 class TaskCommands:
-    """Orders that come in at this replica."""
+    """The task commands issued at this replica."""
 
     ledger: Ledger
     membership: Membership
@@ -54,9 +54,9 @@ class TaskCommands:
         self._write(command, "cancelled", reply)
 
     def retry(self, task: str, reply: Reply) -> None:
-        """A task that failed, was set aside, cancelled or dropped gets as many attempts as it had at first.
+        """Give a failed, quarantined, cancelled or dropped task a fresh set of attempts.
 
-        What it had posted is not posted again; its finished steps count, unless they do not fit its handler any more.
+        Its effects are not posted again. Its finished steps are reused unless they no longer match the handler.
 
         Raises:
             NoSuchTask: not known here.

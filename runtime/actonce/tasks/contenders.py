@@ -1,4 +1,4 @@
-"""Placement as one replica sees it: what the members declare of a kind, and how long to wait for who comes first."""
+"""Placement as one replica sees it: the members' declarations for a kind, and the wait for a preferred replica."""
 
 from __future__ import annotations
 
@@ -24,16 +24,17 @@ def declared(membership: Membership, kind: str) -> list[str]:
 
 
 def _known(texts: Iterable[str]) -> Iterator[Placement]:
-    """Those that only a later version knows are left out. No two own a task for that: whoever declares one takes only
-    what is its own by ours, too."""
+    """Parse placements, skipping those that only a later version knows.
+
+    That cannot give a task two owners: a replica that declares one takes only tasks it also owns under ours.
+    """
     for text in texts:
         with suppress(ConfigError):
             yield Placement.parse(text)
 
 
 class Contenders:
-    """For each kind, who may be given its tasks and how they are placed. Kept until the membership changes: asked for
-    each task, the same for all of a kind."""
+    """The eligible members and placements of each kind, cached until the membership changes."""
 
     def __init__(self, membership: Membership) -> None:
         self._membership = membership

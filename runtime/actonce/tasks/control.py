@@ -1,16 +1,16 @@
-"""Orders for the whole agent, a kind of task or one replica, seen from the engine: given, obeyed, confirmed.
+"""The engine side of control commands for the agent, a task kind or a replica: issue, apply and confirm.
 
-An order is an entry of the document (see `actonce_crdt.control`), so it reaches whoever is linked at once, whoever was
-away with the first sync, and it is on the disk of whoever obeys it. A replica that was away reads it before it acts: it
-acts only once it has settled, which is to have read all that a replica has read that acted meanwhile.
+A command is a document entry (see `actonce_crdt.control`). It reaches linked replicas at once and absent ones with
+their first sync, and it is on the disk of every replica that obeys it. A returning replica reads it before acting,
+because it acts only after catching up with everything that an active replica has read.
 
-*Halt* is the emergency stop. The gate is shut in the same turn in which the order is read. A replica *confirms* (an
-entry of its own) once nothing that had passed its gate is under way any more: it has ended, or was cancelled. The order
-is acknowledged when every member in play has confirmed. From then on no effect leaves any of them, until a resume. Nor
-one that joins later: to be a member it must first have read what the members read.
+*Halt* is the emergency stop. The gate closes in the same turn in which the command is read. A replica *confirms*, with
+an entry of its own, once every effect that had passed its gate has ended or been cancelled. The command is acknowledged
+when every member in play has confirmed. From then until a resume, no effect leaves any of them, nor any replica that
+joins later, since it must first read what the members have read.
 
-Not promised: anything of a replica on the other side of a cut, which acts on until it is reached; `beyond` names it. A
-plain function in a worker thread (`CallableSink`) cannot be stopped: what it does after it began has left.
+Not promised: anything about a replica across a partition, which keeps acting until it is reached; `beyond` names it. A
+sync function in a worker thread (`CallableSink`) cannot be stopped: once started, it counts as sent.
 """
 
 from __future__ import annotations
@@ -36,15 +36,15 @@ from actonce_crdt import AGENT, MODES, REASON_CHARS_MAX, ControlState, Shut, Swi
 
 @dataclass(frozen=True, slots=True)
 class Ordered:
-    """What became of an order. A `halt` is acknowledged when nobody is `missing`."""
+    """The progress of a control command. A `halt` is acknowledged when `missing` is empty."""
 
     switch: Switch
     confirmed: tuple[str, ...]
-    """Replicas whose gate is shut; of orders other than `halt` nobody confirms."""
+    """Replicas whose gate is closed. Only `halt` is confirmed."""
     missing: tuple[tuple[str, str], ...]
-    """Replicas that have to confirm and have not: name, why."""
+    """(name, reason) for each replica that has yet to confirm."""
     beyond: tuple[str, ...]
-    """Replicas that are cut off or dead, nobody knows which: if they live, they act on until they are reached."""
+    """Replicas that are either partitioned or dead. If alive, they keep acting until they are reached."""
 
 
 Reply = Callable[[Ordered], None]
@@ -60,7 +60,7 @@ class _Awaited:
 
 
 class Control:
-    """The orders of one replica."""
+    """Issues and applies control commands on one replica."""
 
     def __init__(
         self,
@@ -96,19 +96,20 @@ class Control:
     def _follows(self) -> bool:
         return self._ledger.read_only
 
-    # Giving orders
+    # Issuing commands
 
     def issue(self, target: Target, mode: str, reason: object, reply: Reply) -> Switch:
-        """Order it. `reply` comes when the order is on disk here and read by one live peer, where there is one; of a
-        `halt`, when everybody whom it concerns and who is in play has confirmed. That may be never: `progress` tells.
+        """Issue a command. `reply` comes once it is on disk here and read by one live peer, if there is any.
+
+        For a `halt` it comes once every affected member in play has confirmed. That may be never; see `progress`.
 
         Raises:
-            NoSuchTarget: no such kind, or no such replica, was ever heard of.
-            PayloadInvalid: the mode or the reason makes no sense.
-            WrongState: an emergency stop of this target is in force: only "run" ends it.
-            NotAMember: this replica only follows.
-            NotSettled: it is new, or its disk is, and it has not read yet what was ordered before. Its order would be
-                numbered like one of that time, which all may have confirmed.
+            NoSuchTarget: no such kind or replica was ever known.
+            PayloadInvalid: the mode or the reason is invalid.
+            WrongState: an emergency stop of this target is in force; only "run" ends it.
+            NotAMember: this replica is a follower.
+            NotSettled: the replica or its disk is new and has not read earlier commands. Its command could
+                reuse the number of one that all replicas have already confirmed.
         """
         if mode not in MODES:
             raise PayloadInvalid(f"there is no order {mode!r}; there are: {', '.join(MODES)}")
@@ -164,13 +165,12 @@ class Control:
         return self._membership.settled is None or bool(self.progress(one.switch, one.target).missing)
 
     def _stands(self, switch: Switch) -> Switch | None:
-        """This order, or the same one as somebody has given it again since; None if neither is in force."""
+        """This command or a later reissue of it; None if neither is in force."""
         same = [one for one in self._ledger.state.controls[switch.key].in_force if one.mode == switch.mode]
         return switch if switch in same else next(iter(same), None)
 
     def progress(self, switch: Switch, target: Target) -> Ordered:
-        """How far an order got by now. If somebody has given it again since, that order's progress: what replicas
-        confirm is what is in force."""
+        """The progress of a command, or of its reissue if there is one: replicas confirm the command in force."""
         state = self._ledger.state.controls[target.key]
         switch = self._stands(switch) or switch
         names = sorted({shut.author for shut in state.shuts if state.is_shut(shut.author, switch)})
@@ -206,7 +206,7 @@ class Control:
         return "has read the order; what had left its gate before is still under way"
 
     def _beyond(self, target: Target) -> tuple[str, ...]:
-        """Those whom the order concerns and of whom nobody here knows whether they act."""
+        """The affected replicas that may or may not still be acting."""
         membership = self._membership
         inside = {member.name for member in membership.in_play()}
         names = {
@@ -216,10 +216,10 @@ class Control:
         }
         return tuple(sorted(names if target.replica is None else names & {target.replica}))
 
-    # Obeying
+    # Applying commands
 
     def changed(self) -> None:
-        """Orders or confirmations came, were given here, or were found in the journal. Shuts the gate at once."""
+        """Apply new or recovered commands and confirmations. A halt closes the gate at once."""
         if self.standing.refresh(self._ledger.state.controls):
             halts = {switch.key for switch in self.standing.all if switch.mode == "halt"}
             self._gate.halted = bool(halts & {AGENT, replica_target(self._me)})
@@ -236,7 +236,7 @@ class Control:
 
     @property
     def waits(self) -> bool:
-        """An order is in force, or somebody waits for others to confirm one."""
+        """Whether a command is in force, or a caller awaits confirmations."""
         return bool(self.standing.all or self._awaited)
 
     def pump(self) -> None:
@@ -266,7 +266,7 @@ class Control:
 
     def _confirm(self) -> None:
         if self._follows:
-            return  # it runs nothing, and nobody waits for its word
+            return  # a follower runs nothing, and nobody awaits its confirmation
         everything = (AGENT, replica_target(self._me))
         passing = {kind_target(run.spec.kind) for run in self._gate.passing()}
         for switch in self.standing.all:

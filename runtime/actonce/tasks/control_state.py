@@ -1,18 +1,18 @@
-"""Standing orders: what a replica may do at this moment, by all orders in force that it has read.
+"""The control state: what a replica may do now, under all commands in force that it has read.
 
-order   what waits               what runs                             new tasks
-drain   is done to its end       goes on to its end                    are refused
-pause   waits                    goes on to its end                    are taken in, and wait
-stop    waits                    is cancelled after `drain_s`          are taken in, and wait
-halt    waits                    is cancelled, and the gate is shut    are taken in, and wait
+command  pending tasks       running tasks                         new tasks
+    drain    run to completion   run to completion                     are refused
+    pause    wait                run to completion                     are accepted, and wait
+    stop     wait                are cancelled after `drain_s`         are accepted, and wait
+    halt     wait                are cancelled, and the gate closes    are accepted, and wait
 
-Under an order for one replica its tasks are done by others, and new ones are taken in; to drain it is to pause it.
-Polled sources and schedules stand still under every order that concerns them.
+Under a command for one replica, other replicas run its tasks and new ones are accepted; draining it equals pausing it.
+Polled sources and schedules stop under any command that concerns them.
 
-Orders of the agent, of a kind and of a replica add up, and so do orders that were given at once on two sides of a
-partition: what any of them forbids is forbidden. What is cancelled or waits is not given up: it goes on once it may.
+Commands for the agent, a kind and a replica combine, as do concurrent commands from two sides of a partition: whatever
+any of them forbids is forbidden. Cancelled and waiting tasks are not abandoned and continue once allowed.
 
-One object for each replica. `Control` refreshes it, everybody reads it; it changes nothing by itself.
+Each replica has one instance. `Control` refreshes it and all other parts read it; it has no side effects.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from actonce_crdt import AGENT, ControlState, Switch, kind_target, replica_targe
 Mode = Literal["run", "drain", "pause", "stop", "halt"]
 BEGINS_NOT = frozenset({"pause", "stop", "halt"})
 MODE_LABELS = {"drain": "draining", "pause": "paused", "stop": "stopped", "halt": "stopped at once"}
-"""What a target in this mode is."""
+"""Display text of each mode."""
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """What an order is about: the agent, or one kind, or one replica."""
+    """The target of a control command: the agent, one kind or one replica."""
 
     kind: str | None = None
     replica: str | None = None
@@ -55,7 +55,7 @@ def target_of(key: str) -> Target:
 
 
 def name_of(key: str) -> str:
-    """A target of the document, for people."""
+    """A target of the document, for display."""
     sort, colon, name = key.partition(":")
     return f"{sort} {name}" if colon else "the agent"
 
@@ -68,13 +68,12 @@ def describe(switch: Switch) -> str:
 
 
 class ActiveControls:
-    """All orders in force, as the replica `me` has read them."""
+    """All control commands in force, as read by the replica `me`."""
 
     def __init__(self, me: str, sources: frozenset[str] = frozenset()) -> None:
-        """
-        Args:
-            sources: kinds whose one task never ends and only takes in others. What begins nothing, and what takes
-                nothing in, holds them.
+        """Args:
+        sources: kinds whose single endless task only submits others. They are held by any command that
+            blocks starts or refuses new tasks.
         """
         self._me = me
         self.sources = sources
@@ -90,11 +89,11 @@ class ActiveControls:
 
     @property
     def all(self) -> list[Switch]:
-        """Every order in force, also those that do not concern this replica."""
+        """Every command in force, including those that do not concern this replica."""
         return [switch for switches in self._switches.values() for switch in switches]
 
     def for_kind(self, kind: str) -> Iterable[Switch]:
-        """The orders that concern tasks of this kind on this replica."""
+        """The commands that concern tasks of this kind on this replica."""
         for key in (AGENT, kind_target(kind), replica_target(self._me)):
             yield from self._switches.get(key, ())
 
@@ -116,12 +115,12 @@ class ActiveControls:
         return self.held(kind) or any(key.startswith(replica_target("")) for key in self._switches)
 
     def is_on_standby(self, replica: str) -> bool:
-        """This replica may begin nothing, whoever may."""
+        """Whether a command bars this particular replica from starting tasks."""
         return replica_target(replica) in self._switches
 
     @property
     def on_standby(self) -> bool:
-        """We may begin nothing, whoever may: what is ours, others do."""
+        """Whether a command bars us from starting tasks, so that others run ours."""
         return self.is_on_standby(self._me)
 
     def may_start(self, kind: str) -> bool:
@@ -139,7 +138,7 @@ class ActiveControls:
         return stopped or any(one.mode == "halt" for one in shared)
 
     def hold_reason(self, kind: str, replica: str) -> str | None:
-        """Why a task of this kind does not begin on that replica; None when it may, by what was ordered."""
+        """The commands that keep a task of this kind from starting on that replica, as text; None if there are none."""
         shared = [*self._switches.get(AGENT, ()), *self._switches.get(kind_target(kind), ())]
         found = [switch for switch in shared if switch.mode in BEGINS_NOT]
         found += self._switches.get(replica_target(replica), ())

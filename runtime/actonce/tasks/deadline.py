@@ -1,5 +1,8 @@
-"""The time limit of one attempt, which stands still while the handler waits for other tasks, a person, a quota, a sink
-that wants to be left alone, its gate, or until an old request cannot arrive any more."""
+"""The attempt deadline.
+
+It is paused while the handler waits for other tasks, an operator, a quota, a sink's backoff or its gate, or until an
+earlier request can no longer arrive.
+"""
 
 from __future__ import annotations
 
@@ -12,12 +15,14 @@ import anyio
 from actonce.model.run import Gate, Run
 
 SLOT_KEPT_S = 5.0
-"""Who has waited so long for a quota or a sink holds no slot: it may take hours, which must not stop other kinds of
-task."""
+"""A handler releases its worker slot after waiting this long for a quota or a sink.
+
+The wait may last hours and must not block other kinds of task.
+"""
 
 
 class AttemptDeadline:
-    """Holds the deadline of an attempt. Over at the hands."""
+    """The deadline of one attempt. Used on the handler loop."""
 
     def __init__(self) -> None:
         self.scope: anyio.CancelScope | None = None
@@ -26,7 +31,7 @@ class AttemptDeadline:
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
-        """The deadline moves by as long as this lasts; several at once count once."""
+        """Pause the deadline for this block. Overlapping pauses count once."""
         scope = self.scope
         if scope is None:
             yield
@@ -43,8 +48,10 @@ class AttemptDeadline:
                 scope.deadline = anyio.current_time() + self._left_s
 
     def for_others(self, gate: Gate, run: Run) -> AbstractContextManager[None]:
-        """Until others have read what this run wrote. That takes long where its guard is lost meanwhile, or the gate is
-        shut; any other round trip counts."""
+        """Pause the deadline during replication if the kind is guarded or the gate is closed, when it can take long.
+
+        Any other round trip counts against the deadline.
+        """
         if run.spec.guard == "available" and gate.is_open(run):
             return nullcontext()
         return self.waiting()

@@ -20,12 +20,12 @@ DELEGATE_TIMEOUT_S = 0.5
 
 
 def is_delegated_to(me: Member, claim: Claim | None) -> bool:
-    """Whether this claim is another's word that we should do the task."""
+    """Whether this claim delegates the task to us."""
     return claim is not None and bool(claim.holder) and Member(*claim.claimant) == me
 
 
 def may_start(view: View, claim: Claim) -> bool:
-    """Whether we may take the word of whoever delegated this to us."""
+    """Whether the delegating replica is in our view, so that we may start the task."""
     return Member(claim.author, claim.incarnation) in view.members
 
 

@@ -1,4 +1,4 @@
-"""Runs claimed tasks, a bounded number at once, and writes down how they ended."""
+"""Runs claimed tasks with bounded concurrency and records their outcomes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from actonce_crdt import Done, TaskState, Try, pack_value
 ERROR_CHARS_MAX = 2_000
 """How much of an error's text is remembered."""
 WAITS_S = 5.0
-"""As we leave: how long all that runs here may do nothing but wait. Docker gives 10 s to who is to end."""
+"""On shutdown, how long all runs may be merely waiting before they are handed over. Docker allows 10 s to exit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,7 @@ class MemoryWriter(Protocol):
 
 
 class Executor:
-    """The slots of one replica."""
+    """The worker slots and running attempts of one replica."""
 
     def __init__(
         self,
@@ -93,16 +93,18 @@ class Executor:
         self.running: dict[str, Run] = {}
         self._retries: dict[str, tuple[Run, Cancel]] = {}
         self._due: dict[str, Run] = {}
-        """Retries whose time has come while no slot was free, and what may not go on for the moment, by order."""
+        """Due retries without a free worker slot, and runs held by a control command."""
         self._interrupted: set[Run] = set()
-        """Being cancelled, by order: they begin again when they may."""
+        """Runs being cancelled by a control command. They restart when allowed."""
         self._parked: dict[Run, int] = {}
-        """Runs that wait for other tasks, or that others wait for: they hold no slot. How many waits of each: the last
-        one that is over takes a slot again, or what the others wait for might never get one."""
+        """Runs that hold no worker slot, because they wait for other tasks or others wait for them -> number of waits.
+
+        Only the last wait to end takes a slot again; otherwise the tasks that the other waits need might never get one.
+        """
         self._long_waits: dict[Run, int] = {}
-        """Runs that have waited long for a quota or a sink, and with how many calls: they hold no slot either."""
+        """Runs in a long wait for a quota or a sink -> number of waiting calls. They hold no worker slot either."""
         self.throttled: set[str] = set()
-        """Kinds of which so many are in that line that no more of them begin here: they would only wait, too."""
+        """Kinds with so many runs in a long wait that no more start here, since they would only wait too."""
         self._unparking: list[tuple[Run, Callable[[], None]]] = []
         self.leaving = False
         """Others make all further attempts."""
@@ -117,8 +119,10 @@ class Executor:
         return max(0, self._settings.slots - len(self.running) + len(self._parked) + waiting)
 
     def has_room(self, kind: str, awaiting_grant: int = 0) -> bool:
-        """Whether a task of this kind may begin beside so many that are asked for. Taking the rights of the dead needs
-        no slot: handlers in all of them may wait for these rights."""
+        """Whether a task of this kind may start, with `asking` slots reserved.
+
+        Reclaiming permits needs no worker slot, because the handlers in all slots may be waiting for those permits.
+        """
         return kind == RECLAIM or self.free - awaiting_grant > 0
 
     def may_begin(self, kind: str) -> bool:
@@ -165,7 +169,7 @@ class Executor:
             self._begin(run)
 
     def _verdict(self, state: TaskState, spec: TaskSpec) -> tuple[Finished, str] | None:
-        """Why there is to be no further attempt, and what that is called."""
+        """The final outcome and its `how`, if the task must not be attempted again."""
         assert state.task is not None
         if state.cancel is not None:
             return Finished(None, "it was cancelled"), "cancelled"
@@ -185,7 +189,7 @@ class Executor:
             run.job = self.launcher.get()(run)
 
     def must_wait(self, state: TaskState) -> bool:
-        """Whether this task, which saw a process die, may not begin beside another one of its sort."""
+        """Whether this task, which saw a process die, must not start beside another such task that is running."""
         mine = self._poison.deaths(state)
         return mine > 0 and any(must_be_apart(mine, deaths, age_s) for deaths, age_s in self._deadly())
 
@@ -202,21 +206,21 @@ class Executor:
                 yield deaths, now - run.claimed_at
 
     def cancel(self, task: str) -> None:
-        """Somebody called off what we run: none of its effects leaves from now on."""
+        """Cancel a task that we run. None of its effects is sent from now on."""
         run = self._run(task)
         epoch = run.epoch if run is not None else self._ledger.state.tasks[task].epoch
         self._write_done(task, epoch, Finished(None, "it was cancelled"), "cancelled")
         self.revoke(task)
 
     def park(self, run: Run) -> None:
-        """Its handler waits for other tasks."""
+        """Release the run's worker slot while its handler waits for other tasks."""
         if self.running.get(run.task) is run:
             self._poison.waiting(run.task)
             self._parked[run] = self._parked.get(run, 0) + 1
             self._freed()
 
     def unpark(self, run: Run, reply: Callable[[], None]) -> None:
-        """One of the waits of its handler is over: reply when it has a slot again, or at once, if it waits still."""
+        """End one wait of the run. Reply once it has a worker slot again, or at once if it has other waits."""
         if self._parked.get(run, 0) > 1:
             self._parked[run] -= 1
             reply()
@@ -233,7 +237,7 @@ class Executor:
             reply()
 
     def begin_long_wait(self, run: Run) -> None:
-        """Its handler has waited for a quota or a sink for a while: meanwhile others may have its slot."""
+        """Release the run's worker slot during a long wait for a quota or a sink."""
         if self.running.get(run.task) is run:
             self._long_waits[run] = self._long_waits.get(run, 0) + 1
             self._world.call_later(WAITED_LONG_S, lambda: self._waited_long(run))
@@ -245,7 +249,7 @@ class Executor:
             self._poison.waiting(run.task)
 
     def end_long_wait(self, run: Run, *, ended: bool = False) -> None:
-        """One of its calls waits no longer; nor for a slot, or the rights that it got would wait with it."""
+        """End one long wait. The run does not queue for a worker slot, or its permits would sit idle meanwhile."""
         waits = self._long_waits.pop(run, 0)
         if waits > 1 and not ended:
             self._long_waits[run] = waits - 1
@@ -253,8 +257,10 @@ class Executor:
             self._count(run.spec.kind)
 
     def _count(self, kind: str) -> None:
-        """As many in line as there are slots are enough. Half of them go on before others of their kind begin: whenever
-        some may begin, all that are ready are looked at."""
+        """Throttle a kind once as many of its runs are in a long wait as there are slots, and until half have resumed.
+
+        The hysteresis matters because lifting the throttle rescans all ready tasks of the kind.
+        """
         count = sum(run.spec.kind == kind for run in self._long_waits)
         slots = self._settings.slots
         if count >= slots:
@@ -293,15 +299,15 @@ class Executor:
         self.slot_freed.emit()
 
     def serve_due(self) -> None:
-        """Begin what waits for a slot, or waited for an order to be undone."""
+        """Start the runs that waited for a worker slot or for a control command to be lifted."""
         for run in list(self._due.values()):
             if self.may_begin(run.spec.kind):
                 self._again(run)
 
     def interrupt(self, run: Run) -> None:
-        """By order: its handler is cancelled, none of its effects leaves. It keeps its claim, and begins again later.
+        """Cancel a handler for a control command. It sends no more effects, keeps its claim and restarts later.
 
-        So what it intended and did not send is not in doubt then: nobody else can have sent it.
+        Its unsent intents are then not in doubt, because no other replica can have sent them.
         """
         run.revoked = True
         self._interrupted.add(run)
@@ -310,7 +316,7 @@ class Executor:
             run.job.cancel()
 
     def revoke_deferred(self) -> list[Run]:
-        """What waits here for another attempt, and what never ends; it does so no longer."""
+        """Revoke and return the runs that await a retry, and the endless polling runs."""
         endless = [run for run in self.running.values() if run.spec.poll is not None and not run.revoked]
         runs = [*(run for run, _ in self._retries.values()), *self._due.values(), *endless]
         for run in runs:
@@ -344,8 +350,11 @@ class Executor:
             self._guards.of(run.spec.kind).ended(task, run.epoch)
 
     def holds(self, task: str, state: TaskState) -> bool:
-        """Whether the claim that we run the task under is still good. It is, where only the other side of a partition
-        has skipped the slot of a schedule: nobody else has done it, and any other outcome outranks that word."""
+        """Whether the claim under which we run the task is still valid.
+
+        It is if the other side of a partition merely skipped the schedule's occurrence: nobody else has run it, and any
+        other outcome outranks a skip.
+        """
         run = self._run(task)
         over = state.done is not None and state.done.how != "skipped"
         return not over and run is not None and self._guards.of(run.spec.kind).holds(task, state, run.epoch)
@@ -369,7 +378,7 @@ class Executor:
         self.slot_freed.emit()
 
     def release_deferred(self) -> list[str]:
-        """As we leave: what is due, and nobody may begin while our claim of it stands. Each task is named once."""
+        """On shutdown, release the due tasks that our claim keeps others from starting. Each is returned once."""
         if self.leaving:
             self._end_waits()
         found = []
@@ -387,7 +396,7 @@ class Executor:
         return found
 
     def _end_waits(self) -> None:
-        """If all handlers that are left wait for other tasks, a person, or a sink that wants more time than we have."""
+        """Revoke all runs if they only wait for other tasks, an operator, or a backoff longer than our shutdown."""
         now = self._world.now()
         runs = self.running.values()
         idle = {run for run in runs if run.backoff_until > now + self._settings.drain_s and len(run.doing) == 1}

@@ -1,7 +1,7 @@
-"""Tasks coming in, and results going out.
+"""Task submission and result delivery.
 
-`submit` is answered when the task is on disk here and read by one live peer, where there is one: then the death of
-any one replica cannot lose it.
+`submit` is acknowledged once the task is on disk here and read by one live peer, if there is any. The death of any one
+replica then cannot lose it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from actonce.tasks.readiness import Terms
 from actonce_crdt import Done, Task
 
 CROWD = 100
-"""While more wait than this, they are not looked through for each one that comes: the engine does so soon."""
+"""With more waiters than this, a new one does not trigger a scan; the engine's next pump does it."""
 
 NO_KEY = "it may yet be done; without a key, submitting it again makes another task"
 """Why a submission that was not confirmed in time is not simply to be repeated."""
@@ -29,7 +29,7 @@ NO_KEY = "it may yet be done; without a key, submitting it again makes another t
 
 @dataclass(frozen=True, slots=True)
 class Submitted:
-    """A task that is safe. `new` is False when it was known already, from here or from another replica."""
+    """A durably submitted task. `new` is False if it was already known, from this or another replica."""
 
     task: str
     new: bool
@@ -84,16 +84,16 @@ class Inbox:
         *,
         first_counts: bool = False,
     ) -> None:
-        """Take a task; `reply` comes when it is safe, which may be never: the caller brings a time limit.
+        """Accept a task. `reply` comes once it is replicated, which may be never, so the caller needs a timeout.
 
-        The terms of the first submission count; with `first_counts` its payload as well.
+        The terms of the first submission win; with `first_counts`, so does its payload.
 
         Raises:
-            UnknownKind: no handler of this agent has it.
-            KeyReused: the key was used with another payload, and not `first_counts`.
-            PayloadInvalid: the key cannot be one.
-            Draining: new tasks of this kind are refused, by order.
-            NotAMember: this replica only follows.
+            UnknownKind: the agent has no handler for it.
+            KeyReused: the key was used with another payload, and `first_counts` is not set.
+            PayloadInvalid: the key is invalid.
+            Draining: a drain command refuses new tasks of this kind.
+            NotAMember: this replica is a follower.
         """
         self._ledger.check_writes()
         check_kind(self._agent, kind)

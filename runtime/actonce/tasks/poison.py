@@ -1,23 +1,26 @@
-"""Tasks that kill the process that runs them: counted by claims that their process did not outlive, then set aside.
+"""Poison tasks, which kill the process that runs them: deaths are counted per claim, then the task is quarantined.
 
-Whoever takes a task over from a process that *died* with it (a proved death, or a later incarnation of the replica)
-writes the count down with its claim. A process that leaves in good order writes that it passes the task on, and does so
-before somebody kills it for taking long; one that only fell silent is not counted, so a task that hangs its process is
-passed on, not set aside. (A replica that started since cannot tell silence from death, and counts it.) Nor is one
-counted under whose claim a step was finished, an effect intended, or children waited for, or a quota or a sink for a
-minute: a long task may see any number of crashes as long as it gets on. Nor one under which an attempt failed: the task
-may just have waited for the next one. Of a delegated task it is the delegate's process that counts; of a guarded one a
-claim that nobody granted does not. (Under `fenced` only the lock service knows, so a claim counts whether or not it
-ever got its lock.)
+A replica that takes a task over from a process that *died* with it (a proven death, or a later incarnation of that
+replica) records the count with its claim. These cases do not count:
 
-A handler usually starts before its claim is on disk. Of a process that dies that fast nobody would ever hear: so
-what was open when a process died or this one restarted, and what comes in shortly after, is a *suspect*, whose
-handler starts only once its claim is on disk and read by every replica in play. So one death at most goes uncounted,
-of a task that kills its process within a millisecond. Ownership needs that, too: see
-`runtime/docs/internals/ownership.md`.
+- A graceful exit. The process records that it passes the task on, early enough not to be killed for slowness first.
+- Mere silence, so a task that hangs its process is passed on and not quarantined. (A replica that started since cannot
+  tell silence from death, and counts it.)
+- A claim under which a step finished, an effect was intended, children were awaited, or a quota or a sink was awaited
+  for a minute. A long task may see any number of crashes while it makes progress.
+- A claim under which an attempt failed, since the task may only have been waiting for its retry.
+- A guarded claim that nobody granted. (Under `fenced` only the lock service knows, so a claim counts whether or not it
+  got its lock.)
 
-Others die with it, innocent. So tasks that saw a process die begin one after the other on a replica, and those that saw
-two run alone among them (`must_be_apart`): the guilty one then dies without them.
+For a delegated task, the delegate's process counts.
+
+A handler usually starts before its claim is on disk, so a very fast crash would leave no trace. Tasks that were open
+when a process died or this one restarted, and those that arrive soon after, are therefore *suspects*: their handlers
+start only once the claim is on disk and read by every replica in play. At most one death goes uncounted, for a task
+that kills its process within a millisecond. Ownership relies on this too: see `runtime/docs/internals/ownership.md`.
+
+Innocent tasks die with the poison one. So tasks that saw a death start one after another on a replica, and those that
+saw two run apart from all other such tasks (`must_be_apart`). The guilty task then dies without them.
 """
 
 from __future__ import annotations
@@ -33,17 +36,23 @@ from actonce.storage.ledger import Ledger
 from actonce_crdt import Claim, Intent, Passed, Step, TaskState, Try
 
 DEATHS_MAX = 3
-"""A task that was running when so many processes died is set aside."""
+"""A task is quarantined after this many processes died while running it."""
 ALERT_S = 10.0
 """After a process died, or this one restarted, so long every task is a suspect: it may be what killed it."""
 LEAVES_LONG_S = 1.0
-"""Whoever takes longer to leave may be killed before it has: by its supervisor, or by a second Ctrl-C."""
+"""A slower shutdown may be killed before it completes, by a supervisor or a second Ctrl-C."""
 WAITED_LONG_S = 60.0
-"""A handler that has waited so long for a quota or a sink may wait for days, and see any number of crashes. One that
-kills its process after each such wait does so once a minute at most."""
+"""After this long a wait for a quota or a sink, a crash is not counted against the task.
+
+It may wait for days and see any number of crashes. One that kills its process after each such wait does so at most once
+a minute.
+"""
 APART_S = 0.02
-"""How long a task that saw one process die runs before another one that did may begin beside it: what kills at once has
-done so by then. What kills later is alone from its second death on, so a takeover need not wait for longer."""
+"""How long a task with one death runs before another such task may start beside it.
+
+A task that kills at once has done so by then. A slower one is isolated from its second death on, so a takeover need not
+wait longer.
+"""
 
 
 def must_be_apart(deaths: int, running: int, running_s: float) -> bool:
@@ -59,7 +68,7 @@ def must_be_apart(deaths: int, running: int, running_s: float) -> bool:
 
 
 class Poison:
-    """What one replica knows of deaths."""
+    """Counts process deaths per task and tracks suspects, on one replica."""
 
     def __init__(
         self, now: Callable[[], float], ledger: Ledger, membership: Membership, guards: Guards, *, restarted: bool
@@ -107,12 +116,12 @@ class Poison:
         return state.deaths + (claim is not None and self._is_news(state, claim))
 
     def _is_news(self, state: TaskState, claim: Claim) -> bool:
-        """Whether the process of this claim died, had not brought the task on, and nobody has counted that yet."""
+        """Whether this claim's process died without progress on the task, and the death is not yet counted."""
         told = state.passed is not None and state.passed.epoch >= claim.epoch
         if told or state.task is None or not self._died(Member(*claim.claimant)):
             return False
         if state.task.kind == RECLAIM:
-            return False  # it runs no code of a user; and set aside, or waiting beside others, it would lock rights up
+            return False  # it runs no user code, and quarantining or delaying it would strand permits
         return self._guards.of(state.task.kind).begun(state, claim) and not self._brought_on(claim)
 
     def _brought_on(self, claim: Claim) -> bool:
@@ -124,14 +133,14 @@ class Poison:
         return any(one is not None and (one.epoch, one.author) == mine for one in found)
 
     def waiting(self, task: str) -> None:
-        """Its handler here waits for other tasks: if we die meanwhile, that is no fault of it."""
+        """Record that the handler is waiting, so that our death meanwhile is not counted against the task."""
         state = self._ledger.task(task)
         claim = state.standing
         if claim is not None and (state.passed is None or state.passed.epoch < claim.epoch):
             self._pass(task, state, claim.epoch, deaths=0)
 
     def still_leaving(self, tasks: Iterable[str]) -> None:
-        """We leave as soon as these have ended: if we are killed before that, it is no fault of them."""
+        """During a slow shutdown, record that our being killed must not count against these tasks."""
         self._leaving_since = min(self._leaving_since, self._now())
         if self._now() - self._leaving_since >= LEAVES_LONG_S:
             for task in tasks:
@@ -140,7 +149,7 @@ class Poison:
                     self.waiting(task)
 
     def leaving(self, tasks: Iterable[str]) -> None:
-        """We end in good order, with some of these tasks claimed by us."""
+        """On a graceful exit, record that we pass on those of these tasks that we claimed."""
         me = self._membership.me
         for task in tasks:
             state = self._ledger.state.tasks[task]

@@ -1,8 +1,7 @@
-"""Which open tasks may begin, and which of them goes first. Pure but for the timers that `Readiness` asks for.
+"""Which open tasks may start, and in which order. Pure except for the timers that `Readiness` sets.
 
-A task may have to wait for a time, or for other tasks. Times are wall times of whoever owns the task, so a task begins
-as early or late as that replica's clock is wrong. Priorities order what *one* replica may begin: they are no promise
-about the order in which tasks of different owners begin.
+A task may wait for a time or for other tasks. Times follow the owner's wall clock, so a task starts early or late by
+that clock's error. Priorities order only the tasks of *one* replica and promise nothing across owners.
 """
 
 from __future__ import annotations
@@ -19,15 +18,15 @@ from actonce.core.world import Cancel, World
 from actonce_crdt import AFTER_MAX, PRIORITY_MAX, Task, TaskState
 
 STALE_MAX = 1_000
-"""Entries of the heap that mean nothing any more, beside as many as there are others."""
+"""Stale heap entries tolerated, beyond one for each live entry."""
 SCAN_S_MAX = 60.0
-"""A task that waits for a time is looked at again at least this often: wall clocks are set."""
+"""A task waiting for a time is rechecked at least this often, because wall clocks get adjusted."""
 LATEST_S = datetime(9999, 12, 31, tzinfo=UTC).timestamp()
 """Later times cannot be written as a date. Whoever gives milliseconds for seconds means none of them."""
 
 
 Place = tuple[int, int, str]
-"""Of a task that may begin: what sorts first goes first. Ends with the task."""
+"""The sort key of a ready task, smallest first. Its last item is the task id."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +115,7 @@ def failed_before(task: Task, tasks: Mapping[str, TaskState]) -> str | None:
 
 
 class Readiness:
-    """The tasks of one replica that may begin now, by priority and age; and those that wait, until they need not."""
+    """One replica's ready tasks, by priority and age, and its waiting tasks until they become ready."""
 
     def __init__(self, world: World, rescan: Callable[[list[str]], None]) -> None:
         """

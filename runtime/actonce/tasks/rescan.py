@@ -1,11 +1,10 @@
-"""Which open tasks need no look, although something about the replicas has changed; and which get one in this turn.
+"""Tracks which open tasks must be rescanned after a membership change, and batches the scan.
 
-Whose a task is depends on who is in play, on who of these can do its kind, and on who leaves. Announcements come much
-more often than these change; with a hundred thousand open tasks a look at each takes a second, in which the replica
-hears others, but claims nothing. So a task is left alone where the next look would find what the last one found, and do
-nothing: one that is not under way here, and either waits for its time, or the replicas are the same. (When something
-new is known of a task, it is looked at for that.) `tests/simulation/test_rescan.py` looks at these, too: nothing
-changes.
+A task's owner depends on who is in play, who can run its kind and who is leaving. View announcements arrive much more
+often than these change, and scanning a hundred thousand open tasks takes a second, during which the replica hears peers
+but claims nothing. So a task is skipped if a scan would find the same as before and do nothing: it is not running here,
+and either it waits for its start time or the replicas are unchanged. New entries for a task trigger their own scan.
+`tests/simulation/test_rescan.py` scans the skipped tasks too and checks that nothing changes.
 """
 
 from __future__ import annotations
@@ -16,36 +15,36 @@ from collections.abc import Collection
 from actonce.mesh.membership import Membership
 
 SCAN_MAX = 5_000
-"""Tasks that one turn looks at: some 40 ms. Nothing is claimed until all have been, and heartbeats go between."""
+"""Tasks scanned per turn, about 40 ms. Heartbeats run between turns; nothing is claimed until all are scanned."""
 
 
 class RescanTracker:
-    """What the last looks of one replica found."""
+    """The results of one replica's last ownership scans."""
 
     def __init__(self, membership: Membership) -> None:
         self._membership = membership
         self._loose: dict[str, None] = {}
-        """A look at these may do something."""
+        """Tasks for which a scan may have an effect."""
         self._waiting: dict[str, int] = {}
         """Until when these wait, in unix milliseconds."""
         self._first_ms = math.inf
         """None of them begins before."""
         self._last_ms = 0
-        """Since then all others may begin: they are with whom they belong, as long as the replicas are the same."""
+        """The latest start time of the clean tasks. From then on they stay clean while the replicas are unchanged."""
         self._replicas: object = None
         self._version = -1
         """Of the membership, when the replicas were last compared."""
         self.remaining: list[str] = []
-        """Those that are still to be looked at."""
+        """Tasks still to be scanned."""
 
     def mark_waiting(self, task: str, until_ms: int) -> None:
-        """A look at this task found that it may not begin before that time, and has a timer for it."""
+        """Record that the task may not start before `until_ms` and has a timer for it."""
         self.drop(task)
         self._waiting[task] = until_ms
         self._first_ms = min(self._first_ms, until_ms)
 
     def mark_clean(self, task: str, since_ms: int) -> None:
-        """A look at this task found that it may begin, since that time; if it is ours, it is among the ready ones."""
+        """Record that the task may start since `since_ms` and, if it is ours, is in the ready queue."""
         self.drop(task)
         if self._version == self._membership.version:
             self._last_ms = max(self._last_ms, since_ms)
@@ -53,24 +52,26 @@ class RescanTracker:
             self._loose[task] = None
 
     def mark_dirty(self, task: str) -> None:
-        """The next look at it may do something."""
+        """Include the task in the next ownership scan."""
         self.drop(task)
         self._loose[task] = None
 
     def drop(self, task: str) -> None:
-        """It is over."""
+        """Stop tracking the task."""
         self._loose.pop(task, None)
         self._waiting.pop(task, None)
 
     def next_batch(self) -> list[str]:
-        """Those to be looked at in this turn."""
+        """Remove and return the tasks to scan in this turn."""
         some = self.remaining[:SCAN_MAX]
         self.remaining = self.remaining[SCAN_MAX:]
         return some
 
     def dirty(self, tasks: Collection[str], wall_ms: float) -> list[str]:
-        """Those of these open tasks that have to be looked at. Takes work proportional to them, but for when the
-        replicas are others, or the time of some task has come: then to all."""
+        """The open tasks that need a scan.
+
+        The cost is proportional to their number, or to all tasks if the replicas changed or a start time has come.
+        """
         replicas = self._who()
         self._version = self._membership.version
         if replicas != self._replicas or wall_ms < self._last_ms:
@@ -85,7 +86,7 @@ class RescanTracker:
         return list(self._loose)
 
     def mark_all_dirty(self, tasks: Collection[str]) -> None:
-        """Look at all of these anew."""
+        """Include all these tasks in the next scan."""
         self._waiting.clear()
         self._loose = dict.fromkeys(tasks)
 

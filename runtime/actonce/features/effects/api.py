@@ -1,4 +1,4 @@
-"""One effect from the handler's side: ask the engine, pass the gate, publish, settle doubts, remember the receipt."""
+"""The handler side of an effect: ask the engine, pass the gate, publish, resolve doubts, record the receipt."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from actonce_crdt import Json, unpack_value
 log = logging.getLogger("actonce.handlers")
 
 CLOCK_ERROR_S = 5.0
-"""By how much the wall clocks of two replicas may differ before the age of an intent means nothing."""
+"""The assumed maximum skew between two replicas' wall clocks when judging an intent's age."""
 OTHER_BODY = (
     "effect %s was recorded with another body, so this one is not posted: where both are meant, give each its own key"
 )
@@ -48,7 +48,7 @@ class EffectServices(ThreadBridge):
 
 @dataclass(slots=True)
 class Effect:
-    """One `ctx.post` under way."""
+    """One `ctx.post` in progress."""
 
     services: EffectServices
     run: Run
@@ -60,14 +60,14 @@ class Effect:
     in_doubt: bool = False
     """Whether it may have been done before, by anybody."""
     slot_kept_s: float = SLOT_KEPT_S
-    """Only once: a sink that is gone wakes those that wait for it again and again."""
+    """How long a backoff keeps the worker slot. It is kept only once, since a dead sink wakes waiters repeatedly."""
 
     async def perform(self) -> Json:
-        """The sink's receipt, from now or from an earlier attempt; None for a doubt that was given up by rule.
+        """Return the sink's receipt, new or replayed, or None for an in-doubt effect that the policy skipped.
 
         Raises:
-            EffectFailed: refused for good, or not done after `effect_attempts_max` attempts.
-            KeyReused: the key is that of an effect of another task, or of one for another sink.
+            EffectFailed: refused permanently, or not done after `effect_attempts_max` attempts.
+            KeyReused: the key belongs to an effect of another task or for another sink.
             GateClosed: the task was taken over; the handler is being cancelled.
         """
         self.run.doing.add(self.key)
@@ -105,7 +105,7 @@ class Effect:
             except GateClosed:
                 if self.run.revoked:
                     raise
-                # Out of contact, or short of lease: nothing left. Wait for the gate, and ask again what is known then.
+                # Contact or lease was lost, and nothing was sent. Wait for the gate, then plan again.
                 with self.deadline.waiting():
                     await services.wait(lambda reply: services.barrier.when_open(self.run, reply))
             except (SinkRefused, SinkUnknown) as error:
@@ -120,7 +120,9 @@ class Effect:
         self.services.outbox.prepare(self.run, self.key, self.sink_name, self.body, reply)
 
     async def _pause(self, error: SinkRefused | SinkUnknown, attempt: int) -> None:
-        """Exponential backoff with full jitter, on top of what the sink asked for; or the end, written down."""
+        """Back off exponentially with full jitter, on top of the sink's requested delay, or record the final
+        failure.
+        """
         log.warning(
             "effect %s, try %d, sink %s: %s", self.key, attempt, self.sink_name, error.reason, exc_info=error.__cause__
         )
@@ -143,7 +145,7 @@ class Effect:
         await self._await_backoff(lambda: anyio.sleep_until(ends), asked_s)
 
     async def _await_backoff(self, wait: Callable[[], Awaitable[None]], asked_s: float = 0.0) -> None:
-        """Wait for the sink. It may have asked for an hour, or be gone: that is not the time of the handler."""
+        """Wait for the sink with the attempt deadline paused. It may have asked for an hour, or be down."""
         executor = self.services.executor
         backoff_until = self.services.world.now() + max(asked_s, self._pool.backoff_s)
         with self.deadline.waiting():
@@ -159,12 +161,12 @@ class Effect:
                 self.services.tell(lambda: executor.end_long_wait(self.run))
 
     def _put_off(self) -> None:
-        """We wait for the sink, and nothing is under way: whoever has the task next, if we end, is to know that."""
+        """Record that nothing is in flight while we wait for the sink, in case another replica takes over."""
         if not self.in_doubt:
             self.services.tell(lambda: self.services.outbox.deferred(self.run, self.key))
 
     async def _publish(self, body: bytes, settled: str | None, doubt: Settle | None = None) -> Json:
-        """Through the gate and out. `doubt`: what is settled by that."""
+        """Pass the gate and publish. `doubt` is the in-doubt effect that this send resolves."""
         services = self.services
         run = self.run
         key = self.key
@@ -191,11 +193,11 @@ class Effect:
         return await self._remember(receipt, settled)
 
     async def _is_settled(self, doubt: Settle) -> bool:
-        """It may have happened. Ask the sink if it can be asked; otherwise follow the rule of the kind.
+        """Resolve an in-doubt effect by a sink lookup or else by the kind's policy. Return False if it must be resent.
 
-        False if it is to be sent again. "Absent" counts only once nothing sent before can still arrive, and a key is
-        repeated only then, since many services refuse it only once they have done what came with it first:
-        `publish_timeout_s` after whoever tried before had stopped.
+        "Absent" is trusted only once no earlier request can still arrive: `publish_timeout_s` after the previous sender
+        stopped. A key is repeated only then too, because many services reject a duplicate only after finishing the
+        first request.
         """
         sink = self.sink
         world = self.services.world
@@ -219,7 +221,7 @@ class Effect:
                 return self.services.doubts.ask(self.run, self.key, reply)
 
             with self.deadline.waiting():
-                self.run.doing.discard(self.key)  # it is the turn of a person, who may take days
+                self.run.doing.discard(self.key)  # an operator must answer, which may take days
                 await self.services.ask_unless(ask)
                 self.run.doing.add(self.key)
         else:
@@ -228,12 +230,12 @@ class Effect:
         return True
 
     async def _look_up(self) -> Json | None:
-        """What the sink knows of it, asked once it need not be left alone any more."""
+        """Look the effect up at the sink, once its backoff is over."""
         await self._await_backoff(self._pool.wait_for_backoff)
         return await self._pool.lookup(self.key)
 
     async def _is_answered(self) -> bool:
-        """Whether somebody has answered while it waited for its sink: a person, or a replica that is back."""
+        """Whether an operator or a returning replica resolved the effect while it waited for its sink."""
         while True:
             await self._await_backoff(self._pool.wait_for_backoff)
             answered: bool = await self.services.ask(lambda reply: reply(self.services.outbox.is_answered(self.key)))
@@ -243,14 +245,14 @@ class Effect:
                 return answered
 
     async def _wait_until(self, time: float) -> None:
-        """On our clock; the time limit of the handler stands still meanwhile."""
+        """Sleep until `time` on our clock, with the attempt deadline paused."""
         with self.deadline.waiting():
             await anyio.sleep(max(0.0, time - self.services.world.now()))
 
     def _is_refused_again(self, doubt: Settle, in_s: float = 0.0) -> bool:
-        """Whether the sink still refuses this key so long from now, if it has it.
+        """Whether the sink will still deduplicate this key `in_s` from now.
 
-        The age comes from two wall clocks: an intent from the future may be of any age.
+        The age comes from two wall clocks, so an intent dated in the future may be of any age.
         """
         if self.sink.dedupe_window_s == math.inf:
             return True
@@ -259,8 +261,10 @@ class Effect:
         return age_s > -CLOCK_ERROR_S and latest_s < self.sink.dedupe_window_s
 
     async def _remember(self, receipt: object, settled: str | None) -> Json:
-        """Returns the receipt as a later attempt would get it. The effect is done, also if its sink answers with what
-        cannot be stored, as the `Message` of a chat library: then that is None."""
+        """Record the receipt and return it as a replay would.
+
+        A receipt that cannot be stored, such as a chat library's `Message`, becomes None; the effect is still done.
+        """
         try:
             packed = pack_payload("the receipt", receipt)
         except (PayloadInvalid, PayloadTooLarge) as error:

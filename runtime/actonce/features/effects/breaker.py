@@ -1,11 +1,11 @@
-"""A circuit breaker: after failures in a row, leave the other side alone for a while, then try with one request.
+"""A circuit breaker: after consecutive failures, back off, then probe with one request.
 
-    closed      everything passes
-    open        nothing passes until the rest is over; each rest is twice as long as the one before
-    half-open   the rest is over: one request passes, as a probe; its end closes the breaker, or opens it again
+closed      every request passes
+    open        nothing passes until the backoff ends; each backoff is twice as long as the last
+    half-open   one request passes as a probe; its outcome closes or reopens the breaker
 
-After Nygard, Release It! (2007). It knows only what this replica met: another one may have a way to the sink that is
-not broken, so nothing of it is gossiped. Pure: the time comes in as an argument.
+After Nygard, Release It! (2007). The state is local and never gossiped, because another replica may have a working
+route to the sink. Pure: the time is an argument.
 """
 
 from __future__ import annotations
@@ -14,21 +14,24 @@ import math
 from dataclasses import dataclass
 
 FAILURES_MAX = 5
-"""So many in a row open it."""
+"""Consecutive failures that open the breaker."""
 BACKOFF_S = 1.0
 BACKOFF_S_MAX = 30.0
 SHY_S = 30.0
-"""Longer than most sinks take before an effect that they left in doubt may be sent again: then to another endpoint."""
+"""How long a failed endpoint is avoided.
+
+It exceeds most sinks' wait before an in-doubt effect may be resent, so the resend goes to another endpoint.
+"""
 
 
 @dataclass(slots=True)
 class Breaker:
-    """Of one endpoint of one sink, at one replica."""
+    """The breaker of one endpoint of one sink, on one replica."""
 
     failures: int = 0
     """In a row."""
     rests: int = 0
-    """In a row."""
+    """Consecutive backoffs."""
     backoff_until: float = -math.inf
     shy_until: float = -math.inf
     """It failed lately: another endpoint is preferred, where there is one."""
@@ -42,7 +45,7 @@ class Breaker:
         return max(0.0, self.backoff_until - now)
 
     def enter(self) -> None:
-        """A request passes, whose end is to be told."""
+        """Admit a request. The caller must report how it ends."""
         self.probing = self.rests > 0
 
     def succeeded(self) -> None:
@@ -54,7 +57,7 @@ class Breaker:
         self.backoff_until = self.shy_until = -math.inf
 
     def failed(self, now: float, why: str, asked_s: float = 0.0) -> None:
-        """It did not, or asked to be left alone for so long."""
+        """Record a failure; `asked_s` is the delay that the endpoint requested."""
         self.failures = self.failures + 1
         self.why = why
         if self.probing or (self.failures >= FAILURES_MAX and now >= self.backoff_until):
@@ -67,5 +70,5 @@ class Breaker:
         self.probing = False
 
     def left(self) -> None:
-        """The request ended without a word about the other side, as when its task was taken over."""
+        """Record that a request ended without telling anything about the endpoint, as on a takeover."""
         self.probing = False

@@ -1,12 +1,12 @@
-"""Effects of which nobody knows whether they happened, and the people who are asked about them.
+"""In-doubt effects that wait for an operator's resolution.
 
-A handler whose kind says `on_doubt="ask"` waits for the answer as for children: it holds no slot, its timeout stands
-still, and if its replica dies, whoever takes the task over waits instead. The question and the answer are entries, so
-that an answer given at any replica reaches whoever waits, now or after a partition. Of two answers the one that sends
-nothing counts. An answer is good for one sending: if that ends in doubt again, the question is asked again.
+With `on_doubt="ask"` a handler waits for the answer as it does for children: it holds no worker slot, its timeout is
+paused, and if its replica dies the new owner waits instead. Question and answer are entries, so an answer given at any
+replica reaches the waiter, at once or after a partition. Of two answers, the one that sends nothing wins. An answer
+covers one send: if that ends in doubt too, the question is asked again.
 
-Also listed, though no handler waits: what was in doubt when its task failed or was called off. The answer stands then
-for whoever tries that task again.
+Effects that were in doubt when their task failed or was cancelled are also listed, although no handler waits. Their
+answer applies if the task is retried.
 """
 
 from __future__ import annotations
@@ -24,22 +24,22 @@ from actonce.tasks.inbox import Inbox
 from actonce_crdt import Doubt, EffectState
 
 ANSWERS = {"posted": "posted", "resend": "resend", "skip": "skipped"}
-"""What a person may say -> how it is written down."""
+"""Operator answer -> stored resolution."""
 SENT = ("sending", None)
 
 
 @dataclass(frozen=True, slots=True)
 class Open:
-    """A doubt that is not settled."""
+    """An unresolved in-doubt effect."""
 
     key: str
     effect: EffectState
     waits: str
-    """For whom: "person", "retry" (its task is over), "sending" (a person said so)."""
+    """What it waits for: "person", "retry" (its task has ended) or "sending" (an operator requested a resend)."""
 
 
 class Doubts:
-    """Questions to people, and their answers, at one replica."""
+    """One replica's questions to operators, and their answers."""
 
     def __init__(self, name: str, ledger: Ledger, inbox: Inbox, outbox: Outbox, executor: Executor) -> None:
         self._name = name
@@ -50,9 +50,9 @@ class Doubts:
         self._waiters: list[tuple[Run, str, Callable[[], None]]] = []
 
     def ask(self, run: Run, key: str, reply: Callable[[None], None]) -> Callable[[], None]:
-        """Reply once somebody knows, and a slot is free; or when the task was taken over.
+        """Reply once the effect is resolved and a worker slot is free, or the task was taken over.
 
-        Returns how to stop waiting.
+        Return a function that cancels the wait.
         """
         self._outbox.opened(run, key)
         self._executor.park(run)
@@ -80,7 +80,7 @@ class Doubts:
                     self._executor.unpark(run, reply)
 
     def of(self, task: str) -> list[str]:
-        """Effects that this task waits for a person with: as it runs here, or else as the entries tell."""
+        """The effects for which this task awaits an operator: from its local run, or else from the entries."""
         if self._executor.has(task):
             return sorted(key for run, key, _ in self._waiters if run.task == task)
         state = self._ledger.state
@@ -89,7 +89,9 @@ class Doubts:
         return sorted(key for key in state.effects_of(task) if self._waits(state.effects[key]) == "person")
 
     def open(self) -> Iterator[Open]:
-        """All that are not settled, by key. Each look at a replica asks: what has a receipt must cost nothing."""
+        """All unresolved effects, by key. Every status request calls this, so effects with a receipt must cost
+        nothing.
+        """
         for key in self._ledger.state.disputes.unanswered:
             effect = self._ledger.state.effects[key]
             waits = self._waits(effect)
@@ -109,12 +111,11 @@ class Doubts:
         return "person" if over and resolution in SENT else ""
 
     def resolve(self, key: str, answer: str, reply: Callable[[str], None]) -> None:
-        """A person says: it was posted; send it again, once; or give it up. Replies as `TaskCommands` do, with the
-        answer.
+        """Record an operator's answer: posted, resend once, or skip. Reply with it, as `TaskCommands` does.
 
         Raises:
             NoSuchTask: no such effect is known here.
-            WrongState: it is not in doubt; or it is to be sent again on behalf of a task that is done.
+            WrongState: it is not in doubt, or a resend was requested for a task that has succeeded.
         """
         effect = self._ledger.state.effects.get(key)
         if effect is None or effect.intent is None:
@@ -134,7 +135,7 @@ class Doubts:
 
 
 def described(effect: EffectState) -> str:
-    """The state of an effect, for people."""
+    """The state of an effect, for display."""
     if effect.receipt is not None:
         return "posted"
     resolution = effect.doubt.settled if effect.doubt is not None else "sending"

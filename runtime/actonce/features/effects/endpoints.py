@@ -1,8 +1,9 @@
-"""The way of effects to a sink, at one replica: its endpoints, a breaker for each, and failover to the next.
+"""A sink's endpoints on one replica, with a circuit breaker for each and failover between them.
 
-A request that an endpoint refused for the moment surely was not done, so it goes to the next one at once. One that may
-have been done goes nowhere: it is a doubt, which is settled as ever, and then sent, if at all, to an endpoint that did
-not fail lately. While no endpoint may be tried, effects wait here, before the gate, and that does not count as a try.
+A request that an endpoint refused temporarily was certainly not performed, so it goes to the next one at once. A
+request that may have been performed does not fail over. It is in doubt and is resolved as usual, and any resend prefers
+an endpoint without recent failures. While no endpoint is available, effects wait here, before the gate, and this does
+not count as an attempt.
 """
 
 from __future__ import annotations
@@ -20,12 +21,12 @@ from actonce_crdt import Json
 
 
 class Failover:
-    """Several endpoints as one sink, in order of preference.
+    """A sink that fails over between several endpoints, in order of preference.
 
     Args:
-        one_store: all of them are doors to one service, which refuses a repeated key whichever door it comes through,
-            and answers look-ups for all. Without that, what may have been done at one of them is never sent to another:
-            it is looked up at all of them, where all can be asked; else it is a doubt for the rule of the task.
+        one_store: all endpoints front one service, which deduplicates keys and answers lookups across them.
+            Without it, an effect that may have been performed at one endpoint is never sent to another. It is
+            looked up at all of them if all support lookups; otherwise the task's `on_doubt` policy applies.
     """
 
     def __init__(self, *sinks: Sink, one_store: bool = False) -> None:
@@ -49,25 +50,25 @@ class Failover:
         return await self._pool.lookup(key)
 
     def stamped(self, body: Json, wall_s: float) -> Json:
-        """As `Stamping.stamped`: the same for all of them."""
+        """As `Stamping.stamped`; every endpoint gets the same body."""
         for sink in self.sinks:
             body = sink.stamped(body, wall_s) if isinstance(sink, Stamping) else body
         return body
 
     async def aclose(self) -> None:
-        """Of all of them."""
+        """Close every endpoint."""
         for sink in self.sinks:
             await sink.aclose()
 
 
 @dataclass(slots=True, eq=False)
 class Endpoint:
-    """One door."""
+    """One endpoint of a sink, with its breaker."""
 
     sink: Sink
     breaker: Breaker = field(default_factory=Breaker)
     rejected: dict[str, str] = field(default_factory=dict)
-    """The first effects that it refused for good since it took one -> why."""
+    """Effect key -> reason, for the first permanent refusals since its last success."""
 
     @property
     def label(self) -> str:
@@ -77,7 +78,7 @@ class Endpoint:
 
 
 class EndpointPool:
-    """Publishes and looks up through the endpoints of one sink. Over at the hands only."""
+    """Publishes and looks up through the endpoints of one sink. Used on the handler loop only."""
 
     def __init__(self, sinks: Iterable[Sink], *, one_store: bool) -> None:
         self.endpoints = [Endpoint(sink) for sink in sinks]
@@ -147,18 +148,18 @@ class EndpointPool:
         return min(endpoint.breaker.backoff_until for endpoint in self.endpoints) - anyio.current_time()
 
     async def wait_for_backoff(self) -> None:
-        """Wait as long as it rests."""
+        """Wait until an endpoint may be tried."""
         await self._free(self.endpoints)
 
     def moved(self) -> None:
-        """A breaker changed: whoever waits looks again."""
+        """Wake the waiters after a breaker changed."""
         moved = self._moved
         self._moved = anyio.Event()
         moved.set()
 
 
 class _Told:
-    """Tells the breaker of an endpoint how a request ended; any strange error becomes SinkUnknown."""
+    """Reports a request's outcome to the endpoint's breaker. Any unexpected error becomes SinkUnknown."""
 
     def __init__(self, pool: EndpointPool, endpoint: Endpoint) -> None:
         self._pool = pool
@@ -192,26 +193,26 @@ def _wait_s(endpoint: Endpoint) -> float:
 
 
 def endpoint_pool(sink: Sink) -> EndpointPool:
-    """A new way to this sink, with all breakers closed."""
+    """A new endpoint pool for this sink, with all breakers closed."""
     if isinstance(sink, Failover):
         return EndpointPool(sink.sinks, one_store=sink.one_store)
     return EndpointPool((sink,), one_store=True)
 
 
 class EndpointPools:
-    """The ways of one replica to all of its sinks. None is ever shared: see `breaker`."""
+    """One replica's endpoint pools, by sink. They are never shared: see `breaker`."""
 
     def __init__(self) -> None:
         self._pools: dict[str, EndpointPool] = {}
 
     def to(self, name: str, sink: Sink) -> EndpointPool:
-        """The one way to this sink. Over at the hands."""
+        """The endpoint pool of this sink. Call on the handler loop."""
         if name not in self._pools:
             self._pools[name] = endpoint_pool(sink)
         return self._pools[name]
 
     def backing_off(self) -> list[str]:
-        """For people: which endpoints are left alone, and why. From any thread."""
+        """A health warning for each endpoint that is backing off. Safe on any thread."""
         return [
             f"sink {name} ({endpoint.label}) is left alone after {endpoint.breaker.failures} failures in a row: "
             f"{endpoint.breaker.why}"
@@ -221,7 +222,7 @@ class EndpointPools:
         ]
 
     def rejecting(self) -> list[str]:
-        """For people: which endpoints take nothing from us, as where a token was revoked. From any thread."""
+        """A health warning for each endpoint that rejects everything, as with a revoked token. Safe on any thread."""
         return [
             f"sink {name} ({endpoint.label}) refuses for good whatever this replica posts: {reasons[-1]}; mend that, "
             "and then `actonce dead retry --all`"

@@ -1,16 +1,15 @@
-"""Effects, seen from the engine: what is known of an effect, and the order intent, gate, publish, receipt.
+"""The engine side of effects, which enforces the order intent, gate, publish, receipt.
 
-Before an effect leaves, its *intent* with the whole body is on disk here and read by every member in play. So when
-its replica dies, every survivor knows that it may have happened: an intent without a receipt is a *doubt*, and no
-intent means that it surely did not happen. (Writing the intent on every member's link, without their answer, would
-save a round trip; but a killed process can lose what its socket still held, and then every task of a dead replica
-would have to be treated as a doubt.)
+Before an effect is sent, its *intent* with the whole body is on disk here and read by every member in play. If the
+replica dies, every survivor therefore knows that it may have happened: an intent without a receipt is *in doubt*, and
+no intent means that it certainly did not happen. Writing the intent to every link without awaiting replies would save a
+round trip. But a killed process can lose its socket buffers, and every task of a dead replica would then be in doubt.
 
-An effect that was sent, perhaps, may be sent again on a word: that of a person, or of the sink, which refused it. Then
-that is written down first, as an intent is, so that whoever takes over does not take an old word for an answer.
+An effect that may have been sent can be resent after a resolution: an operator's answer, or the sink's refusal. The
+resend is recorded first, like an intent, so that a new owner does not mistake an old resolution for a current one.
 
-Not promised: once in the world. Between "the sink did it" and "we know it" there is a gap that no protocol closes;
-`features/effects/api.py` asks the sink, or follows the rule of the kind, and what is left is listed.
+Not promised: exactly-once delivery. No protocol closes the gap between the sink acting and us learning of it.
+`features/effects/api.py` asks the sink or follows the kind's policy, and whatever remains is listed.
 """
 
 from __future__ import annotations
@@ -30,12 +29,12 @@ from actonce.tasks.barrier import ReplicationBarrier
 from actonce_crdt import Done, Doubt, EffectState, Intent, Receipt
 
 SWEEP_MIN = 256
-"""Up to so many notes about effects are kept without looking which of them are still needed."""
+"""Per-effect notes are not swept until there are more than this many."""
 
 
 @dataclass(frozen=True, slots=True)
 class Replay:
-    """It has happened (or was given up as a doubt, with no receipt): do nothing."""
+    """Plan: send nothing. The effect has happened, or was skipped while in doubt and has no receipt."""
 
     receipt: bytes | None
     body: bytes | None
@@ -44,16 +43,16 @@ class Replay:
 
 @dataclass(frozen=True, slots=True)
 class Publish:
-    """The intent is safe: publish this body."""
+    """Plan: the intent is replicated, so publish this body."""
 
     body: bytes
     settled: str | None = None
-    """How the doubt ends, if this settles one."""
+    """The resolution to record, if this send resolves a doubt."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Somebody, perhaps an earlier attempt of ours, may have published this body since `intended_s` (unix)."""
+    """Plan: resolve a doubt. Some attempt, perhaps ours, may have published this body since `intended_s` (unix)."""
 
     body: bytes
     intended_s: float
@@ -63,7 +62,7 @@ class Settle:
 
 @dataclass(frozen=True, slots=True)
 class Refuse:
-    """The handler gets this error."""
+    """Plan: raise this error in the handler."""
 
     error: Exception
 
@@ -97,7 +96,7 @@ class Outbox:
         self._adopted: dict[tuple[str, int], int] = {}
         """(effect, epoch) -> clock of our copy of somebody else's intent."""
         self._resends: dict[tuple[str, int], tuple[int, str | None]] = {}
-        """(effect, epoch) that we send again, on a word -> under which fence, and how the doubt ends once done."""
+        """(effect, epoch) being resent -> the fence it is sent under, and the resolution to record on success."""
         self._swept = 0
         """How many notes there were left when they were last looked through."""
 
@@ -143,7 +142,9 @@ class Outbox:
         return self._tried[key, run.epoch] <= 0 and (fence == run.fence or self._unknown_since(run) is None)
 
     def _is_refusal_final(self, run: Run, effect: EffectState) -> bool:
-        """Whether nobody can have sent it since the sink refused it: neither this run nor another side of a cut."""
+        """Whether the sink's refusal is still current: neither this run nor another side of a partition sent it
+        since.
+        """
         assert effect.doubt is not None
         if self._tried[effect.doubt.key, run.epoch] > 0 or self._unknown_since(run) is not None:
             return False
@@ -154,7 +155,7 @@ class Outbox:
         return not any(one.epoch > since and (one.author, one.epoch) != mine for one in intents)
 
     def _intend(self, run: Run, key: str, sink: str, body: bytes, reply: Callable[[Plan], None]) -> None:
-        """Only under fresh contact: an intent of a replica that slept would be a doubt to whoever has its task now."""
+        """Write the intent, but only with fresh contact: a stale replica's intent would put the new owner in doubt."""
         if not self._gate.is_open(run):
             reply(Refuse(GateClosed("contact with the other replicas is stale")))
             return
@@ -164,7 +165,9 @@ class Outbox:
         self._release(self._ledger.write(intent), run, plan, reply)
 
     def _adopt(self, run: Run, key: str, intent: Intent, reply: Callable[[Plan], None]) -> None:
-        """Somebody intended it, and may have died before all had read so. We may send it: they must know that first."""
+        """Replicate a copy of another claim's intent before we may send it. Its author may have died before all read
+        it.
+        """
         if not self._gate.is_open(run):
             reply(Refuse(GateClosed("contact with the other replicas is stale")))
             return
@@ -180,7 +183,7 @@ class Outbox:
     def _send_again(
         self, run: Run, key: str, effect: EffectState, settled: str | None, reply: Callable[[Plan], None]
     ) -> None:
-        """On a word that holds for one sending: from here on it is in doubt anew, until its outcome is known."""
+        """Resend under a resolution that covers one send. The effect is in doubt again until its outcome is known."""
         if not self._gate.is_open(run):
             reply(Refuse(GateClosed("contact with the other replicas is stale")))
             return
@@ -213,8 +216,10 @@ class Outbox:
         self._guards.of(run.spec.kind).leaving(run)
 
     def _sweep(self) -> None:
-        """An effect that was given up, or taken over, leaves notes: until it is forgotten itself. Looked through when
-        there are twice as many as after the last time, so that it costs little."""
+        """Drop the notes of forgotten effects, which abandoned or taken-over effects leave behind.
+
+        The sweep runs when their number has doubled, so its amortised cost is small.
+        """
         if self._notes() > max(SWEEP_MIN, 2 * self._swept):
             effects = self._ledger.state.effects
             for kept in (self._tried, self._adopted, self._resends):
@@ -226,7 +231,7 @@ class Outbox:
         return len(self._tried) + len(self._adopted) + len(self._resends)
 
     def refused(self, run: Run, key: str) -> None:
-        """The sink surely did not do what left last. What left before that, and is unknown, stays so."""
+        """Record that the sink certainly did not perform the last send. Earlier unknown sends stay unknown."""
         self._tried[key, run.epoch] -= 1
 
     def done(self, run: Run, key: str, receipt: bytes, settled: str | None, reply: Callable[[], None]) -> None:
@@ -239,13 +244,13 @@ class Outbox:
         self._ledger.when_durable(reply)
 
     def skipped(self, run: Run, key: str, reply: Callable[[], None]) -> None:
-        """A doubt that will not be sent again, by rule."""
+        """Record that the policy skipped an in-doubt effect."""
         self._forget(run, key)
         self._doubt(run, key, "skipped")
         self._ledger.when_durable(reply)
 
     def deferred(self, run: Run, key: str) -> None:
-        """It waits for its sink, perhaps for longer than we are there. If it surely was not done so far, say so."""
+        """The effect waits for its sink, perhaps beyond our lifetime. If it is certainly unsent, record that."""
         if self._is_latest(run) and self._tried[key, run.epoch] <= 0:
             self._doubt(run, key, "refused")
 
@@ -260,13 +265,13 @@ class Outbox:
         return not run.revoked or self._is_ours(run, self._ledger.task(run.task).done)
 
     def is_answered(self, key: str) -> bool:
-        """Whether its receipt is known, or a person, or a rule, has said what is to become of it."""
+        """Whether the effect has a receipt, or a resolution by an operator or a policy."""
         effect = self._ledger.state.effects.get(key)
         resolution = effect.doubt.settled if effect is not None and effect.doubt is not None else None
         return resolution in ("skipped", "posted", "resend") or (effect is not None and effect.receipt is not None)
 
     def opened(self, run: Run, key: str) -> None:
-        """Neither the sink nor a rule settles it: a person is asked."""
+        """Mark the effect as waiting for an operator, since neither the sink nor a policy resolves it."""
         if not is_open(self._ledger.state.effects.get(key)):
             self._doubt(run, key, "open")
 
@@ -275,13 +280,13 @@ class Outbox:
             kept.pop((key, run.epoch), None)
 
     def _doubt(self, run: Run, key: str, settled: str, again: int = 0) -> int:
-        """A word of the present round, or the first of the next one. None about what is settled, and forgotten."""
+        """Write a `Doubt` in the current round, or open the next round. Forgotten effects are skipped."""
         effect = self._ledger.state.effects.get(key)
         if effect is None:
             return self._ledger.next_clock
         known = effect.doubt
         if settled == "open" and known is not None and known.settled == "refused":
-            again = 1  # the refusal was of one side of a cut only
+            again = 1  # the refusal covered only one side of a partition
         count = (known.round if known is not None else 0) + again
         me = self._membership.me.name
         stamp = self._ledger.stamp()
@@ -293,6 +298,6 @@ class Outbox:
 
 
 def is_open(effect: EffectState | None) -> bool:
-    """Whether there is a doubt about it that nobody has settled. None, a forgotten effect, was settled before."""
+    """Whether the effect is in doubt and unresolved. None is a forgotten effect, which was resolved earlier."""
     doubt = effect.doubt if effect is not None and effect.receipt is None else None
     return doubt is not None and doubt.settled == "open"

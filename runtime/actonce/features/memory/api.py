@@ -1,4 +1,4 @@
-"""`ctx.memory`: the agent's memory as a handler sees it, with its own writes on top. They count once it succeeds."""
+"""`ctx.memory`: the agent's memory as a handler sees it, overlaid with its own writes, which commit on success."""
 
 from __future__ import annotations
 
@@ -30,14 +30,15 @@ from actonce_crdt.drafts import Draft, difference
 
 
 class MemoryView:
-    """Registers by name, like a dict of copies; `counter`, `set`, `map` and `list` for the rest.
+    """The agent's memory: a dict-like view of registers, plus `counter`, `set`, `map`, `list` and `text`.
 
-    Reads give what this replica knows now: what tasks elsewhere wrote arrives with their results. Writes are this
-    handler's alone until it returns; if it fails or loses its task, they never were. A write replaces what was there
-    when the handler last read that place (or wrote, if it never read); what others wrote meanwhile stays beside it, as
-    a conflict: the latest is read, `conflicts` shows all, and the next write replaces all that it has seen. Where the
-    agent has a merge for the name, a write after a mere read replaces only the value that was read: the rest is merged.
-    `del` takes away all.
+    Reads return copies of what this replica knows now. Writes by tasks elsewhere arrive with their results. A handler's
+    writes are private until it returns, and are discarded if it fails or loses its task.
+
+    A write replaces what was there when the handler last read that location (or when it wrote, if it never read).
+    Concurrent writes are kept beside it as a conflict: reads return the latest, `conflicts` returns all, and the next
+    write replaces all that it has seen. If the agent declares a merge for the name, a write after an ordinary read
+    replaces only the value that was read, and the rest is merged. `del` removes all values.
     """
 
     def __init__(
@@ -50,7 +51,7 @@ class MemoryView:
         self._seen: dict[str, Context] = {}
         self._drafts: dict[str, tuple[Version, Draft]] = {}
         self._lock = RLock()
-        """Held from the look at what was written until that is replaced: a plain handler may have threads."""
+        """Held across each read-modify-write of the pending writes, because a sync handler may use threads."""
 
     def __getitem__(self, name: str) -> Any:
         found = self._read("r", name)
@@ -59,7 +60,7 @@ class MemoryView:
         return found[0]
 
     def get(self, name: str, default: object = None) -> Any:
-        """The value under a name, the latest of concurrent ones, or `default`."""
+        """Return the register's value (the latest of concurrent ones), or `default`."""
         found = self._read("r", name)
         return default if found is None else found[0]
 
@@ -73,16 +74,16 @@ class MemoryView:
         self._remove("r", name)
 
     def put(self, name: str, value: object, *, ttl: str | float | None = None) -> None:
-        """Remember a value; with `ttl` (seconds, or text such as "1h") for so long, by the wall clock of whoever reads.
+        """Store a value. With `ttl` (seconds, or a string such as "1h") it expires by the reader's wall clock.
 
         Raises:
-            MemoryInvalid: it cannot be remembered, or the name is of another shape.
-            MemoryFull: a limit would be passed.
+            MemoryInvalid: the value cannot be stored, or the name holds another type.
+            MemoryFull: a limit would be exceeded.
         """
         self._write("r", name, "", pack_memory(value), ttl)
 
     def conflicts(self, name: str) -> Sequence[Value]:
-        """The values that were written at the same time, the one that is read first; none when there is no conflict."""
+        """Return the register's concurrent values, the one that reads return first. Empty if there is no conflict."""
         key = place("r", check_text("the name", name, NAME_BYTES_MAX))
         if self._own(key) is not None:
             return []
@@ -92,30 +93,32 @@ class MemoryView:
         return [to_value(cell) for cell in cells] if len(cells) > 1 else []
 
     def source(self, name: str) -> Value | None:
-        """The value under a name with where it comes from: which replica, when, for which task. None where there is
-        none, or where this handler wrote itself."""
+        """Return the register's value with the replica, time and task that wrote it.
+
+        Return None if there is no value, or if this handler has written the register itself.
+        """
         key = place("r", check_text("the name", name, NAME_BYTES_MAX))
         cells = self._values(key)
         return to_value(cells[0]) if cells and self._own(key) is None else None
 
     def counter(self, name: str) -> MemoryCounter:
-        """A number that is added to."""
+        """Return the counter of this name."""
         return MemoryCounter(self, check_text("the name", name, NAME_BYTES_MAX))
 
     def set(self, name: str) -> MemorySet:
-        """Texts, each there or not. One that is added and taken away at the same time stays."""
+        """Return the set of strings of this name. A member that is added and removed concurrently stays."""
         return MemorySet(self, check_text("the name", name, NAME_BYTES_MAX))
 
     def map(self, name: str) -> MemoryMap:
-        """Values by text; each field is a register."""
+        """Return the map of this name. Its keys are strings, and each field is a register."""
         return MemoryMap(self, check_text("the name", name, NAME_BYTES_MAX))
 
     def text(self, name: str) -> MemoryText:
-        """A text that many edit at once, without losing what any of them wrote."""
+        """Return the text of this name. Concurrent edits are merged without losing any."""
         return MemoryText(self, check_text("the name", name, NAME_BYTES_MAX))
 
     def list(self, name: str) -> MemoryList:
-        """Values in the order of their writers' clocks; only appended to."""
+        """Return the append-only list of this name, ordered by the writers' clocks."""
         return MemoryList(self, check_text("the name", name, NAME_BYTES_MAX))
 
     # For the collections
@@ -141,7 +144,7 @@ class MemoryView:
         self._drafts[name] = base, draft
 
     def _keep(self, writes: Sequence[Write]) -> None:
-        """All that this handler has written, from now on."""
+        """Replace this handler's pending writes."""
         if inside.get():  # the next attempt finds the step finished: it would not run, and not write
             raise MemoryInvalid(f"step {inside.get()!r} cannot write to memory: return the value, and write it after")
         self._memory.check(writes)
@@ -187,7 +190,7 @@ class MemoryView:
         self._seen[key] = seen
 
     def _remove(self, shape: str, name: str, member: str = "") -> None:
-        """Take away all that is there, also what this handler has not read: it is to go, not to be merged."""
+        """Delete every value, including those this handler has not read: a deletion is not merged."""
         if self._read(shape, name, member) is None:
             raise KeyError(member or name)
         key = place(shape, name, member)
@@ -203,9 +206,11 @@ class MemoryView:
 
 
 def _only(values: Sequence[Cell], state: CellState, before: Context) -> Context:
-    """What a write replaces that has read the first of these values and none of the others, after what its handler had
-    seen `before`: each copy of that value, and what was replaced already (see `merges.seen_by`). Not a copy whose
-    author had written another value earlier: what replaces its later write replaces the earlier one, too."""
+    """The causal context of a write that has read only the first of `values`, added to the handler's `before`.
+
+    It covers each copy of that value and everything already replaced (see `merges.seen_by`). It omits a copy whose
+    author wrote a different value earlier, because replacing an author's later write also replaces the earlier one.
+    """
     read = values[0].value
     seen = dict(state.seen)
     others = {one.author: one.stamp for one in values if one.value != read}  # of each author the oldest: it is last
@@ -221,24 +226,24 @@ def _same(a: Write, b: Put) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class MemoryCounter:
-    """A number: every addition of every replica counts, once."""
+    """A replicated counter. Every addition on every replica counts exactly once."""
 
     _view: MemoryView
     name: str
 
     @property
     def value(self) -> int:
-        """The sum that this replica knows, with what this handler added."""
+        """The sum known to this replica, including this handler's additions."""
         known = self._view._memory.tallies.get(place("c", self.name), TallyState()).value
         return known + sum(
             one.plus - one.minus for one in self._view._run.writes if isinstance(one, Count) and one.name == self.name
         )
 
     def add(self, by: int = 1) -> None:
-        """Add a whole number, which may be negative.
+        """Add an integer, which may be negative.
 
         Raises:
-            MemoryInvalid: no whole number below 2**53.
+            MemoryInvalid: `by` is not an integer with a magnitude below 2**53.
         """
         if type(by) is not int or abs(by) > COUNT_MAX:
             raise MemoryInvalid(f"a counter cannot add {by!r}: it must be a whole number below 2**53")
@@ -256,17 +261,17 @@ class MemoryCounter:
 
 @dataclass(frozen=True, slots=True)
 class MemorySet:
-    """A set of texts."""
+    """A replicated set of strings."""
 
     _view: MemoryView
     name: str
 
     def add(self, member: str) -> None:
-        """Put one in."""
+        """Add a member."""
         self._view._write("s", self.name, check_text("the member", member, MEMBER_BYTES_MAX), pack_memory(True))
 
     def discard(self, member: str) -> None:
-        """Take one out, if it is known to be in."""
+        """Remove a member, if this replica knows it to be present."""
         if member in self:
             self._view._write("s", self.name, member, b"")
 
@@ -282,7 +287,7 @@ class MemorySet:
 
 @dataclass(frozen=True, slots=True)
 class MemoryMap:
-    """Values by text."""
+    """A replicated map from strings to values."""
 
     _view: MemoryView
     name: str
@@ -320,13 +325,13 @@ class MemoryMap:
 
 @dataclass(frozen=True, slots=True)
 class MemoryList:
-    """Values in the order in which they were appended, as their writers' clocks have it."""
+    """A replicated append-only list, ordered by the writers' clocks."""
 
     _view: MemoryView
     name: str
 
     def append(self, value: object) -> None:
-        """Put one at the end."""
+        """Append a value."""
         self._view._write("l", self.name, "", pack_memory(value))
 
     def __iter__(self) -> Iterator[Any]:
@@ -345,12 +350,12 @@ class MemoryList:
 
 @dataclass(frozen=True, slots=True)
 class MemoryText:
-    """A text. Edits of many handlers, on many replicas, at once or cut off from each other, are all kept.
+    """A collaborative text. Edits by all handlers are kept, even if they are concurrent or made during a partition.
 
-    A handler sees the text as it was when it looked first, with its own edits; positions are those of that `str`. When
-    it returns, its edits are made where they were meant, whatever others did meanwhile: what it put in stands after the
-    character that it put it after, and of what it deleted, that which is still there goes. Two that write at one place
-    stand one after the other.
+    A handler sees the text as of its first read, plus its own edits; positions index that `str`. When it returns, its
+    edits are applied where they were intended, whatever others did meanwhile. An insertion stays after the character it
+    followed, and a deletion removes those of its characters that remain. Concurrent insertions at one position appear
+    one after the other.
     """
 
     _view: MemoryView
@@ -366,26 +371,26 @@ class MemoryText:
         return part in str(self)
 
     def insert(self, at: int, new: str) -> None:
-        """Put `new` before the character at this position; at the length of the text, to its end.
+        """Insert `new` before position `at`. The text's length as position appends.
 
         Raises:
-            MemoryInvalid: no such position; not a text.
-            MemoryFull: a limit would be passed.
+            MemoryInvalid: the position is out of range, or `new` is not a string.
+            MemoryFull: a limit would be exceeded.
         """
         self.replace(at, at, new)
 
     def append(self, new: str) -> None:
-        """Put `new` to the end."""
+        """Append `new`."""
         with self._view._lock:
             size = len(self)
             self.replace(size, size, new)
 
     def delete(self, start: int, stop: int) -> None:
-        """Take away what stands from `start` up to, not including, `stop`."""
+        """Delete the characters from `start` up to, but not including, `stop`."""
         self.replace(start, stop, "")
 
     def replace(self, start: int, stop: int, new: str) -> None:
-        """Put `new` in the place of what stands from `start` up to, not including, `stop`."""
+        """Replace the characters from `start` up to, but not including, `stop` with `new`."""
         with self._view._lock:
             size = len(self)
             if type(start) is not int or type(stop) is not int or not 0 <= start <= stop <= size:
@@ -393,7 +398,7 @@ class MemoryText:
             self._view._splice(self.name, start, stop, new)
 
     def set(self, new: str) -> None:
-        """Make the text this, by the one edit that does it: what stays the same at both ends stays."""
+        """Change the text to `new` with a single edit that keeps the common prefix and suffix."""
         if not isinstance(new, str):
             raise MemoryInvalid(f"{new!r} cannot be written into a text: it is no str")
         with self._view._lock:

@@ -1,4 +1,4 @@
-"""Runs a merge over at the hands: shows the function the values in conflict, and writes what it returns over them."""
+"""Runs a merge on the handler loop: passes the conflicting values to the function and writes its result over them."""
 
 from __future__ import annotations
 
@@ -22,14 +22,16 @@ UNKNOWN_S = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
-    """Values of one register, or of one field of a map, whose writers had not seen each other."""
+    """Concurrent values of one register or map field: their writers had not seen each other's writes."""
 
     name: str
     field: str
-    """Of the map; "" for a register."""
+    """The map field, or "" for a register."""
     values: tuple[Value, ...]
-    """Two or more, all different, the newest first; each says by whom, when, and for which task it was written. What
-    was taken away at the same time is not among them: as ever, what is there wins."""
+    """Two or more distinct values, newest first, each with the replica, time and task that wrote it.
+
+    Concurrent deletions are not included: a value always wins over a deletion.
+    """
 
 
 async def resolve(run: Run, *, world: World, memory: Memory, merge: Callable[[Conflict], Awaitable[object]]) -> Json:

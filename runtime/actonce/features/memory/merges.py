@@ -1,14 +1,13 @@
-"""Conflicts in memory that the agent has a function for, seen from the engine: one task for each of them.
+"""The engine side of merges: one task for each memory conflict that the agent has a merge function for.
 
-The task's id says which writes are in conflict, so that all replicas that know the same conflict mean the same task:
-ownership and claims decide who merges, and the outcome, with the merged value in the same update, ends it. Only the
-owner writes the task down, half a second after the last write to the place, or 5 s after the first: after a cut has
-healed, what both sides wrote comes in parts, and each part would be a conflict of its own. While a merge of a place is
-under way no other one is begun there; a write that comes meanwhile is in conflict with what that one writes, and so the
-next conflict.
+The task's id identifies the conflicting writes, so all replicas that know the same conflict mean the same task.
+Ownership and claims decide who merges, and the outcome ends it, with the merged value in the same update. Only the
+owner submits the task, half a second after the last write to the location or 5 s after the first. This debounce matters
+after a partition heals, when both sides' writes arrive in parts that would each be a conflict. One merge runs per
+location at a time. A write that arrives meanwhile conflicts with its result and becomes the next conflict.
 
-Not guaranteed: that a conflict is one task where replicas know different parts of it. Then two merged values are in
-conflict, and merged in turn; no value is lost.
+Not guaranteed: that a conflict is one task when replicas know different parts of it. Two merged values then conflict
+and are merged in turn; no value is lost.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ SETTLE_S = 0.5
 BUSY_S = 5.0
 """From the first write to a place to its merge, if more of them keep coming."""
 SCAN_S = 0.1
-"""Between two looks at what waits."""
+"""Interval between scans of pending conflicts."""
 
 Write = tuple[str, int]
 """(author, stamp): names one write to a place."""
@@ -44,7 +43,7 @@ Write = tuple[str, int]
 
 @dataclass(frozen=True, slots=True)
 class Dispute:
-    """Which place, and which writes to it are in conflict, by author and stamp."""
+    """A memory location and its conflicting writes, by author and stamp."""
 
     place: str
     writes: tuple[Write, ...]
@@ -83,8 +82,10 @@ def _read_write(row: Any) -> Write:
 
 
 def find_dispute(place: str, state: CellState, now_ms: int) -> Dispute | None:
-    """What is in conflict there, removals included; None where there is at most one value to be read. Of very many the
-    oldest, so that they fit into the task: the rest is the next conflict."""
+    """The conflicting writes at a location, deletions included; None if at most one value is readable.
+
+    Of very many only the oldest are taken, to fit into the task. The rest become the next conflict.
+    """
     oldest = CellState((), state.live[-VALUES_MAX:])
     if len(oldest.different(now_ms)) < 2:
         return None
@@ -165,7 +166,7 @@ class Merges:
                 del self._waiting[place]
 
     def _is_over(self, place: str) -> bool:
-        """Whether this place needs no further look: nothing to merge, or its merge is known or was just begun."""
+        """Whether this location needs no further scan: there is nothing to merge, or its merge task exists."""
         state = self._ledger.state
         merge = self._merge_of(place)
         dispute = find_dispute(place, state.cells.get(place, CellState()), int(self._world.wall() * 1000))

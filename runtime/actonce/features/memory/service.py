@@ -1,9 +1,9 @@
-"""What the agent remembers, on the engine's side: limits, and the one moment in which a handler's writes are written.
+"""The engine side of agent memory: limits, and the atomic commit of a handler's writes.
 
-Writes of a handler are collected at the hands and written together with its outcome, in one update: they and the result
-become known as one, or not at all. So a handler that fails, or whose replica dies, or whose task was taken over, has
-written nothing, and one that runs again does not count twice. Each side of a partition longer than the grace runs its
-own: both wrote, and what they wrote to one place stays visible as a conflict.
+A handler's writes are buffered on the handler side and written with its outcome in one update, so both become known
+together or not at all. A handler that fails, dies with its replica or loses its task has written nothing, and a rerun
+does not count twice. Each side of a partition longer than the grace period runs the handler itself; their writes to one
+location stay visible as a conflict.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ MEMBER_BYTES_MAX: Final = 256
 VALUES_MAX: Final = 1_000
 """In conflict at one place, by what is known here."""
 WRITES_MAX: Final = 1_000
-"""By one task, or one order."""
+"""Per task or operator command."""
 COUNT_MAX: Final = (1 << 53) - 1
 
 
@@ -80,13 +80,13 @@ def check_text(what: str, text: object, limit: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Value:
-    """A remembered value, and where it comes from."""
+    """A value in memory, with its origin."""
 
     value: Any
     """JSON-like."""
     replica: str
     task: str
-    """The task that wrote it, or "" for a person."""
+    """The task that wrote it, or "" for an operator."""
     at: float
     """Unix seconds, by the writer's clock, which is never behind what it had seen."""
 
@@ -147,12 +147,11 @@ class Memory:
         return any(self.cells.get(key, CellState()).values(now_ms) for key in self.places(shape, name))
 
     def check(self, writes: Sequence[Write]) -> None:
-        """Whether these may be written, by what is known now. The limits are each replica's own: together, replicas
-        that are cut off may pass them.
+        """Validate writes against the local state. Limits are per replica, so partitioned replicas may exceed them.
 
         Raises:
-            MemoryInvalid: a name is of another shape, or a text has no UTF-8 form.
-            MemoryFull: a limit would be passed.
+            MemoryInvalid: a name holds another type, or a text has no UTF-8 form.
+            MemoryFull: a limit would be exceeded.
         """
         if len(writes) > WRITES_MAX:
             raise MemoryFull(f"more than {WRITES_MAX:,} writes at once: let another task do the rest")

@@ -1,4 +1,4 @@
-"""`ctx.quota(...)` from the handler's side: wait for a turn, use it, settle what was really used."""
+"""The handler side of `ctx.quota(...)`: wait for permits, use them, and reconcile the actual usage."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ PRIORITY_MAX = 10
 
 
 class Spend:
-    """Rights that one call uses. Valid inside its `async with`."""
+    """The permits acquired for one call. Valid inside its `async with` block."""
 
     def __init__(
         self,
@@ -48,11 +48,12 @@ class Spend:
         """Whether all answers were refusals; None: there was none."""
 
     def used(self, **units: int) -> None:
-        """What the call really used, where that differs from the estimate. More than the estimate is an overshoot: it
-        is counted, reported, and later calls wait for it.
+        """Report the call's actual usage where it differs from the estimate.
+
+        Usage above the estimate is an overshoot: it is counted and reported, and later calls wait for it.
 
         Raises:
-            ConfigError: no such unit, or no count.
+            ConfigError: the quota has no such unit, or the amount is not a non-negative integer.
         """
         spec = self._pool.spec
         used = list(self._used)
@@ -66,23 +67,25 @@ class Spend:
         self._used = tuple(used)
 
     def unsent(self) -> None:
-        """The call surely never left: give everything back, to be used at once."""
+        """Declare that the call was certainly never sent. All its permits are returned for immediate reuse."""
         self._sent = False
 
     def cool(self, seconds: float, *, everything: bool = False) -> None:
-        """The provider asked for a pause: all replicas obey it.
+        """Pause this quota on all replicas, as the provider requested.
 
         Args:
-            seconds: how long; at most `COOL_S_MAX` are obeyed.
-            everything: also for calls of other scopes.
+            seconds: the length of the pause, capped at `COOL_S_MAX`.
+            everything: also pause calls of other scopes.
         """
         if not 0 <= seconds < math.inf:
             raise ConfigError(f"cool({seconds!r}): a number of seconds from 0")
         self._complain(LimitNotice(float(seconds), refused=False), everything)
 
     def answered(self, status: int, headers: Mapping[str, str], *, everything: bool = False) -> None:
-        """An HTTP answer: what it says of limits (429, 503, 529, Retry-After, quota headers) is obeyed by all replicas.
-        A call that was refused (`UNBILLED`) spends nothing of a budget but its requests, unless `used` says otherwise.
+        """Report an HTTP response. All replicas obey its rate-limit signals (429, 503, 529, Retry-After, quota
+        headers).
+
+        A refused call (`UNBILLED`) spends only the requests of a budget, unless `used` says otherwise.
         """
         complaint = read_complaint(status, headers, self._wall())
         self._refused = status in UNBILLED and self._refused is not False
@@ -114,7 +117,7 @@ class QuotaServices(ThreadBridge):
 
 
 class Spending:
-    """The `async with` of `Context.quota`."""
+    """The async context manager returned by `Context.quota`."""
 
     def __init__(
         self,
@@ -206,7 +209,7 @@ class Spending:
 
 
 class SyncSpending:
-    """The `with` of `SyncContext.quota`: waits, and counts, over at the hands."""
+    """The context manager returned by `SyncContext.quota`. It waits and counts on the handler loop."""
 
     def __init__(self, spending: Spending, run: RunAsync) -> None:
         self._spending = spending

@@ -1,4 +1,4 @@
-"""Who is there to use rights, and what each says that it needs."""
+"""Which replicas can use permits, and the demand that each reports."""
 
 from __future__ import annotations
 
@@ -12,26 +12,31 @@ from actonce.mesh.membership import Membership
 from actonce.mesh.wire.messages import Want
 
 NEED_KEPT_S = 3.0
-"""What a peer said it needs counts for so long."""
+"""How long a peer's demand report stays valid."""
 NEED_AGAIN_S = 1.0
-"""A need that does not change is said again after this."""
+"""Interval at which an unchanged report is repeated."""
 
 
 class Need(NamedTuple):
-    """Of one replica, of one resource."""
+    """One replica's demand for one resource."""
 
     demand: int = 0
-    """Rights in use or soon needed."""
+    """Permits in use or soon needed."""
     lack: int = 0
-    """How many of them are waited for that it cannot find itself."""
+    """How many of them calls are waiting for that the replica cannot supply itself."""
     first: int = 0
     """How many the first call in line asks for."""
     turn: int = 0
-    """Since when that waits (`Waiter.turn`). All compare the same numbers: by what each sees of the others' waits, two
-    that began together would both be first, and neither would ever give way."""
+    """When that call began to wait (`Waiter.turn`).
+
+    All replicas compare the same numbers. With locally observed waits, two calls that began together would each be
+    first, and neither would ever yield.
+    """
     spent: int = 0
-    """Of a calendar budget: how many of its rights nobody can use before the next period. Only the others are shared,
-    or the last of a budget would lie with those for whom it is too little."""
+    """Permits of a calendar budget that are unusable until the next period.
+
+    Only the rest is shared, or the end of a budget would be stranded in portions too small to use.
+    """
 
 
 @dataclass(slots=True)
@@ -41,7 +46,7 @@ class _Word:
 
 
 class Demand:
-    """The needs of everybody in touch, by the word of each."""
+    """The latest demand reported by each connected replica."""
 
     def __init__(
         self,
@@ -56,25 +61,30 @@ class Demand:
             holder: our own name as one.
             say: tells every linked peer.
         """
-        self._settings, self._membership, self._holder, self._now, self._say = settings, membership, holder, now, say
+        self._settings = settings
+        self._membership = membership
+        self._holder = holder
+        self._now = now
+        self._say = say
         self._needs: dict[str, _Word] = {}
         self._said: Mapping[str, Need] = {}
         self._said_at = -math.inf
 
     def heard(self, name: str, word: Want) -> None:
-        """A peer says what it needs."""
+        """Record a peer's demand report."""
         self._needs[name] = _Word({key: Need(*counts) for key, counts in word.needs.items()}, self._now())
 
     def present(self) -> dict[str, str]:
-        """Holder -> name, of everybody who could use a right right now, us included."""
-        members, found = self._membership.view.members, {self._holder: self._membership.me.name}
+        """Holder -> name of every replica that could use a permit now, including this one."""
+        members = self._membership.view.members
+        found = {self._holder: self._membership.me.name}
         for name, peer in sorted(self._membership.peers.items()):
             if peer.linked and not peer.leaving and peer.metadata is not None and peer.member in members:
                 found[f"{name}/{peer.metadata.journal}"] = name
         return found
 
     def users(self, key: str) -> dict[str, str]:
-        """Those of them that know this resource: one that runs older declarations could do nothing with rights."""
+        """The present holders that know this resource. One with older declarations could not use its permits."""
         here = self.present().items()
         return {holder: name for holder, name in here if holder == self._holder or self._need(name, key) is not None}
 
@@ -87,7 +97,8 @@ class Demand:
         now = self._now()
         again_s = NEED_AGAIN_S if needs == self._said else self._settings.heartbeat_s
         if now - self._said_at >= again_s:
-            self._said, self._said_at = needs, now
+            self._said = needs
+            self._said_at = now
             self._say(Want(needs))
 
     def _need(self, name: str, key: str) -> Need | None:

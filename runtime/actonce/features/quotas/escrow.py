@@ -1,15 +1,15 @@
-"""The rights of one resource that one replica holds, seen from the engine.
+"""The engine's account of the permits that one replica holds for one resource.
 
-    held  =  sealed  +  open  +  late
+held  =  sealed  +  open  +  late
 
-*Sealed* rights surely are not in use: they can be given away, also right after a crash. *Open* ones are reserved: the
-pool hands them out without telling us, so that after a crash each of them counts as used at that moment. How many are
-open is on disk before the pool gets them, and lowered only by rights that the pool returned unused. *Late* ones came
-from a replica that left while they were still in use there; they are sealed once a whole window has passed since.
+*Sealed* permits are certainly unused and can be transferred, even right after a crash. *Open* permits are reserved for
+the pool, which hands them out without telling the engine, so after a crash each counts as used at that moment. The open
+count is on disk before the pool gets them, and falls only when the pool returns permits unused. *Late* permits came
+from a replica that left while they were in use; they become sealed after a full window.
 
-Why no window ever sees more than the limit: a right is one token with one owner. Its owner uses it again no earlier
-than a window after the response to its last use (after a crash: a window, and the longest flight of a request, after
-the restart); it gives it away only unused, or as late; and giving is on its disk before the receiver can hear of it.
+Why no window exceeds the limit: a permit is one token with one owner. The owner reuses it no earlier than one window
+after the response to its last use (after a crash: one window plus the longest request flight after the restart). It
+transfers it only unused or marked late, and the transfer is on its disk before the receiver can learn of it.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from actonce.model.quotas import Resource
 from actonce_crdt import NOBODY, Gift, QuotaState, Record, Share, stamp_wall_s
 
 CLOCKS_DIFFER_S = 120.0
-"""The wall clocks of two replicas, at most."""
+"""The largest assumed difference between two replicas' wall clocks."""
 
 
 @dataclass(slots=True)
 class Account:
-    """The record of one resource, changed by the engine only."""
+    """The permit account of one resource. Only the engine thread changes it."""
 
     resource: Resource
     holder: str
@@ -57,20 +57,23 @@ class Account:
     late: list[tuple[float, int]] = field(default_factory=list)
     """(when they are sealed, how many)."""
     lease_s: float = 0.0
-    """A majority may take these rights, so long after we heard of it; 0: never. It is in our `Share`, so that nobody is
-    taken for leased who is not; and on our journal it never grows, for others may know only of the shorter one."""
+    """Lease length: a majority may reclaim these permits this long after our last contact with it; 0 for never.
+
+    It is recorded in our `Share`, so that a holder without a lease is never treated as leased. It never grows on one
+    journal, because peers may know only the shorter value.
+    """
     away: int = 0
-    """Announced: so many will have been given away in all."""
+    """The announced upper bound on our total outgoing transfers."""
     asked: int = 0
     """The clock of an announcement that perhaps no majority has yet; 0 for none."""
     taken_known: int = 0
-    """Rights that a majority took from here."""
+    """Permits that a majority reclaimed from us."""
     given: int = 0
-    """Transfers made, rights given, and received, since the start."""
+    """Transfers made, permits given, and received, since the start."""
     transfers: int = 0
     _seq: int = 0
 
-    # Looking
+    # Queries
 
     @property
     def held(self) -> int:
@@ -93,7 +96,7 @@ class Account:
         return 0 if self.asked else max(0, self.away - self.state().given(self.holder))
 
     def again_at(self, now: float) -> float:
-        """When rights are free that may be in use now, by somebody who cannot be asked."""
+        """When permits are free that may be in use now, by somebody who cannot be asked."""
         return self.resource.free_at(now + self.flight_s, self.clock_error, self.period, self.ends_at)
 
     def clock(self, now: float) -> float:
@@ -107,7 +110,8 @@ class Account:
         share = self.state().shares.get(self.holder)
         self.period = period
         if share is not None:
-            self._seq, self.late_settled = share.seq, share.late
+            self._seq = share.seq
+            self.late_settled = share.late
             # Days, weeks and months have numbers far apart: one of another unit, declared before, tells us no period.
             last = share.period if period / 2 <= share.period <= period * 2 else period
             self.period = max(period, last)
@@ -123,7 +127,7 @@ class Account:
         self.scan(now)
 
     def scan(self, now: float) -> bool:
-        """Something came for this resource: rights that are still in use elsewhere are noted. Whether rights came."""
+        """Something came for this resource: permits that are still in use elsewhere are noted. Whether permits came."""
         late = self.state().late(self.holder)
         if late > self.late_known:
             count = late - max(self.late_known, self.late_settled)
@@ -133,7 +137,8 @@ class Account:
                 self._write_share()
             elif count > 0:
                 self.late.append((self.again_at(now), count))
-        received, known = self.state().received(self.holder), self.received_known
+        received = self.state().received(self.holder)
+        known = self.received_known
         self.received_known = received
         return received > known
 
@@ -149,21 +154,23 @@ class Account:
     # Time
 
     def pass_time(self, now: float, period: int) -> int:
-        """What the clock brings. Returns how many rights may be handed to the pool again."""
+        """What the clock brings. Returns how many permits may be handed to the pool again."""
         if self.resource.calendar and period > self.period:
             self.period = period
-        clock, ready = self.clock(now), 0
+        clock = self.clock(now)
+        ready = 0
         if self.cold and self.cold_until <= clock:
-            ready, self.cold = self.cold, 0
+            ready = self.cold
+            self.cold = 0
             self.pooled += ready
         while self.late and self.late[0][0] <= clock:
             self.late_settled += self.late.pop(0)[1]
         return ready
 
-    # Moving
+    # Transfers
 
     def reserve(self, need: int) -> int:
-        """Open so many sealed rights, and a block at least. Once that is on disk the caller hands them to the pool."""
+        """Open so many sealed permits, and a block at least. Once that is on disk the caller hands them to the pool."""
         count = min(self.sealed, max(need, min(self.resource.block, self.sealed)))
         if count > 0:
             self.open += count
@@ -177,18 +184,18 @@ class Account:
         self.pooled += count
 
     def returned(self, count: int) -> None:
-        """The pool gave unused rights back."""
+        """The pool gave unused permits back."""
         self.pooled -= count
         self.open -= count
         self._write_share()
 
     def give(self, to: str, count: int) -> None:
-        """Sealed rights go to another holder, who may use them at once."""
+        """Sealed permits go to another holder, who may use them at once."""
         assert 0 < count <= self.sealed
         self._gift(to, count, late=0)
 
     def give_late(self, to: str, count: int) -> None:
-        """Rights that may be in use here go to another holder, who waits a window. Nothing here may use them again.
+        """Permits that may be in use here go to another holder, who waits a window. Nothing here may use them again.
 
         Late ones that are passed on are late there, and here no more: else they would count in both places, for ever.
         """
@@ -203,34 +210,37 @@ class Account:
         self.pooled = self.opening = self.cold = 0
 
     def found(self) -> None:
-        """Make the rights of this resource exist, or as many more as a raised limit allows. The founder alone does."""
+        """Create this resource's permits, or the extra ones that a raised limit allows. Only the founder does this."""
         state = self.state()
         missing = self.resource.limit - (state.founded - state.destroyed)
         if missing > 0:
             self._gift(self.holder, missing, late=0)
 
     def excess(self) -> int:
-        """Rights beyond a limit that was lowered."""
+        """Permits beyond a limit that was lowered."""
         state = self.state()
         return max(0, state.founded - state.destroyed - self.resource.limit)
 
     def destroy(self, count: int) -> None:
-        """Sealed rights cease to exist."""
+        """Sealed permits cease to exist."""
         self._gift(NOBODY, count, late=0)
 
     def announce(self, count: int) -> None:
-        """So many more rights may be given away, once a majority knows (`Leases.is_kept`)."""
+        """So many more permits may be given away, once a majority knows (`Leases.is_kept`)."""
         self.away = self.state().given(self.holder) + count
         self.asked = self._write_share()
 
     def forfeit(self, now: float) -> bool:
-        """Whether a majority took our rights since we looked: then what is left counts as used at this moment, and
-        the pool must forget all that it has."""
+        """Whether a majority has reclaimed our permits since the last check.
+
+        If so, the remainder counts as used now, and the pool must drop everything it holds.
+        """
         taken = self.state().taken(self.holder)
         if taken == self.taken_known:
             return False
         self.taken_known = taken
-        self.late_settled, self.late = self.late_known, []
+        self.late_settled = self.late_known
+        self.late = []
         self.pooled = self.opening = 0
         self.open = self.cold = max(0, self.held)
         self.cold_until = self.again_at(now)
@@ -256,9 +266,10 @@ class Account:
 
 
 def gone(state: QuotaState, present: Iterable[str]) -> dict[str, int]:
-    """Holder -> rights that it holds and nobody else can use, for those not `present`.
+    """Holder -> stranded permits, for holders that are not `present`.
 
-    They come back when the holder does, on its journal; or, where their quota has `reclaim`, by a majority (`leases`).
+    They become usable when the holder returns with its journal or, if the quota sets `reclaim`, when a majority
+    reclaims them (`leases`).
     """
     here = set(present)
     return {holder: count for holder, count in state.balances.items() if count > 0 and holder not in here}

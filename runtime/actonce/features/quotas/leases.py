@@ -1,26 +1,27 @@
-"""Rights of a quota with `reclaim` are used under a lease, and a majority takes them once it has ended.
+"""Leases on the permits of a quota with `reclaim`. A majority reclaims the permits once the lease has expired.
 
-A *session* of a holder's rights ends when they are taken; sessions are counted by the settled tasks of kind `RECLAIM`.
+A holder's *session* ends when its permits are reclaimed. Sessions are numbered by the completed tasks of kind
+`RECLAIM`.
 
-*Holder*: it uses rights until `reclaim` after the sending of the latest heartbeats that a majority of the roster
-(active voters, not bound to a later version) answered while it knew of no lapse of this session. What it gives away
-it announces first (`Share.away`), and gives only once that is on the disks of a majority that had not lapsed before.
+*Holder.* It uses permits until `reclaim` after sending the latest heartbeats that a majority of the roster (active
+voters not bound to a later version) answered while it knew of no lapse of this session. It announces transfers first
+(`Share.away`), and makes them only once the announcement is on the disks of a majority that had not yet lapsed.
 
-*Voter*: if it has not heard of a holder for that long (and `clock_rate_error_max`; counted from its own start and its
-adoption of the roster, too) it writes a `Lapse`, for good. Until that is on its disk it answers no heartbeat of the
-holder; from then on its answers count only for a holder that has read it (`Electorate.contact`).
+*Voter.* After a lease without hearing from a holder (plus `clock_rate_error_max`, and counted also from its own start
+and its adoption of the roster) it writes a permanent `Lapse`. Until that is durable it answers none of the holder's
+heartbeats. Afterwards its answers count only for a holder that has read the lapse (`Electorate.contact`).
 
-*Taker*: once a majority has lapsed under one version, and it has read all that they had, it takes
+*Reclaimer.* Once a majority has lapsed under one version and it has read everything they had, it takes
 
-    received  -  announced to be given away  -  taken before
+received  -  announced transfers  -  reclaimed before
 
-as far as it knows: never more than the holder has, for a majority knew of every announcement under which something was
-given. Why the holder uses none of it any more: any majority that answered it has a voter in common with those that
-lapsed. That one answered before it lapsed, a lease earlier; or after, and then the holder had read the lapse. Rights
-that were taken count as used at that moment, `flight` included. A holder that comes back finds the lapse, and uses
-nothing before the task of that session is settled here, with all gifts that it made.
+as far as it knows. That never exceeds what the holder has, because a majority knew of every announcement under which a
+transfer was made. The holder no longer uses these permits: any majority that answered it shares a voter with the
+majority that lapsed. That voter answered either a lease before lapsing, or afterwards, in which case the holder had
+read the lapse. Reclaimed permits count as used at that moment, `flight` included. A returning holder finds the lapse
+and uses nothing until it has that session's completed task and all its transfers.
 
-Not promised: anything for a call that leaves its replica later than `flight` after it got its turn.
+Not promised: anything for a call that leaves its replica more than `flight` after acquiring its permits.
 """
 
 from __future__ import annotations
@@ -47,14 +48,14 @@ Row = tuple[str, str, str, int, int]
 
 @dataclass(slots=True)
 class Keeping:
-    """Whether an entry of ours is on the disks of a majority, of voters that were not bound to a later roster then."""
+    """Tracks whether a local entry is durable on a majority of voters that were not then bound to a later roster."""
 
     clock: int
     since: dict[Voter, float] = field(default_factory=dict)
 
 
 class Leases:
-    """Leases of one replica: as a holder, as a voter, and as the one that takes."""
+    """One replica's part in permit leases: as holder, voter and reclaimer."""
 
     def __init__(
         self,
@@ -71,8 +72,12 @@ class Leases:
         Args:
             submit: asks for a task of this id.
         """
-        self._world, self._ledger, self._membership = world, ledger, membership
-        self._electorate, self._holder, self._submit = electorate, holder, submit
+        self._world = world
+        self._ledger = ledger
+        self._membership = membership
+        self._electorate = electorate
+        self._holder = holder
+        self._submit = submit
         self._quotas = {name: spec for name, spec in sorted(quotas.items()) if spec.reclaim_s is not None}
         self._started = world.now()
         self._heard: dict[str, float] = {}
@@ -83,7 +88,7 @@ class Leases:
     # The holder
 
     def until(self, quota: str, lease_s: float) -> float:
-        """Until when, on our clock, our rights may be used. What this said before stays true, whatever it says now."""
+        """Until when, on our clock, our permits may be used. Earlier answers remain valid even if this one is lower."""
         version = self._electorate.version
         if version is None or self._is_lapsed(quota):
             return -math.inf
@@ -92,8 +97,10 @@ class Leases:
         return contacts[version.majority - 1] + lease_s if len(contacts) >= version.majority else -math.inf
 
     def is_kept(self, quota: str, keeping: Keeping) -> bool:
-        """Whether whoever may take our rights will find this entry."""
-        version, now, electorate = self._electorate.version, self._world.now(), self._electorate
+        """Whether whoever may take our permits will find this entry."""
+        version = self._electorate.version
+        now = self._world.now()
+        electorate = self._electorate
         if version is None or self._is_lapsed(quota):
             return False  # whoever kept it after its lapse tells no taker of it
         count = 0
@@ -106,7 +113,7 @@ class Leases:
         return count >= version.majority
 
     def session(self, quota: str, holder: str) -> int:
-        """Number of the present session of these rights, as far as known here."""
+        """Number of the present session of these permits, as far as known here."""
         number = known = self._sessions.get((quota, holder), 1)
         while self._is_settled(quota, holder, number):
             number += 1
@@ -118,12 +125,12 @@ class Leases:
         return number
 
     def _is_lapsed(self, quota: str) -> bool:
-        """Whether the present session of our own rights has ended, or may."""
+        """Whether the present session of our own permits has ended, or may."""
         session = self.session(quota, self._holder)
         return any(lapse.session >= session for lapse in self._lapses(quota, self._holder))
 
     def _is_settled(self, quota: str, holder: str, session: int) -> bool:
-        """Whether it is decided what was taken at the end of this session, and all of that is known here."""
+        """Whether the reclaim that ended this session is decided and all its transfers are known here."""
         state = self._ledger.state.tasks.get(task_of(quota, holder, session))
         if state is None or state.done is None or not state.done.ok:
             return False
@@ -144,12 +151,12 @@ class Leases:
 
     @property
     def are_held(self) -> bool:
-        """Whether anybody ever had rights under a lease: it still has, also where no version declares that any more."""
+        """Whether any holder ever had leased permits. It still does, even if no version declares `reclaim` any more."""
         states = self._ledger.state.quotas.values()
         return any(share.lease_ms for state in states for share in state.shares.values())
 
     def tick(self) -> None:
-        """Note who was heard; give up whom nobody heard for a lease."""
+        """Record heartbeats, and write a lapse for each holder that has been silent for a lease."""
         if not self._quotas:
             return
         for name, peer in sorted(self._membership.peers.items()):
@@ -169,8 +176,9 @@ class Leases:
         return any(holder.partition("/")[0] == member.name for holder in self._muted)
 
     def ends(self, spec: QuotaSpec, holder: str) -> float:
-        """When, on our clock, a lease of these rights has certainly ended: never, if the holder knows of none."""
-        settings, reclaim_s = self._membership.settings, spec.reclaim_s or 0.0
+        """When, on our clock, a lease of these permits has certainly ended: never, if the holder knows of none."""
+        settings = self._membership.settings
+        reclaim_s = spec.reclaim_s or 0.0
         for resource in spec.resources:
             state = self._rights(resource.key)
             share = state.shares.get(holder)
@@ -181,7 +189,8 @@ class Leases:
         return since + reclaim_s * (1 + settings.clock_rate_error_max) + settings.tick_s
 
     def _look(self, quota: str, spec: QuotaSpec, holder: str) -> None:
-        version, (name, journal) = self._electorate.version, self._electorate.me
+        version = self._electorate.version
+        (name, journal) = self._electorate.me
         if version is None or self._world.now() < self.ends(spec, holder) or not any(self._takings(spec, holder)):
             return
         session = self.session(quota, holder)
@@ -197,7 +206,7 @@ class Leases:
         found = {holder for state in states for holder, count in state.balances.items() if count > 0}
         return sorted(found - {self._holder})
 
-    # The taker
+    # The reclaimer
 
     def decide(self, task: str) -> list[Row] | None:
         """What is taken at the end of this session; None while that cannot be said. Taking nothing is always safe."""
@@ -207,7 +216,8 @@ class Leases:
         quota, holder, session = found
         if holder == self._holder:
             return []  # we came back ourselves
-        version, now = self._electorate.version, self._world.now()
+        version = self._electorate.version
+        now = self._world.now()
         if version is None:
             return None
         agreed = 0
@@ -227,14 +237,17 @@ class Leases:
         for row in _checked(rows) or ():
             resource, giver, to, total, late = row
             if not self._has(row):
-                me, stamp = self._membership.me.name, self._ledger.stamp()
+                me = self._membership.me.name
+                stamp = self._ledger.stamp()
                 self._ledger.write(Gift(resource, stamp, me, giver, to, total, late))
         self._ledger.when_durable(reply)
 
     def _takings(self, spec: QuotaSpec, holder: str) -> Iterator[Row]:
         for resource in spec.resources:
-            state, giver = self._rights(resource.key), holder + TAKEN
-            before, count = state.gifts.get((giver, self._holder)), takeable(state, holder)
+            state = self._rights(resource.key)
+            giver = holder + TAKEN
+            before = state.gifts.get((giver, self._holder))
+            count = takeable(state, holder)
             if count > 0:
                 total, late = (before.total, before.late) if before is not None else (0, 0)
                 yield resource.key, giver, self._holder, total + count, late + count
@@ -248,7 +261,7 @@ class Leases:
         peer = self._electorate.peer((name, journal))
         return peer is not None and peer.linked and now - peer.beat_at < self._membership.settings.contact_window_s
 
-    # Looking
+    # Queries
 
     def _rights(self, key: str) -> QuotaState:
         return self._ledger.state.quotas.get(key) or QuotaState()
@@ -258,14 +271,14 @@ class Leases:
 
 
 def takeable(state: QuotaState, holder: str) -> int:
-    """Rights that may be taken from it: none that it announced to give away, for it may have done so."""
+    """Permits that may be reclaimed from a holder. Announced transfers are excluded, since it may have made them."""
     share = state.shares.get(holder)
     away = max(share.away if share is not None else 0, state.given(holder))
     return state.received(holder) - away - state.taken(holder)
 
 
 def task_of(quota: str, holder: str, session: int) -> str:
-    """Id of the task that settles this session."""
+    """Id of the task that ends this session."""
     return f"{RECLAIM}/{quota}/{holder}/{session}"
 
 

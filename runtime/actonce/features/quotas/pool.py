@@ -1,11 +1,11 @@
-"""Rights at the hands: what handlers take from without asking the engine.
+"""The handler-side permit pool, from which handlers acquire without calling the engine.
 
-The engine reserves a block of rights durably and hands it over; from then on taking and returning one is a matter of
-this object alone, on the hands' side, where handlers run: no thread is changed, nothing is written. Everything here is
-called over there. The engine reads single numbers of it (atomic in CPython, and only its policy depends on them).
+The engine durably reserves a block of permits and hands it over. Acquiring and releasing then involve only this object,
+on the handler loop: no thread switch and no write. Everything here runs on that loop. The engine reads single numbers
+from it (atomic in CPython, and only its policy depends on them).
 
-Each right is at any time in one place: free here, in the hands of a handler, busy until its window has passed, or
-back at the engine.
+Each permit is in exactly one place: free here, held by a handler, busy until its window has passed, or back with the
+engine.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ import anyio
 from actonce.model.quotas import QuotaSpec, Resource
 
 GRAINS = 1000
-"""Of a window: a right comes back up to one grain later than it could."""
+"""Time steps per window. A permit is renewed up to one step late."""
 
 COOL_KEPT_S = 60.0
 """What is known of a cool-down goes so long after its end."""
 
 RECOVERY_PER_WINDOW = 0.1
-"""Adaptive: which part of the limit comes back in each window without a complaint."""
+"""For adaptive quotas: the fraction of the limit restored in each window without a refusal."""
 FACTOR_MIN = 0.05
 
 
 @dataclass(slots=True, eq=False)
 class PermitPool:
-    """The rights of one resource that are here."""
+    """The local permits of one resource."""
 
     resource: Resource
     clock_error: float
@@ -41,7 +41,7 @@ class PermitPool:
     """Below zero after an under-estimate, until as many have come back."""
     in_use: int = 0
     busy: dict[int, int] = field(default_factory=dict)
-    """When rights are free again, in grains of the clock that counts suspend, or as a period -> how many."""
+    """When permits are free again, in grains of the clock that counts suspend, or as a period -> how many."""
     busy_total: int = 0
     next_at: float = math.inf
     """The earliest of `busy`."""
@@ -50,16 +50,16 @@ class PermitPool:
     ends_at: float = math.inf
     """On our clock: when this period ends, which it does before the next one is on disk: meanwhile nothing is taken."""
     owed: int = 0
-    """The engine wants so many back."""
+    """How many the engine has asked to have back."""
     queued: int = 0
     held: int = 0
-    """Rights of this replica, as its engine said last: also those that it has not opened."""
+    """Permits of this replica, as its engine said last: also those that it has not opened."""
     taken: int = 0
     """Ever."""
     overshoot: int = 0
     """Used beyond an estimate, ever."""
     lost: int = 0
-    """Of `in_use`, how many belong to somebody else by now."""
+    """How many of `in_use` have been reclaimed by others."""
 
     @property
     def total(self) -> int:
@@ -69,7 +69,7 @@ class PermitPool:
         return float(self.period) if self.resource.calendar else now
 
     def again_at(self, now: float, flight_s: float) -> float:
-        """When a right is free whose use ended now, or ends within `flight_s`."""
+        """When a permit is free whose use ended now, or ends within `flight_s`."""
         return self.resource.free_at(now + flight_s, self.clock_error, self.period, self.ends_at)
 
     @property
@@ -79,7 +79,8 @@ class PermitPool:
 
     def renew(self, now: float) -> None:
         """Take back what is free again."""
-        clock, grain = self.clock(now), self.grain
+        clock = self.clock(now)
+        grain = self.grain
         while self._heap and self._heap[0] * grain <= clock:
             count = self.busy.pop(heapq.heappop(self._heap))
             self.busy_total -= count
@@ -87,17 +88,22 @@ class PermitPool:
         self.next_at = self._heap[0] * grain if self._heap else math.inf
 
     def forfeit(self) -> None:
-        """Nothing here is ours any more. What handlers still use vanishes as they end."""
-        self.lost, self.free, self.owed = self.in_use, 0, 0
+        """Drop all permits. Those that handlers still use vanish as their calls end."""
+        self.lost = self.in_use
+        self.free = 0
+        self.owed = 0
         self.busy.clear()
         self._heap.clear()
-        self.busy_total, self.next_at = 0, math.inf
+        self.busy_total = 0
+        self.next_at = math.inf
 
     def spend(self, reserved: int, used: int, again_at: float) -> None:
         """A use is over."""
         self.in_use -= reserved
         lost = min(self.lost, reserved)
-        self.lost, reserved, used = self.lost - lost, reserved - lost, max(0, used - lost)
+        self.lost = self.lost - lost
+        reserved = reserved - lost
+        used = max(0, used - lost)
         self.free += reserved - used
         self.overshoot += max(0, used - reserved)
         if used:
@@ -111,7 +117,7 @@ class PermitPool:
 
 @dataclass(slots=True, eq=False)
 class Waiter:
-    """A handler that waits for its turn."""
+    """A handler queued for permits."""
 
     amounts: tuple[int, ...]
     scope: str
@@ -126,7 +132,7 @@ class Waiter:
 
 
 class Pool:
-    """One quota, as the handlers of one replica see it."""
+    """One quota, as seen by the handlers of one replica."""
 
     def __init__(
         self, spec: QuotaSpec, clock_error: float, now: Callable[[], float], tell: Callable[[Callable[[], None]], None]
@@ -135,20 +141,23 @@ class Pool:
         Args:
             tell: runs a call on the engine soon.
         """
-        self.spec, self._now, self._tell = spec, now, tell
+        self.spec = spec
+        self._now = now
+        self._tell = tell
         self.basins = tuple(PermitPool(resource, clock_error) for resource in spec.resources)
         self.on_hungry: Callable[[], None] = lambda: None
         """Called on the engine when somebody begins to wait."""
         self.on_returned: Callable[[int, int], None] = lambda index, count: None
-        """Called on the engine with rights that it asked back."""
+        """Called on the engine with permits that it asked back."""
         self.closed = False
         self.until = math.inf
-        """On our clock: until when rights may be used here (`Leases.until`)."""
+        """On our clock: until when permits may be used here (`Leases.until`)."""
         self.ahead_s = 0.0
         """What the clock that all replicas share shows, less what ours does, as the engine said last."""
         self.cool: dict[str, float] = {}
         """Scope -> until when nothing may be taken; "" is every scope."""
-        self._factor, self._factor_at = 1.0, 0.0
+        self._factor = 1.0
+        self._factor_at = 0.0
         self._queue: list[tuple[float, int, Waiter]] = []
         self._arrivals = 0
 
@@ -164,7 +173,7 @@ class Pool:
         return True
 
     def enqueue(self, amounts: tuple[int, ...], scope: str, priority: int) -> Waiter:
-        """Wait in line. A priority is worth one window of waiting: so nobody is overtaken for ever."""
+        """Queue for permits. One priority level equals one window of waiting, so no waiter starves."""
         since = self._now() - priority * self.spec.window_s
         waiter = Waiter(amounts, scope, max(0, int((since + self.ahead_s) * 1000)))
         self._arrivals += 1
@@ -176,7 +185,7 @@ class Pool:
         return waiter
 
     def withdraw(self, waiter: Waiter) -> None:
-        """It waits no longer. What it was granted meanwhile, unused, comes back."""
+        """Remove a waiter from the queue, and return any permits it was granted meanwhile."""
         if waiter.granted:
             self.give_back(waiter.amounts)
             return
@@ -186,7 +195,7 @@ class Pool:
         self.serve()
 
     def give_back(self, amounts: tuple[int, ...]) -> None:
-        """Surely not used."""
+        """Return permits that were certainly not used."""
         for permits, amount in zip(self.basins, amounts, strict=True):
             permits.spend(amount, 0, 0.0)
         self.serve()
@@ -199,10 +208,11 @@ class Pool:
         self.serve()
 
     def serve(self) -> None:
-        """Let through, from the head of the line, whoever can have everything that it waits for."""
+        """Grant permits from the head of the queue to each waiter whose whole request fits."""
         now = self._now()
         self._renew(now)
-        left, blocked = [], False
+        left = []
+        blocked = False
         for row in self._queue:
             waiter = row[2]
             if not blocked and self._fits(waiter.amounts, waiter.scope, now):
@@ -212,7 +222,7 @@ class Pool:
                 self._hand_out(waiter.amounts)
                 waiter.wake()
             else:
-                # Behind a cool-down of one scope others may pass; behind a lack of rights nobody may.
+                # Behind a cool-down of one scope others may pass; behind a lack of permits nobody may.
                 blocked = blocked or self._cool_until(waiter.scope) <= now
                 left.append(row)
         self._queue = left
@@ -221,7 +231,7 @@ class Pool:
 
     @property
     def first(self) -> Waiter | None:
-        """The first in line that waits for rights. Any thread."""
+        """The first in line that waits for permits. Any thread."""
         now = self._now()
         return next((waiter for _, _, waiter in self._queue if self._cool_until(waiter.scope) <= now), None)
 
@@ -239,7 +249,7 @@ class Pool:
         return min(times, default=math.inf)
 
     def reason(self, amounts: tuple[int, ...], scope: str) -> str:
-        """Why these cannot be had right now, for people. Any thread."""
+        """The wait reason for this request. Safe on any thread."""
         now = self._now()
         if now >= self.until:
             return "this replica was out of touch with a majority of the roster, which may take its rights"
@@ -249,7 +259,8 @@ class Pool:
             if amount and now >= permits.ends_at:
                 return f"the budget's next {permits.resource.calendar} was about to begin"
             if permits.total < amount:
-                unit, limit = permits.resource.unit, permits.resource.limit
+                unit = permits.resource.unit
+                limit = permits.resource.limit
                 return f"this replica had {permits.total} of the {limit} {unit} ready, and asks for more"
             if permits.free < amount:
                 used = permits.in_use + permits.busy_total
@@ -260,10 +271,10 @@ class Pool:
             return f"{len(self._queue)} others waited before it"
         return "the limit is lowered since the provider complained"
 
-    # For the engine, called over here
+    # Engine requests, run on the handler loop
 
     def add(self, index: int, count: int) -> None:
-        """Rights of resource `index` that are reserved durably, and free."""
+        """Permits of resource `index` that are reserved durably, and free."""
         self.basins[index].free += count
         self.serve()
 
@@ -283,11 +294,12 @@ class Pool:
 
     def advance(self, index: int, period: int, ends_at: float) -> None:
         """A new calendar period has begun."""
-        self.basins[index].period, self.basins[index].ends_at = period, ends_at
+        self.basins[index].period = period
+        self.basins[index].ends_at = ends_at
         self.serve()
 
     def forfeit(self, index: int) -> None:
-        """The rights that were here belong to somebody else."""
+        """The permits that were here belong to somebody else."""
         self.basins[index].forfeit()
 
     def pause(self, scope: str, until: float) -> None:
@@ -299,9 +311,12 @@ class Pool:
         self._poke()
 
     def slow(self, factor: float, at: float) -> None:
-        """The provider complained `at`: from then on only this part of the limit, and slowly more."""
+        """Use only this fraction of the limit from time `at`, when the provider refused a call, and recover
+        gradually.
+        """
         if at >= self._factor_at:
-            self._factor, self._factor_at = max(FACTOR_MIN, factor), at
+            self._factor = max(FACTOR_MIN, factor)
+            self._factor_at = at
             self._poke()
 
     def factor(self, now: float) -> float:
@@ -315,12 +330,14 @@ class Pool:
         return len(self._queue)
 
     def close(self) -> None:
-        """Nothing may be taken any more: its rights are given away, or its replica has ended. Who waits, waits on until
-        that ends it: whoever has its task next waits anew. Any thread, and at once: handlers may keep the hands busy.
+        """Stop granting permits, because they are being transferred or the replica has ended.
+
+        Waiters keep waiting until the shutdown ends them; the task's next owner queues again. Safe on any thread and
+        effective at once, because handlers may keep the handler loop busy.
         """
         self.closed = True
 
-    # Inside
+    # Internals
 
     def _poke(self) -> None:
         if self._queue:

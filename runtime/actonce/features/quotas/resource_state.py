@@ -1,4 +1,4 @@
-"""One limited resource on one replica: its account on the engine, its basin at the hands, and how it is used."""
+"""One resource on one replica: its engine-side account, its handler-side permit pool, and its usage statistics."""
 
 from __future__ import annotations
 
@@ -13,24 +13,29 @@ from actonce.features.quotas.pool import PermitPool, Pool
 from actonce.model.quotas import ALARMS
 
 RATE_OVER_S = 1.0
-"""Arrivals are averaged over this ..."""
+"""The period over which the arrival rate is averaged."""
 AHEAD_S = 0.2
-"""... and rights for so much of them are kept ready ..."""
+"""Permits are kept ready for the arrivals expected in this time."""
 QUIET_GAPS = 3.0
-"""... until nothing has come for so many times the usual gap, and for `AHEAD_S`: then others have a better use for them
-than the average, which takes a second to forget."""
+"""Prefetching stops after this many average gaps (and at least `AHEAD_S`) without an arrival.
+
+Peers can then make better use of the permits, and the average would take a second to decay.
+"""
 BUDGET_IDLE_S = 5.0
-"""Rights of a budget that are open for so long without need are sealed, for a crash would count them as spent."""
+"""Permits of a budget that are open for so long without need are sealed, for a crash would count them as spent."""
 WALL_JUMP_S = 60.0
-"""A wall clock that moves by more, against the one that counts suspend, is not believed at once ..."""
+"""A wall clock that jumps by more than this, against the suspend-aware clock, is not trusted at once."""
 WALL_AHEAD_S = 3600.0
-"""... but once it has stayed ahead for so long: it was behind when we started, as after a flat battery, or our machine
-was paused. One that was set back is not believed before the next start."""
+"""A forward jump is trusted after it has lasted this long.
+
+The clock was then behind at startup (as after a flat battery), or the machine was paused. A backward jump is not
+trusted until the next start.
+"""
 
 
 @dataclass(slots=True, eq=False)
 class ResourceState:
-    """Times are on the replica's clock."""
+    """The state of one resource on this replica. Times are on the replica's clock."""
 
     account: Account
     pool: Pool
@@ -40,14 +45,14 @@ class ResourceState:
     witness: bool = False
     """No handler runs here."""
     excess: int = 0
-    """Rights that exist beyond a lowered limit, if we are the one who takes them back."""
+    """Permits that exist beyond a lowered limit, if we are the one who takes them back."""
     give_at: float = -math.inf
     idle_give_at: float = -math.inf
     idle_since: float = 0.0
     keeping: Keeping | None = None
     """Whether a majority has what the account announced."""
     forfeits: int = 0
-    """The pool is forgetting rights that were taken from us: what it returned before is not ours."""
+    """The pool is forgetting permits that were taken from us: what it returned before is not ours."""
     alarmed: tuple[int, int] = (0, 0)
     """(period, percent) of the last alarm."""
     _ends: tuple[int, float] = (-1, math.inf)
@@ -63,32 +68,35 @@ class ResourceState:
 
     @property
     def ahead(self) -> int:
-        """Rights that arrivals of the next moment will take."""
-        expected, resource = 0.0 if self._quiet else self._rate * AHEAD_S, self.account.resource
+        """Permits that arrivals of the next moment will take."""
+        expected = 0.0 if self._quiet else self._rate * AHEAD_S
+        resource = self.account.resource
         ahead = math.ceil(expected) if expected >= 0.05 else 0
         return min(ahead, resource.block) if resource.calendar else ahead
 
     @property
     def used(self) -> int:
-        """Rights that come back with time alone: used here, or perhaps, before our start or by who gave them to us."""
+        """Permits that come back with time alone: used here, or perhaps, before our start or by who gave them to us."""
         account = self.account
         return self.permits.busy_total + account.cold + account.late_known - account.late_settled
 
     @property
     def lack(self) -> int:
-        """Rights that are waited for here and that nothing here will set free in a moment."""
-        permits, account = self.permits, self.account
+        """Permits that are waited for here and that nothing here will set free in a moment."""
+        permits = self.permits
+        account = self.account
         return max(0, permits.queued - permits.free - account.opening - max(0, account.sealed))
 
     @property
     def takes_part(self) -> bool:
-        """Whether rights are of any use here."""
+        """Whether permits are of any use here."""
         return not self.witness or self.excess > 0
 
     @property
     def needs(self) -> Need:
-        """All that others have to know."""
-        permits, first = self.permits, self.pool.first
+        """The demand to report to peers."""
+        permits = self.permits
+        first = self.pool.first
         demand = permits.in_use + permits.queued + self.ahead + self.excess
         amount = first.amounts[self.index] if first is not None else 0
         turn = first.turn if first is not None and amount else 0
@@ -98,12 +106,13 @@ class ResourceState:
 
     @property
     def need(self) -> int:
-        """Rights that should be opened now."""
+        """Permits that should be opened now."""
         return self.permits.queued + self.ahead - self.permits.free - self.account.opening
 
     def follow(self, now: float, wall: float) -> None:
         """When the calendar period ends; a wall clock may be corrected a little at any time."""
-        account, resource = self.account, self.account.resource
+        account = self.account
+        resource = self.account.resource
         if resource.calendar:
             period = resource.period(wall)
             if period != self._ends[0]:
@@ -113,18 +122,20 @@ class ResourceState:
                 self.permits.ends_at = account.ends_at
 
     def rate(self, now: float) -> None:
-        """Follow how fast rights are taken."""
-        taken, passed = self.permits.taken, now - self._rated_at
+        """Follow how fast permits are taken."""
+        taken = self.permits.taken
+        passed = now - self._rated_at
         if taken != self._taken or self.permits.queued:
             self.idle_since = now
         if passed > 0:
             weight = 1 - math.exp(-passed / RATE_OVER_S)
             self._rate += ((taken - self._taken) / passed - self._rate) * weight
-            self._taken, self._rated_at = taken, now
+            self._taken = taken
+            self._rated_at = now
         self._quiet = (now - self.idle_since) * max(0.0, self._rate) > QUIET_GAPS and now - self.idle_since > AHEAD_S
 
     def is_idle(self, now: float) -> bool:
-        """Whether rights are open that nobody took for a whole window; of a budget, for a moment."""
+        """Whether permits are open that nobody took for a whole window; of a budget, for a moment."""
         resource = self.account.resource
         over_s = BUDGET_IDLE_S if resource.calendar else max(resource.window_s, RATE_OVER_S)
         return self.permits.free > 0 and not self.permits.queued and now - self.idle_since > over_s
@@ -137,11 +148,13 @@ class ResourceState:
 
     @property
     def spent(self) -> int:
-        """Rights of all replicas that are used, or reserved, in the present calendar period, as far as known here."""
-        account, permits, state = self.account, self.permits, self.account.state()
+        """Permits of all replicas that are used, or reserved, in the present calendar period, as far as known here."""
+        account = self.account
+        permits = self.permits
+        state = self.account.state()
         shares = state.shares.values()
         others = sum(one.open for one in shares if one.holder != account.holder and one.period == account.period)
-        # Of rights that came from somebody who may have used them, nobody knows more.
+        # Of permits that came from somebody who may have used them, nobody knows more.
         late = sum(gift.late for gift in state.gifts.values()) - sum(one.late for one in shares)
         return others + max(0, late) + account.cold + permits.in_use + permits.busy_total
 
@@ -155,25 +168,29 @@ class ResourceState:
         return max((alarm for alarm in ALARMS if percent >= alarm), default=0)
 
     def alarm(self) -> str | None:
-        """A sentence, once for each percentage of `ALARMS` that a calendar budget reaches."""
-        reached, period = self.reached, self.account.period
+        """A warning, returned once for each percentage in `ALARMS` that a calendar budget reaches."""
+        reached = self.reached
+        period = self.account.period
         if not reached or (period, reached) <= self.alarmed:
             return None
         self.alarmed = (period, reached)
         return self.alarm_text(reached)
 
     def alarm_text(self, reached: int) -> str:
-        """For people."""
+        """The text of that warning."""
         resource = self.account.resource
         return f"{resource.key}: {reached} % of the budget of this {resource.calendar} is used"
 
 
 class CalmWall:
-    """The wall clock, as far as it can be believed: a jump while we run renews nothing, unless it lasts."""
+    """A wall clock that ignores jumps unless they persist, so that a jump renews no budget."""
 
     def __init__(self, wall: Callable[[], float], now: Callable[[], float], note: Callable[[str], None]) -> None:
-        self._wall, self._now, self._note = wall, now, note
-        self._last, self._at = wall(), now()
+        self._wall = wall
+        self._now = now
+        self._note = note
+        self._last = wall()
+        self._at = now()
         self._since = self._at
         """When it jumped last."""
         self.jumped_s = 0.0
@@ -181,7 +198,8 @@ class CalmWall:
 
     def read(self) -> float:
         """Unix seconds: what the wall clock shows, unless it jumped; then what it showed, and the time since."""
-        now, told = self._now(), self._wall()
+        now = self._now()
+        told = self._wall()
         expected = self._last + now - self._at
         off_s = told - expected
         if abs(off_s - self.jumped_s) > WALL_JUMP_S:
@@ -191,6 +209,8 @@ class CalmWall:
         else:
             if not self.jumped_s:
                 self._note(f"the wall clock jumped by {off_s:.0f} s: calendar budgets go on by the old one")
-            self.jumped_s, told = off_s, expected
-        self._last, self._at = told, now
+            self.jumped_s = off_s
+            told = expected
+        self._last = told
+        self._at = now
         return told

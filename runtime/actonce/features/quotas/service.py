@@ -1,8 +1,8 @@
-"""All limited resources of one replica, on the engine: reserves blocks, moves rights, shares cool-downs.
+"""The engine side of quotas: reserves blocks of permits, transfers them, and shares cool-downs.
 
-Handlers never come here: they take from a `Pool`. Here rights are opened before they are needed, given to who needs
-them more, and asked for. Transfers are made at most once in `ResourceState.interval_s` for a resource, however many
-tasks run.
+Handlers never call this module; they acquire from a `Pool`. Here permits are opened ahead of need, requested from
+peers, and transferred to peers with more demand. Each resource makes at most one transfer per
+`ResourceState.interval_s`, however many tasks run.
 """
 
 from __future__ import annotations
@@ -31,11 +31,12 @@ from actonce.storage.ledger import Ledger
 from actonce_crdt import TAKEN, Gift, QuotaState, stamp_wall_s
 
 FOUNDER = "."
-"""Key of the mark by which the founder of a mesh knows itself: whoever settled it as new, and nobody else ever."""
+"""Key of the marker that identifies the founder: the replica that started the mesh as new, and no other."""
 
 INTERVAL_S_MAX = 0.5
 """Between two transfers of a resource from one replica; less for windows below ten seconds, never below a heartbeat."""
-WAITS_MAX, WAIT_NOTED_S = 1_000, 0.05
+WAITS_MAX = 1_000
+WAIT_NOTED_S = 0.05
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,15 +71,19 @@ class Quotas:
         """
         Args:
             journal: id of our journal: a replica that lost it is another holder.
-            witness: no handler runs here, so others have all the rights.
+            witness: no handler runs here, so others have all the permits.
             submit: asks for a task of this id, whose kind says all.
             say: tells every linked peer.
 
         Raises:
             ConfigError: a window is shorter than a heartbeat, or `reclaim` than the time after which we give others up.
         """
-        self._world, self._settings, self._ledger, self._membership = world, settings, ledger, membership
-        self._witness, self._note = witness, note
+        self._world = world
+        self._settings = settings
+        self._ledger = ledger
+        self._membership = membership
+        self._witness = witness
+        self._note = note
         self.holder = f"{membership.me.name}/{journal}"
         self.pools: dict[str, Pool] = {}
         self.slots: dict[str, ResourceState] = {}
@@ -94,7 +99,7 @@ class Quotas:
         self._transfers = Transfers(self.holder, self.needs, self._take_back)
         self._leave_until = math.inf
         self._is_heir = False
-        """Our journal knows of rights, and nobody had acted on it, if we are to make a mesh."""
+        """The journal began with other holders' permits, which we inherit if we found a new mesh."""
         for name, spec in sorted(agent.quotas.items()):
             self._open_quota(name, spec)
 
@@ -112,7 +117,9 @@ class Quotas:
                 f"quota {name!r}: reclaim={spec.reclaim_s:g} s is not longer than the {given_up_s:g} s after which a "
                 "silent replica is given up: give a longer one, such as a minute"
             )
-        world, ledger, error = self._world, self._ledger, settings.quota_clock_error
+        world = self._world
+        ledger = self._ledger
+        error = settings.quota_clock_error
         pool = self.pools[name] = Pool(spec, error, world.now, world.runner.engine)
         pool.on_hungry = lambda: self._hungry(name)
         pool.on_returned = lambda index, count: self._returned(self.slots[spec.resources[index].key], count)
@@ -121,7 +128,7 @@ class Quotas:
                 resource,
                 self.holder,
                 _reader(ledger, resource.key),
-                lambda record: 0 if ledger.read_only else ledger.write(record),  # who only follows says nothing
+                lambda record: 0 if ledger.read_only else ledger.write(record),  # a follower writes nothing
                 ledger.stamp,
                 self._membership.me.name,
                 error,
@@ -134,9 +141,10 @@ class Quotas:
     # From the journal, and the founding
 
     def recover(self) -> None:
-        """After the ledger did."""
+        """Restore the accounts. Call after the ledger has recovered."""
         self._is_heir = bool(self.founders) and self.holder not in self.founders
-        now, wall = self._world.now(), self.calm_wall.read()
+        now = self._world.now()
+        wall = self.calm_wall.read()
         for slot in self.slots.values():
             resource = slot.account.resource
             earlier = resource.period(wall - slot.account.flight_s)
@@ -149,10 +157,10 @@ class Quotas:
             self.cooling.changed(key)
 
     def found(self) -> None:
-        """This replica makes a new mesh: its rights come into being here, once. Nobody else ever makes any, also of
-        quotas that are declared later.
+        """Create the permits of a new mesh, once. No other replica ever creates any, even for quotas declared later.
 
-        If our journal began with those of a mesh that is lost (an import, a repair), they come here.
+        If the journal began with the permits of a lost mesh (after an import or a repair), this replica takes them
+        over.
         """
         if self._is_heir:
             self._inherit()
@@ -164,7 +172,7 @@ class Quotas:
         self._found_more()
 
     def _inherit(self) -> None:
-        """Take all rights, and the mark, as a majority takes those of the dead: who comes back after all finds that."""
+        """Reclaim all permits and the founder marker as a majority would, so that a returning holder sees it."""
         for key, state in sorted(self._ledger.state.quotas.items()):
             left = state.founded - state.destroyed  # less than all seem to hold, where not every gift is known
             for holder, held in state.balances.items():
@@ -174,13 +182,17 @@ class Quotas:
                     self._take(key, holder, count)
 
     def _take(self, key: str, holder: str, count: int) -> None:
-        me, stamp, giver = self._membership.me.name, self._ledger.stamp(), holder + TAKEN
+        me = self._membership.me.name
+        stamp = self._ledger.stamp()
+        giver = holder + TAKEN
         before = self._ledger.state.quotas[key].gifts.get((giver, self.holder))
         total = count + (before.total if before is not None else 0)
         self._ledger.write(Gift(key, stamp, me, giver, self.holder, total, late=total))
 
     def found_late(self) -> str | None:
-        """The user's word that this replica, of all, makes the rights where no founder is left. Or why it does not."""
+        """Make this replica the founder on an operator's command, when none is left. Return the reason if it
+        refuses.
+        """
         if self._membership.settled is None:
             return "this replica has not settled: it does not know yet whether rights exist"
         if self.founders and not self.has_lost_founder:
@@ -209,7 +221,7 @@ class Quotas:
         """Whether nobody in touch has the journal of the first."""
         return bool(self.founders) and self.founders[0] not in self.needs.present()
 
-    # What comes in
+    # Events
 
     def changed(self, keys: list[str]) -> None:
         """Entries of these keys came."""
@@ -235,10 +247,11 @@ class Quotas:
     # Time
 
     def tick(self) -> None:
-        """Look at everything; often."""
+        """Advance every resource. Called frequently."""
         if not self.slots:
             return
-        now, wall = self._world.now(), self.calm_wall.read()
+        now = self._world.now()
+        wall = self.calm_wall.read()
         ahead_s = stamp_wall_s(self._ledger.stamp()) - now
         for pool in self.pools.values():
             pool.ahead_s = ahead_s
@@ -253,7 +266,8 @@ class Quotas:
         self._tell_needs()
 
     def _step(self, slot: ResourceState, now: float, wall: float) -> None:
-        account, period = slot.account, slot.account.period
+        account = slot.account
+        period = slot.account.period
         ready = account.pass_time(now, account.resource.period(wall))
         slot.follow(now, wall)
         slot.permits.held = account.held
@@ -262,7 +276,7 @@ class Quotas:
         elif ready:
             self._hand_over(slot, ready)
         if slot.permits.next_at <= slot.permits.clock(now):
-            self._world.runner.post(slot.pool.serve)  # perhaps nobody is there who would look
+            self._world.runner.post(slot.pool.serve)  # there may be no waiter to trigger the renewal
         slot.rate(now)
         if now >= slot.give_at:
             self._give(slot, now, wall)
@@ -279,20 +293,22 @@ class Quotas:
         for name, pool in self.pools.items():
             lease_s = self.lease_s(name)
             if lease_s is not None:
-                was, pool.until = pool.until, max(pool.until, self.leases.until(name, lease_s))
+                was = pool.until
+                pool.until = max(pool.until, self.leases.until(name, lease_s))
                 if was <= now < pool.until:
                     self._world.runner.post(pool.serve)
         for slot in self.slots.values():
             if slot.keeping is not None and self.leases.is_kept(slot.pool.spec.name, slot.keeping):
-                slot.keeping, slot.account.asked = None, 0
+                slot.keeping = None
+                slot.account.asked = 0
 
     def lease_s(self, name: str) -> float | None:
-        """How long rights of this quota are used without a word from a majority; None for ever."""
+        """How long this quota's permits may be used without contact with a majority; None for no limit."""
         accounts = (self.slots[resource.key].account for resource in self.pools[name].spec.resources)
         return min((account.lease_s for account in accounts if account.leased), default=None)
 
     def _forfeit(self, slot: ResourceState) -> None:
-        """If a majority took our rights: forget them, also where handlers take from."""
+        """If a majority took our permits: forget them, also where handlers take from."""
         if slot.account.forfeit(self._world.now()):
             slot.forfeits += 1
             self._note(f"a majority took this replica's rights of {slot.account.resource.key}, while it was away")
@@ -334,7 +350,9 @@ class Quotas:
 
     def _advance(self, slot: ResourceState) -> None:
         if not self.left and slot.account.resource.calendar:
-            period, ends_at, count = slot.account.period, slot.account.ends_at, slot.account.pooled
+            period = slot.account.period
+            ends_at = slot.account.ends_at
+            count = slot.account.pooled
             self._world.runner.post(lambda: slot.pool.advance(slot.index, period, ends_at))
             self._seal(slot, count)
 
@@ -347,7 +365,8 @@ class Quotas:
     def _hungry(self, name: str) -> None:
         if self.left:
             return
-        now, wall = self._world.now(), self.calm_wall.read()
+        now = self._world.now()
+        wall = self.calm_wall.read()
         for resource in self.pools[name].spec.resources:
             self._step(self.slots[resource.key], now, wall)
         self._tell_needs()
@@ -356,18 +375,20 @@ class Quotas:
         """Reply once those who wait already have been given what this replica holds: that takes a write at most."""
         self._ledger.when_durable(reply)
 
-    # Moving rights
+    # Moving permits
 
     def gone(self, slot: ResourceState) -> dict[str, int]:
-        """Holder -> rights that nobody can use until it returns."""
+        """Holder -> permits that nobody can use until it returns."""
         return gone(slot.account.state(), self.needs.present())
 
     def _give(self, slot: ResourceState, now: float, wall: float) -> None:
         self._transfers.give(slot, now, wall, is_founder=self.founders[:1] == [self.holder])
 
     def leave(self) -> bool:
-        """No handler runs here any more: everything goes to the others. Whether that is done, as far as it can be: what
-        a majority has to know first (`reclaim`) takes some rounds."""
+        """Transfer all permits to peers, once no handler runs here. Return whether that is as complete as it can be.
+
+        With `reclaim` it takes several rounds, because a majority must learn of the transfers first.
+        """
         now = self._world.now()
         self._leave_until = min(self._leave_until, now + self._settings.contact_window_s)
         if not self.left:
@@ -376,12 +397,12 @@ class Quotas:
             for slot in self.slots.values():
                 slot.seal_free()
         if len(self.needs.present()) == 1:
-            return True  # the rights come back with our journal
+            return True  # the permits come back with our journal
         waits = [slot for slot in self.slots.values() if not self._transfers.leave(slot)]
         return not waits or now >= self._leave_until
 
     def part(self) -> None:
-        """We end now. If handlers may still run, only what they do not hold goes to the others."""
+        """Stop immediately. Handlers may still run, so only the permits they do not hold go to peers."""
         self.close()  # first: what is free there now must not be taken any more
         for slot in self.slots.values() if not self.left else ():
             self._transfers.part(slot)

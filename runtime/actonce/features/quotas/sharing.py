@@ -1,7 +1,7 @@
-"""Who should hold how many rights, and who gives to whom. Pure; policy only: no choice made here can harm safety.
+"""Permit allocation policy: target shares and the transfers towards them. Pure; no choice here affects safety.
 
-Every replica computes the same from what it knows of the others (the transfer matrix, and what they say they need), so
-that a giver need not be asked. Where views differ, the next round corrects it.
+Every replica computes the same plan from the transfer matrix and the reported demands, so a giver need not be asked.
+Where views differ, the next round corrects it.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ def targets(capacity: int, demands: Mapping[str, int], calls: Mapping[str, int] 
 
 def _fair(capacity: int, demands: Mapping[str, int]) -> dict[str, int]:
     """Nobody gets less than an equal part, unless it needs less; what nobody needs is divided equally."""
-    shares, left = dict.fromkeys(sorted(demands), 0), capacity
+    shares = dict.fromkeys(sorted(demands), 0)
+    left = capacity
     for count, name in enumerate(sorted(demands, key=lambda name: (demands[name], name))):
         fair = left // (len(demands) - count)
         shares[name] = min(demands[name], fair)
@@ -56,7 +57,7 @@ def gifts(
     """What `me` should give to whom now.
 
     Args:
-        held: rights of everybody in touch.
+        held: permits of everybody in touch.
         wanted: what `targets` says; nothing for who is not in it.
         queued: how many each waits for: these are helped first, and at once.
         idle_step: a shortage of nobody who waits is worth a transfer from this size on.
@@ -65,7 +66,8 @@ def gifts(
     missing = {name: max(0, wanted.get(name, 0) - held[name]) for name in held if name != me}
     urgent = {name: count for name, count in missing.items() if count and queued.get(name, 0)}
     lack = urgent or {name: count for name, count in missing.items() if count >= idle_step}
-    mine, everybody = surplus.get(me, 0), sum(surplus.values())
+    mine = surplus.get(me, 0)
+    everybody = sum(surplus.values())
     given: dict[str, int] = {}
     for name in sorted(lack):
         # In proportion to what all others could give, rounded up; so that not everybody gives everything.

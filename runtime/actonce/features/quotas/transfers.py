@@ -1,4 +1,4 @@
-"""Rights that go to other replicas: where they are needed more, because a limit was lowered, or because we leave."""
+"""Outgoing permit transfers: to meet a peer's demand, to apply a lowered limit, or on shutdown."""
 
 from __future__ import annotations
 
@@ -12,22 +12,25 @@ from actonce.features.quotas.sharing import gifts, targets
 from actonce_crdt import QuotaState
 
 CALENDAR_SKEW_S = CLOCKS_DIFFER_S
-"""No rights of a calendar budget move for so long after its renewal: by then all replicas' clocks have seen it."""
+"""No permits of a calendar budget move for so long after its renewal: by then all replicas' clocks have seen it."""
 
 
 class Transfers:
-    """The gifts of one replica."""
+    """The outgoing transfers of one replica."""
 
     def __init__(self, holder: str, needs: Demand, take_back: Callable[[ResourceState, int], None]) -> None:
         """
         Args:
-            take_back: asks the pool for rights, as they become free.
+            take_back: asks the pool for permits, as they become free.
         """
-        self._holder, self._needs, self._take_back = holder, needs, take_back
+        self._holder = holder
+        self._needs = needs
+        self._take_back = take_back
 
     def give(self, slot: ResourceState, now: float, wall: float, *, is_founder: bool) -> None:
-        """What others need more goes to them; what a lowered limit does not allow ceases to exist."""
-        account, resource = slot.account, slot.account.resource
+        """Transfer permits to peers with more demand, and destroy those above a lowered limit."""
+        account = slot.account
+        resource = slot.account.resource
         if resource.calendar and resource.period(wall - CALENDAR_SKEW_S) != account.period:
             return
         slot.excess = account.excess() if is_founder else 0
@@ -55,7 +58,8 @@ class Transfers:
             return
         if not self._announce(slot, sum(plan.values())):
             return  # once a majority knows
-        slot.give_at, slot.idle_give_at = now + slot.interval_s, now + 5 * slot.interval_s
+        slot.give_at = now + slot.interval_s
+        slot.idle_give_at = now + 5 * slot.interval_s
         for to, count in plan.items():
             now_given = min(count, account.sealed)
             if now_given > 0:
@@ -74,8 +78,9 @@ class Transfers:
             self._take_back(slot, min(excess, slot.account.pooled))
 
     def leave(self, slot: ResourceState) -> bool:
-        """Everything goes to the others, as nothing here uses it any more; what may be in use there waits a window.
-        False while a majority has to know first.
+        """Transfer all permits on shutdown. Those possibly in use are marked late, so the receiver waits a window.
+
+        Return False while a majority has yet to learn of the transfer.
         """
         account = slot.account
         if account.held > 0:
@@ -86,7 +91,7 @@ class Transfers:
         return True
 
     def part(self, slot: ResourceState) -> None:
-        """What no handler holds goes to the others; what was used a moment ago waits a window there."""
+        """Transfer the permits that no handler holds. Recently used ones are marked late."""
         slot.seal_free()
         account = slot.account
         count = min(account.held - slot.permits.in_use, account.allowance)
@@ -94,7 +99,7 @@ class Transfers:
             self._give_all(slot, count, max(0, count - max(0, account.sealed)))
 
     def _announce(self, slot: ResourceState, count: int) -> bool:
-        """Whether so many rights may be given away; if not, that is prepared."""
+        """Whether `count` permits may be transferred now; if not, announce the transfer."""
         account = slot.account
         if count <= account.allowance:
             return True
@@ -104,8 +109,10 @@ class Transfers:
         return False
 
     def _give_all(self, slot: ResourceState, left: int, late: int) -> bool:
-        """`left` rights, `late` of them perhaps in use, to those that need them. False if nobody is there."""
-        account, state, key = slot.account, slot.account.state(), slot.account.resource.key
+        """`left` permits, `late` of them perhaps in use, to those that need them. False if nobody is there."""
+        account = slot.account
+        state = slot.account.state()
+        key = slot.account.resource.key
         others = self._needs.users(key)
         del others[self._holder]
         if not others:
@@ -128,6 +135,6 @@ class Transfers:
 
 
 def _usable(state: QuotaState, needs: Mapping[str, Need]) -> dict[str, int]:
-    """How many rights each of these holders has, but for what is spent."""
-    held = state.balances  # at each tick: asked for one by one, each would go through the gifts of all
+    """How many permits each of these holders has, but for what is spent."""
+    held = state.balances  # at each tick: asked for one by one, each would go through the transfers of all
     return {holder: max(0, held.get(holder, 0) - need.spent) for holder, need in needs.items()}

@@ -1,4 +1,4 @@
-"""How long a source that failed waits before it tries again."""
+"""Backoff for a source that failed."""
 
 AGAIN_S = 0.5
 """The first pause; it doubles with each failure in a row."""
@@ -6,6 +6,6 @@ AGAIN_S_MAX = 60.0
 
 
 def pause_s(failures: int, dice: float, longest_s: float = AGAIN_S_MAX) -> float:
-    """After so many failures in a row: exponential, its upper half by chance (`dice`, from 0 to 1)."""
+    """The delay after consecutive failures: exponential, with its upper half jittered by `dice` (0 to 1)."""
     cap = min(longest_s, AGAIN_S * 2.0 ** min(failures - 1, 30))
     return cap * (1 + dice) / 2

@@ -1,14 +1,15 @@
-"""Following a file of JSON lines as a polled source: a plain function, run in a worker thread.
+"""A polled source that follows a JSON Lines file. It is a sync function, run in a worker thread.
 
-The cursor is the offset behind the last line that was read, and a digest of what the file begins with. A file that
-begins otherwise is another one: the old one was rotated away or truncated. Then the rest of it is looked for in its
-siblings (`orders.jsonl.1`, `orders.jsonl-20261121`, ...: the same name and a number or a time), and they are read up to
-the newest before the file itself. One that begins alike, and is shorter, is an old state, as network file systems show
-it to other hosts: it is waited for.
+The cursor is the offset after the last line read, plus a digest of the file's first bytes. A file with a different
+beginning is a new file: the old one was rotated or truncated. Its remainder is then searched for among its siblings
+(`orders.jsonl.1`, `orders.jsonl-20261121`, ...: the same name plus a number or a time), which are read from there to
+the newest before the file itself. A shorter file with the same beginning is a stale view, as network file systems can
+show, and the source waits for it to catch up.
 
-All replicas have to see the same file; where only some do, let `placement` say which of them poll. Lost, with a warning
-in the log: lines that are no JSON or too large; what was not read before its file was deleted or compressed. Lost
-without a word: lines that are still appended to a rotated file once its successor was read.
+All replicas must see the same file; if only some do, use `placement` to choose which of them poll.
+
+Lost with a logged warning: lines that are not JSON or are too large, and lines not read before their file was deleted
+or compressed. Lost silently: lines appended to a rotated file after its successor was read.
 """
 
 from __future__ import annotations
@@ -35,17 +36,17 @@ CHUNK_BYTES = 1 << 20
 LINES_MAX = 500
 """Read in one call; more follow at once."""
 HEAD_BYTES = 4096
-"""Of the beginning of a file tell it from others."""
+"""How many leading bytes identify a file."""
 ROTATED = re.compile(r"[-._]\d[-._:+TZ\d]*")
 """What rotation puts behind a name: `.1`, `-20261121`, `.2026-11-21T10:00:00Z`."""
 
 
 def follow_jsonl(path: str | os.PathLike[str], id_field: str | None = None) -> Callable[[Any, Any], Polled]:
-    """A poll function that reads the lines of `path`, each the payload of one task.
+    """Return a poll function that turns each line of `path` into the payload of one task.
 
     Args:
-        id_field: the field that names a line: text or a whole number. Without it a line is named by its place and
-            content, so two rotated files that hold the same line at the same place name it once.
+        id_field: the field holding a line's key, a string or an integer. Without it the key derives from the
+            line's offset and content, so the same line at the same offset in two rotated files is one task.
     """
     file = Path(path)
 
@@ -77,16 +78,19 @@ def read_on(path: Path, id_field: str | None, cursor: Any) -> Polled:
 
 
 def _find(path: Path, cursor: Any, opened: ExitStack) -> tuple[list[BinaryIO], int, bool]:
-    """Where the cursor stands: the files from the newest to the one that it is in, and the offset in that. The newest
-    and True if it is in none of them.
+    """Locate the cursor: the files from the newest back to the one containing it, the offset there, and False.
+
+    If no file contains it, return the newest file, 0 and True.
 
     Raises:
-        PollInvalid: one of them was read so far, but ends before that here.
+        PollInvalid: a file was read up to the cursor but is shorter on this host.
     """
     newest = _open(path, opened)
     if not isinstance(cursor, dict):
         return newest, 0, False
-    offset, head, files = int(cursor["offset"]), cursor["head"], newest
+    offset = int(cursor["offset"])
+    head = cursor["head"]
+    files = newest
     if _is_in(files, offset, head):
         return files, offset, False
     for name in _siblings(path):  # looked for only now: what the path meant before has its new name
@@ -149,9 +153,11 @@ def _lines(file: BinaryIO, offset: int) -> tuple[list[tuple[int, bytes]], int, b
     if b"\n" in chunk:
         found = list(_split(chunk, offset))
         taken = found[:LINES_MAX]
-        end, more = taken[-1][0] + len(taken[-1][1]), len(found) > LINES_MAX or len(chunk) == CHUNK_BYTES
+        end = taken[-1][0] + len(taken[-1][1])
+        more = len(found) > LINES_MAX or len(chunk) == CHUNK_BYTES
     else:
-        taken, (end, more) = [], _skip(file, offset, len(chunk))
+        taken = []
+        (end, more) = _skip(file, offset, len(chunk))
     return taken, end, more, _head((beginning + chunk)[: min(end, HEAD_BYTES)])
 
 
@@ -179,7 +185,8 @@ def _item(path: Path, id_field: str | None, offset: int, line: bytes) -> Item | 
         return None
     try:
         payload: Json = json.loads(line)
-        size, why = len(pack_value(payload)), ""
+        size = len(pack_value(payload))
+        why = ""
     except (ValueError, RecursionError):
         why = "is no JSON"
     except ValueInvalid as error:
@@ -199,5 +206,6 @@ def _key(payload: Json, id_field: str | None, offset: int, line: bytes) -> str |
     value = payload.get(id_field) if isinstance(payload, dict) else None
     if not isinstance(value, str | int) or isinstance(value, bool) or value == "":
         return None
-    key, data = str(value), str(value).encode()
+    key = str(value)
+    data = str(value).encode()
     return key if key.isprintable() and len(data) <= KEY_BYTES_MAX else blake2b(data, digest_size=24).hexdigest()

@@ -1,11 +1,11 @@
-"""Listeners: the user's functions that hear the outside, on every replica that runs, and submit what they hear.
+"""Listeners: user functions that receive external messages on every running replica and submit them as tasks.
 
-Each replica hears each message. What makes it one task is its key: the same on every replica, as the id that the
-outside gave the message. A listener never ends by itself: one that raises or returns is started again after a pause
-that grows (exponential, with jitter), and `status` names it meanwhile. It is cancelled when its replica leaves.
+Every replica receives every message. The key makes them one task, so it must be the same on every replica, such as the
+message's external id. A listener that raises or returns is restarted with exponential backoff and jitter, and `status`
+reports it meanwhile. It is cancelled when its replica leaves.
 
-Not promised: that a message is heard at all. While every replica is down or deaf, nobody hears it, unless the outside
-delivers again.
+Not promised: that a message is received at all. While every replica is down or disconnected it is missed, unless the
+sender redelivers it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from actonce.tasks.readiness import make_terms
 log = logging.getLogger("actonce.sources")
 
 HEALTHY_S = 30.0
-"""A listener that ran for so long is well: its failures are forgotten."""
+"""A listener that has run this long is healthy, and its failure count resets."""
 ERROR_CHARS_MAX = 300
 
 
@@ -47,7 +47,7 @@ class SourceServices(ThreadBridge):
 
 
 class SourceContext:
-    """The first argument of a listener."""
+    """The context passed to a listener or a poll function as its first argument."""
 
     def __init__(self, services: SourceServices, replica: str, name: str) -> None:
         self._services = services
@@ -66,18 +66,18 @@ class SourceContext:
         delay: str | float | None = None,
         after: Sequence[str] = (),
     ) -> Submitted:
-        """Ask for a task. Returns when it is on disk here and read by one live peer, where there is one.
+        """Submit a task. Return once it is on disk here and one live peer, if there is any, has read it.
 
-        Before that it waits, as long as it takes: a listener that acknowledges its message afterwards loses none.
+        The call waits as long as that takes, so a listener that acknowledges its message afterwards loses none.
 
         Args:
-            key: the same on every replica, such as the id that the outside gave the message: equal kind and key are one
-                task. If replicas heard different payloads under one key, that of the first submission counts.
+            key: the same on every replica, such as the message's external id. Equal kind and key are one task.
+                If replicas submit different payloads under one key, the first submission wins.
             priority, delay, after: as in `Replica.submit`.
 
         Raises:
-            UnknownKind, PayloadInvalid, PayloadTooLarge: refused; nothing was stored. Catch it to go on listening.
-            Draining: the same, by order, until somebody resumes.
+            UnknownKind, PayloadInvalid, PayloadTooLarge: refused; nothing was stored. Catch it to keep listening.
+            Draining: refused in the same way by a drain command, until an operator resumes.
         """
         services = self._services
         packed = pack_payload("the payload", payload)
@@ -88,7 +88,7 @@ class SourceContext:
 
 
 async def run_listener(services: SourceServices, replica: str, source: Source, ended: Callable[[str], None]) -> None:
-    """Run it once, over at the hands, and tell the engine how it ended."""
+    """Run a listener once on the handler loop, and tell the engine how it ended."""
     how = "it was cancelled, and not by its replica"
     try:
         await source.listen(SourceContext(services, replica, source.name))
@@ -114,7 +114,7 @@ class _Listener:
 
 
 class Listeners:
-    """The listeners of one replica, seen from the engine."""
+    """The engine-side supervisor of one replica's listeners."""
 
     def __init__(
         self, services: SourceServices, replica: str, sources: Mapping[str, Source], note: Callable[[str], None]
@@ -126,7 +126,7 @@ class Listeners:
         self._began = self._stopped = False
 
     def begin(self) -> None:
-        """The replica has settled. Again is nothing."""
+        """Start the listeners once the replica has caught up. Idempotent."""
         if not self._began and not self._stopped:
             self._began = True
             for listener in self._listeners:
@@ -141,7 +141,7 @@ class Listeners:
                 listener.handle = None
 
     def warnings(self) -> Iterator[str]:
-        """Those that failed and are not well yet, each as a sentence."""
+        """A health warning for each listener that failed and is not yet healthy."""
         now = self._services.world.now()
         for one in self._listeners:
             if one.failures and not self._is_well(one):

@@ -1,4 +1,4 @@
-"""Polling from the handler's side: call the user's function, check what it returned, hand it to the engine, wait."""
+"""The handler side of polling: call the user's function, validate the result, pass it to the engine, and wait."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ Found = tuple[str, str, bytes]
 
 
 async def poll_forever(services: SourceServices, run: Run, poll: Poll) -> Json:
-    """Until the run is revoked, and then the job is cancelled."""
+    """Poll until the run is revoked, which cancels the job."""
     cancelled = anyio.get_cancelled_exc_class()
     while not run.revoked:
         since: Cursor | None = await services.ask(lambda reply: services.polls.begin(run, poll, reply))
@@ -119,7 +119,7 @@ def _read_item(poll: Poll, item: Any, tasks: Mapping[str, TaskSpec]) -> Found:
 
 
 def type_name(value: object) -> str:
-    """As people say it. All numbers are of one type."""
+    """A type's name for error messages. All numbers count as one type."""
     names = {bool: "a truth value", int: "a number", float: "a number", str: "text", bytes: "bytes", dict: "a mapping"}
     if value is None:
         return "nothing"

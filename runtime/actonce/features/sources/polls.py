@@ -1,21 +1,21 @@
-"""Polled sources, seen from the engine: who polls, what counts as taken in, and the cursor.
+"""The engine side of polled sources: who polls, when items count as accepted, and the cursor.
 
-Polling a source is one task that never ends: `poll:NAME`. So ownership, claims and the gate decide who polls, as for
-any other task; the others are hot standbys, and whoever takes the task over goes on from the cursor. It holds no slot.
+Polling a source is one endless task, `poll:NAME`. Ownership, claims and the gate therefore choose the poller as for any
+other task. The other replicas are hot standbys and continue from the cursor on takeover. The task holds no worker slot.
 
-The order of things is what keeps items: tasks first. Only when they are on disk here, and read by every member in play,
-the cursor is written; and only when that has been read in the same way, the next call begins from it. So a source may
-forget what lies before the cursor that it is shown. Whoever dies in between, the next poller gets the same items
-again, and finds their tasks known by their keys.
+Ordering prevents loss. Tasks are written first. The cursor is written only when they are on disk here and every member
+in play has read them, and the next call starts only when the cursor has been replicated in the same way. A source may
+therefore discard everything before the cursor it is given. If the poller dies in between, the next one fetches the same
+items and deduplicates them by key.
 
-Cursors are opaque. They are ordered by the epoch of the claim that they were written under, and by their number: a
-poller that slept, and writes one late, changes nothing (`actonce_crdt.cursor`).
+Cursors are opaque. They are ordered by the epoch of their claim and then by number, so a late write from a paused
+poller changes nothing (`actonce_crdt.cursor`).
 
-Not promised: that the function is called once at a time. Each side of a partition longer than the grace polls; after
-it the cursor of one of them counts (the one that claimed later, not the one that read further: cursors are opaque), and
-what the other had read is perhaps read again, and found known. That holds for as long as outcomes are remembered:
-after a partition longer than the retention of a kind and `forget_after_s` together, such items run again. A call that
-was under way when its replica fell asleep may reach the outside late, with a cursor that others have passed since.
+Not promised: that only one call runs at a time. Each side of a partition longer than the grace period polls. Afterwards
+the cursor of the later claim wins, not the one that read further, and the other side's items may be fetched again and
+deduplicated. That works while outcomes are retained: after a partition longer than the kind's retention plus
+`forget_after_s`, such items run again. A call in progress when its replica was suspended may reach the source late,
+with a cursor that others have passed.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class Polls:
         self._controls = controls
         self._orders = TaskCommands(ledger, membership, inbox)
         self._resting: list[tuple[Run, Poll, Callable[[Cursor | None], None]]] = []
-        """Runs that wait for an order to be lifted."""
+        """Runs that wait for a control command to be lifted."""
         self._failures: Counter[str] = Counter()
         """Source -> calls in a row that failed here."""
         self._errors: dict[str, str] = {}
@@ -101,7 +101,7 @@ class Polls:
         tasks = self._ledger.state.tasks
         for _, poll in sorted(self._agent.polls.items()):
             state = tasks.get(poll.task)
-            # Called off while nobody declared it, say, or late; or set aside for what others did: see `begin`.
+            # Cancelled while undeclared, late, or quarantined for other tasks' crashes: see `begin`.
             over = state is not None and state.task is not None and state.done is not None and not state.done.ok
             if state is None or over:
                 able = self._membership.able(poll.task)
@@ -128,7 +128,7 @@ class Polls:
         self._barrier.when_all_read(run, read)
 
     def _rests(self, poll: Poll) -> bool:
-        """By order: what is drained takes in nothing new, and a call is to begin as any task is."""
+        """Whether a control command suspends polling. A drain accepts nothing new, and a call starts like any task."""
         taken = self._controls.accepts(poll.task) and self._controls.accepts(poll.kind)
         return not taken or not self._controls.may_start(poll.task)
 
@@ -165,7 +165,7 @@ class Polls:
         return pause_s(self._failures[poll.name], self._world.rng.random(), max(AGAIN_S_MAX, poll.period_s))
 
     def warnings(self) -> Iterator[str]:
-        """Sources whose last call failed on this replica, each as a sentence."""
+        """A health warning for each source whose last call failed on this replica."""
         for name, times in sorted(self._failures.items()):
             if self._executor.has(self._agent.polls[name].task):
                 yield f"source {name!r}: {times} calls in a row failed, the last with {self._errors[name]}"

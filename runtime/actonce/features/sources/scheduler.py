@@ -1,13 +1,13 @@
-"""Turns the slots of schedules into tasks. The id of a slot's task comes from its UTC time, so a slot is one task.
+"""Turns the occurrences of schedules into tasks. A task's id derives from the UTC time, so an occurrence is one task.
 
-One replica, the first by rank for the schedule, writes the tasks of its slots; any other knows as well which are due,
-and carries on when that one is gone. Up to the schedule's *mark* all slots are settled (their tasks are over, or they
-were skipped): a replica that was away never begins them again, also when nobody remembers their tasks any more.
+The replica ranked first for a schedule writes its tasks. The others also track what is due and take over when it is
+gone. All occurrences up to the schedule's `Mark` are finished or skipped, so a returning replica never starts them
+again, even after their tasks have been forgotten.
 
-What time it is, the replicas say together (`mesh_wall`): of three clocks, one that is wrong is outvoted; of two, the
-slower one counts. A slot begins early only if that time is ahead, and late if it is behind.
+The replicas agree on the time (`mesh_wall`): of three clocks a wrong one is outvoted, and of two the slower counts. An
+occurrence starts early only if that time is ahead, and late if it is behind.
 
-A slot that becomes known more than `MISSED_AFTER_S` late was missed: the mesh was down. Fewer than that is a
+An occurrence noticed more than `MISSED_AFTER_S` late was missed, because the mesh was down. A shorter delay is a
 takeover, and nothing is missed.
 """
 
@@ -30,31 +30,31 @@ from actonce.tasks.readiness import Terms
 from actonce_crdt import Done, Mark, pack_value
 
 MISSED_AFTER_S = 60.0
-"""A slot that is later than this when somebody could first begin it was missed."""
+"""An occurrence that is later than this when somebody could first begin it was missed."""
 BACKFILL_MAX = 100
-"""Missed slots that `missed="all"` makes up for at most: the newest."""
+"""Missed occurrences that `missed="all"` makes up for at most: the newest."""
 MARK_EVERY_S = 10.0
 """Between two marks of a schedule."""
 SCAN_MAX = 2_000
-"""Slots that are looked at in one turn: after a long absence it takes several."""
+"""Occurrences that are looked at in one turn: after a long absence it takes several."""
 
 NOTHING = pack_value(None)
 
 
 @dataclass(slots=True)
 class _Progress:
-    """Of one schedule on this replica."""
+    """This replica's progress through one schedule."""
 
     schedule: Schedule
     cursor: int = -1
-    """Slots up to here were seen."""
+    """Occurrences up to here were seen."""
     ahead: Iterator[int] | None = None
     next_slot: int = 0
     missed: deque[int] = field(default_factory=deque)
     made_up_to: int = -1
-    """The last slot that was due when missed ones were made up for."""
+    """The last occurrence that was due when missed ones were made up for."""
     open: list[int] = field(default_factory=list)
-    """Slots after the mark that are neither over nor skipped, in order."""
+    """Occurrences after the mark that are neither over nor skipped, in order."""
     unknown: list[int] = field(default_factory=list)
     """Of these the ones that nobody has begun, as far as we know, and that may yet begin."""
     marked_at: float = float("-inf")
@@ -92,7 +92,7 @@ class Scheduler:
             wall = mesh_wall(self._world, self._membership)
             for progress in self._all:
                 kind = progress.schedule.kind
-                if self._controls.accepts(kind) and not self._controls.held(kind):  # else its slots are missed
+                if self._controls.accepts(kind) and not self._controls.held(kind):  # else its occurrences are missed
                     self._look(progress, wall)
 
     def _look(self, progress: _Progress, wall: float) -> None:
@@ -102,13 +102,13 @@ class Scheduler:
         ours = owner(schedule.kind, self._membership.in_play(), able) == self._membership.me
         marks = ours and self._world.now() - progress.marked_at >= MARK_EVERY_S
         if mark is None or mark.rhythm != schedule.rhythm.describe():
-            if marks:  # its first moment with these slots: those before it are not missed, only late at most
+            if marks:  # its first moment with these occurrences: those before it are not missed, only late at most
                 self._write_mark(progress, int(wall) if mark is None else max(mark.slot, int(wall - MISSED_AFTER_S)))
             return
         if progress.cursor < mark.slot:
             progress.cursor = mark.slot
             progress.ahead = None
-        # What was settled while we slept may be forgotten by now, and would look as if nobody had begun it.
+        # Occurrences handled while we were suspended may be forgotten by now, and would look unstarted.
         del progress.open[: bisect(progress.open, mark.slot)]
         progress.unknown = [slot for slot in progress.unknown if slot > mark.slot]
         self._advance(progress, wall)
@@ -123,7 +123,7 @@ class Scheduler:
         self._settle(progress, mark, marks)
 
     def _advance(self, progress: _Progress, wall: float) -> None:
-        """See the slots that have become due."""
+        """See the occurrences that have become due."""
         if progress.ahead is None:
             progress.ahead = progress.schedule.rhythm.slots(progress.cursor)
             progress.next_slot = next(progress.ahead)
@@ -149,7 +149,7 @@ class Scheduler:
                 insort(progress.unknown, progress.missed.popleft())
 
     def _overlap(self, progress: _Progress, slot: int) -> tuple[Overlap, int | None]:
-        """The rule for this slot, and an earlier one that is not over: the last, if it is to queue."""
+        """The rule for this occurrence, and an earlier one that is not over: the last, if it is to queue."""
         schedule = progress.schedule
         overlap = progress.schedule.overlap
         if overlap == "skip" and schedule.missed == "all" and slot <= progress.made_up_to:
@@ -179,7 +179,7 @@ class Scheduler:
                 break
             over += 1
         del progress.open[:over]
-        # What is missed, and may yet be made up for, is not settled.
+        # A missed occurrence that may still be backfilled stays above the mark.
         undecided = [*progress.open[:1], *list(progress.missed)[:1]]
         settled = min(undecided) - 1 if undecided else progress.cursor
         if marks and settled > mark.slot:

@@ -1,4 +1,4 @@
-"""One step from the handler's side: ask the engine what is known, run the function, have its result remembered."""
+"""The handler side of a step: ask the engine for a recorded result, run the function, and record its result."""
 
 from __future__ import annotations
 
@@ -82,10 +82,10 @@ class StepRunner:
         self.run.doing.discard(name)
 
     async def known(self, label: str, before: str) -> Known | None:
-        """What is remembered of it; None when it is to be run now.
+        """The step's recorded result, or None if it must run now.
 
         Raises:
-            StepsChanged: what is remembered does not fit this handler; the rule of the task says what follows.
+            StepsChanged: the recorded steps do not match this handler; the task's `on_changed` applies.
             GateClosed: another replica has the task.
         """
         services = self.services
@@ -107,14 +107,14 @@ class StepRunner:
                 return None
 
     def lead(self) -> None:
-        """The handler itself runs here."""
+        """Mark the current asyncio task or thread as the handler's main flow."""
         self._main = _here()
 
     def follow(self, name: object) -> str:
-        """The fingerprint of the steps that the handler has asked for before this one.
+        """The fingerprint of the steps that the handler requested before this one.
 
-        In tasks and threads that it started, each step stands for itself: the same code may be faster here and slower
-        there the next time, if only because what is remembered comes back at once.
+        Steps in tasks and threads that the handler started are unordered. Their timing may differ in the next attempt,
+        if only because recorded results return at once.
         """
         if _here() != self._main:
             return fingerprint(BESIDE, name)
@@ -123,7 +123,7 @@ class StepRunner:
         return before
 
     async def remember(self, label: str, before: str, value: Json) -> Json:
-        """Returns the value as a later attempt would get it, once it is remembered."""
+        """Record the value, and return it as a replay would."""
         self.services.watch("step ran", self.run, label)
         packed = pack_payload(f"the result of step {label!r}", value)
         with self.deadline.for_others(self.services.gate, self.run):

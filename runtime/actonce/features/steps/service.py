@@ -1,13 +1,13 @@
-"""Steps, seen from the engine: which results a run may use, and when a result counts as remembered.
+"""The engine side of steps: which recorded results a run may use, and when a result counts as recorded.
 
-A step is *finished* when `ctx.step` returns. By then its result is on disk here and read by every member in play, like
-the intent of an effect; so whoever takes the task over has read it, whichever of the others die too. What a run
-inherits is waited for in the same way, once, before it is used: perhaps only we have read it so far.
+A step is *finished* when `ctx.step` returns. Its result is then on disk here and read by every member in play, like an
+effect's intent, so the next owner has it whichever other replicas die. Inherited results are awaited in the same way,
+once, before use, because so far only this replica may have read them.
 
-A step begins only while the claim wins and contact is fresh (it may be a paid call), and a superseded run records
+A step starts only while the claim wins and contact is fresh, since it may be a paid call. A superseded run records
 nothing. Steps of a side that lost a long partition are not used: see `actonce_crdt.step`.
 
-Not promised: that a step's function runs once. It runs again if its replica dies before the step is finished.
+Not promised: that a step's function runs only once. It runs again if its replica dies before the step is finished.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ from actonce_crdt import NO_BASE, ClaimId, Step, lineage, step_key
 
 NOTHING_BEFORE = ""
 BESIDE = "beside"
-"""Before each step that is in no order with the others."""
+"""The predecessor fingerprint of unordered steps."""
 
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """It ran before: this is its result."""
+    """Plan: the step ran before, with this result."""
 
     result: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """It is to be run now."""
+    """Plan: run the step now."""
 
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """What was remembered does not fit the handler as it is now; `why` is a sentence for people."""
+    """Plan: the recorded steps do not match the current handler; `why` explains the mismatch."""
 
     why: str
 
@@ -52,7 +52,7 @@ Plan = Known | Begin | Changed
 
 @dataclass(slots=True)
 class _Memory:
-    """What one run has of its task's steps."""
+    """One run's view of its task's recorded steps."""
 
     run: Run
     steps: dict[str, Step]

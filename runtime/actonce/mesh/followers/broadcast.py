@@ -1,20 +1,22 @@
-"""Who sends an update on, and who only says that it has it: epidemic broadcast trees over neighbours. Pure.
+"""Epidemic broadcast trees over the overlay: which neighbours get updates and which only announcements. Pure.
 
-After Plumtree (Leitao, Pereira, Rodrigues: "Epidemic Broadcast Trees", SRDS 2007). A new neighbour is *eager*: it is
-sent every update. Who sends what we had already is asked to stop, and becomes *lazy*: it says what it has, in one
-message for all that came within `lazy_s`. What somebody has and nobody sent within `graft_s` is asked for, from
-one that has it, which becomes eager again. So the eager links become a tree, and the lazy ones mend it.
+After Plumtree (Leitao, Pereira, Rodrigues: "Epidemic Broadcast Trees", SRDS 2007). A new neighbour is *eager* and is
+sent every update. One that sends a duplicate is pruned and becomes *lazy*: it only announces what it has, in one
+message per `lazy_s`. Entries that are announced but do not arrive within `graft_s` are requested from a neighbour that
+has them, which becomes eager again. The eager links thus form a tree, and the lazy links repair it.
 
-What differs from the paper: where several write, a replica could prune two neighbours for different updates at once, or
-prune one while another prunes it, and be fed by nobody until lazy ones speak up. So nobody prunes the last one that
-feeds it, and who loses that one grafts another at once. And a document of logs knows what it holds by its state
-vector, so nothing is kept for each message: a claim is "below this clock of that client", and the answer to a graft is
-all that the asker lacks. What no claim can name (a removal has no clock) shows in the digest that neighbours tell each
-other with each pulse: where it stays different, one asks the other for the difference. Nothing here is needed for
-safety; a lost, late, doubled or invented message costs messages.
+Differences from the paper:
 
-No clock, no links, no document in here: the caller says what time it is and what it holds. Each call returns what has
-to be sent to whom.
+- With several writers, a replica could prune two neighbours at once for different updates, or prune one while another
+  prunes it, and receive nothing until a lazy announcement. So a replica never prunes its last feeding neighbour, and
+  grafts another at once if it loses that one.
+- The state vector describes a document of logs, so nothing is stored per message. An announcement says "below this
+  clock of that client", and a graft is answered with everything the requester lacks.
+- Removals have no clock and cannot be announced. They show in the digest sent with each pulse; if it keeps differing,
+  one side requests the difference.
+
+Nothing here is needed for safety: a lost, late, duplicated or forged message only costs messages. The module has no
+clock, links or document. The caller passes the time and its state vector, and each call returns what to send to whom.
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ class Pace:
 
 @dataclass(slots=True)
 class Side:
-    """What we know of one neighbour."""
+    """The broadcast state of one neighbour."""
 
     eager: bool = True
     feeds: bool = True
@@ -133,7 +135,7 @@ class Broadcast:
                 self._note(self.sides[source].told, client, mine.get(client, 0))
         return [name for name, side in self.sides.items() if side.eager and name != source]
 
-    # What neighbours say
+    # Messages from neighbours
 
     def pushed(self, name: str, *, fresh: bool, now: float, mine: Mapping[int, int]) -> list[tuple[str, Act]]:
         """An update of this neighbour was taken in; `fresh` if it brought anything."""
@@ -194,7 +196,9 @@ class Broadcast:
 
     def _feed_by(self, name: str, now: float) -> list[tuple[str, Act]]:
         side = self.sides[name]
-        side.asked_at, side.eager, side.feeds = now, True, True
+        side.asked_at = now
+        side.eager = True
+        side.feeds = True
         return [(name, Act.GRAFT)]
 
     def pulse(self, name: str, digest: bytes, ours: bytes, now: float) -> list[tuple[str, Act]]:
@@ -206,7 +210,8 @@ class Broadcast:
         side = self.sides.get(name)
         if side is None:
             return []
-        still, side.ours = ours == side.ours, ours
+        still = ours == side.ours
+        side.ours = ours
         first = side.differs == 0 and not side.told and side.asked_at == -math.inf
         side.differs = side.differs + 1 if digest != ours else 0
         side.wanted = bool(side.differs) and (
@@ -229,7 +234,9 @@ class Broadcast:
     def _tell(self, now: float, mine: Mapping[int, int]) -> dict[str, dict[int, int]]:
         if not self._news or now - self._told_at < self.pace.lazy_s:
             return {}
-        news, self._news, self._told_at = self._news, {}, now
+        news = self._news
+        self._news = {}
+        self._told_at = now
         said: dict[str, dict[int, int]] = {}
         for name, side in self.sides.items():
             if side.eager:
@@ -270,7 +277,8 @@ class Broadcast:
         side = self.sides[name]
         if now - side.asked_at < self.pace.ask_s:
             return []
-        side.wanted, side.differs = False, 0
+        side.wanted = False
+        side.differs = 0
         side.asked_at = self._asked_at = now
         self._asked = name
         return [(name, Act.ASK)]

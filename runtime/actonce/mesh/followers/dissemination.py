@@ -1,15 +1,15 @@
-"""The overlay as one replica takes part in it: followers, and how updates reach them.
+"""One replica's part in the overlay: followers, and how updates reach them.
 
-A *follower* holds and journals the document, and sends it on. It writes nothing, votes on nothing, owns nothing, and is
-in nobody's view: members need no promise of it, count on nothing that it says, and do not wait for it. So there may be
-many of them, and whatever becomes of them changes nothing about who acts. Members are linked with each other as ever; a
-follower is linked with a few followers or members, a member with a few followers (`overlay`). Updates run along a tree
-of these links (`broadcast`). Texts do not: neighbours tell each other digests with each pulse, and ask (`texting`).
+A *follower* holds, journals and forwards the document. It does not write, vote or own tasks, and is in no view. Members
+need no promise from it, rely on nothing it says and never wait for it, so followers can be many and their failures do
+not affect who acts. Members keep their full mesh. A follower links to a few followers or members, and a member to a few
+followers (`overlay`). Updates travel along a tree of these links (`broadcast`). Texts do not: neighbours exchange
+digests with each pulse and request the difference (`mesh.text_sync`).
 
-A follower passes on what members wrote, to members too: what a member lost and a follower kept comes back by itself.
-Nobody settles on a follower's word, and nothing that it passes on was not on its author's disk before.
+A follower also forwards to members, so entries that a member lost and a follower kept return automatically. No replica
+catches up from a follower, and everything a follower forwards was first on its author's disk.
 
-Not promised: how far behind the members a follower is. `Overlay.age_s` says how old its newest word of one is.
+Not promised: how far a follower lags behind the members. `Overlay.age_s` gives the age of its latest news from one.
 """
 
 from __future__ import annotations
@@ -59,8 +59,12 @@ class Dissemination:
         Args:
             gossip: has the links between members.
         """
-        self._world, self._about, self._ledger, self._pulse_s = world, about, ledger, settings.pulse_s
-        self._membership, self._gossip = membership, gossip
+        self._world = world
+        self._about = about
+        self._ledger = ledger
+        self._pulse_s = settings.pulse_s
+        self._membership = membership
+        self._gossip = gossip
         self._note = note
         self.denied: Event[[str, str]] = Event()
         """The replica at this address refused us for this reason."""
@@ -109,7 +113,8 @@ class Dissemination:
 
     def link_up(self, link: Link) -> None:
         """As `Receiver.link_up`."""
-        name, about = link.peer.name, PeerMetadata.of(link)
+        name = link.peer.name
+        about = PeerMetadata.of(link)
         self.lines[name] = PeerSession(self._world, link, about, self.counts, self._is_live)
         contact = Contact(name, about.address, not about.follows_only)
         self._do(self.views.up(contact, link.address if link.dialed else "", self._world.now()))
@@ -136,7 +141,8 @@ class Dissemination:
 
     def frame(self, link: Link, data: bytes) -> None:
         """As `Receiver.frame`."""
-        name, now = link.peer.name, self._world.now()
+        name = link.peer.name
+        now = self._world.now()
         line = self.lines.get(name)
         if line is None or line.link is not link:
             return
@@ -198,7 +204,8 @@ class Dissemination:
             self.lines[name].send_frames(parts)
 
     def _integrate(self, name: str, line: PeerSession, update: bytes, text: bytes = b"") -> None:
-        now, before = self._world.now(), self._ledger.document.digest
+        now = self._world.now()
+        before = self._ledger.document.digest
         self._source = name
         try:
             if text:
@@ -260,15 +267,15 @@ class Dissemination:
         """Where to begin; a follower finds the rest by itself."""
         self.views.known.seed(addresses)
 
-    # For people
+    # Status
 
     @property
     def in_touch(self) -> bool:
-        """Whether a follower had a word of a member lately."""
+        """Whether a follower has had recent news from a member."""
         return self.views.age_s(self._world.now()) <= LOST_BEATS * self._pulse_s
 
     def refusal(self) -> NotAMember:
-        """Why a follower takes nothing in, and who does."""
+        """The error that a follower returns for a write, naming members to use instead."""
         homes = {one.name: one.address for one in self.views.known.members.values() if one.name}
         near = (one for one in self.views.active.values() if one.contact.member and one.dialed)
         homes |= {one.contact.name: one.dialed for one in near}
@@ -276,7 +283,7 @@ class Dissemination:
         where = f": {where}" if where else ""
         return NotAMember(f"replica {self.me.name!r} only follows, and takes nothing in; ask a member{where}")
 
-    # The edge
+    # Sending
 
     def _pulse(self) -> Pulse:
         return self.views.pulse(self._ledger.document.digest, self._world.now())

@@ -1,4 +1,4 @@
-"""Which of its two receivers a link of a replica belongs to: that of members, or that of followers."""
+"""Routes each transport link to its receiver: the member mesh or the follower overlay."""
 
 from __future__ import annotations
 
@@ -26,9 +26,12 @@ class LinkRouter:
         """
         if spread.follow and recovered.view is not None:
             raise ConfigError("this journal is a member's: a replica that only follows needs a --data of its own")
-        self.follow, self._world, self._mesh, self._spread = spread.follow, world, mesh, spread
+        self.follow = spread.follow
+        self._world = world
+        self._mesh = mesh
+        self._spread = spread
         self._followers: set[str] = set()
-        """Names of those whose link belongs to `spread`."""
+        """Names of the peers whose links belong to `Dissemination`."""
         self.joins = discovery.given
         """Address at which to find the mesh -> why nobody answered there last; "" where somebody did, or not yet."""
         self._discovery = discovery

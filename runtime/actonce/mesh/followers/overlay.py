@@ -1,19 +1,19 @@
-"""Whom a replica is linked with, where not everybody is linked with everybody: partial views. Pure.
+"""Partial views: which replicas are linked when there is no full mesh. Pure.
 
-After HyParView (Leitao, Pereira, Rodrigues, DSN 2007). The *active* view are the neighbours: `ACTIVE_MAX` links that
-both sides use; the *passive* view are addresses to dial when one is lost (`acquaintances`). Who joins is taken in
-by whomever it dials, and sent on random walks that find it more neighbours; neighbours swap parts of what they know.
+After HyParView (Leitao, Pereira, Rodrigues, DSN 2007). The *active* view holds the neighbours: `ACTIVE_MAX` links that
+both sides use. The *passive* view holds addresses to dial when one is lost (`passive_view`). A joining replica is
+accepted by whomever it dials, and random walks find it more neighbours. Neighbours exchange samples of their contacts.
 
-What differs from the paper: a link that is up is the neighbourhood, so there is nothing to agree on; contacts are
-swapped between neighbours only (no connection just for that); and views are anchored: a follower that had no fresh
-word of any member (see `Pulse.age_s`) dials a member, whatever its neighbours are, so that no island of followers
-stays cut off from those who write.
+Differences from the paper: a live link is the neighbour relation, so there is nothing to agree on. Contacts are
+exchanged only between neighbours, with no extra connection. Views are anchored: a follower without recent news from any
+member (see `Pulse.age_s`) dials a member whatever its neighbours are, so no island of followers stays cut off from the
+writers.
 
-Members never dial, and hold no more neighbours than a follower does: what followers cost a member does not depend on
-how many there are.
+Members never dial and have no more neighbours than a follower, so a member's cost does not depend on the number of
+followers.
 
-No clock, no randomness, no links in here. Each call returns what to do: a list of `Send`, `Dial`, `Undial`, `Close`,
-`Up` and `Down`, in order. Times are seconds on the caller's clock.
+The module has no clock, randomness or links. Each call returns an ordered list of `Send`, `Dial`, `Undial`, `Close`,
+`Up` and `Down`. Times are seconds on the caller's clock.
 """
 
 from __future__ import annotations
@@ -49,16 +49,18 @@ WALK_LEARN_HOPS = 3
 SWAP_BEATS = 8
 """Between two swaps."""
 SILENT_BEATS = 5
-"""A neighbour without a word for so long is given up."""
+"""A neighbour that is silent for this many beats is dropped."""
 LOST_BEATS = 15
-"""Who had no word of a member for so long dials one, as does who has no neighbour left. Each link on the way adds up to
-a beat to a word's age."""
+"""A follower dials a member after this many beats without news from one, or when it has no neighbour left.
+
+Each hop adds up to one beat to the age of the news.
+"""
 DIAL_BEATS = 5
 """An attempt to dial is given up after so many."""
 WAIT_BEATS_MAX = 32
 """The longest pause between two attempts to get one neighbour more."""
 HOME_BEATS_MAX = 16
-"""... and to reach a member."""
+"""The longest pause between two attempts to reach a member."""
 
 Item = TypeVar("Item")
 
@@ -114,7 +116,7 @@ class Neighbour:
     links: int = 0
     """How many it said it has."""
     word_at: float = -math.inf
-    """Date of the newest word of a member that it had."""
+    """Time of its latest news from a member."""
     hops: int = HOPS_MAX
     """Links between us and a member by way of it."""
 
@@ -138,15 +140,19 @@ class Overlay:
             beat_s: how often `beat` is called, about.
             dice: draws from 0 to below 1.
         """
-        self.me, self._beat_s, self._dice = me, beat_s, dice
+        self.me = me
+        self._beat_s = beat_s
+        self._dice = dice
         self.active: dict[str, Neighbour] = {}
         self.waiting: dict[str, tuple[Contact, float]] = {}
         """Dialed us, when, and have not said hello."""
         self.known = PassiveView(me, dice)
         self._dialing: dict[str, _Try] = {}
         self._beats = 0
-        self._wait_beats, self._wait_until = 1, 0
-        self._home_beats, self._home_until = 1, 0
+        self._wait_beats = 1
+        self._wait_until = 0
+        self._home_beats = 1
+        self._home_until = 0
 
     # Links
 
@@ -168,7 +174,8 @@ class Overlay:
         gone = self.active.pop(name, None)
         if gone is None:
             return []
-        self._wait_beats, self._wait_until = 1, self._beats
+        self._wait_beats = 1
+        self._wait_until = self._beats
         return [Down(name), *([Undial(gone.dialed)] if gone.dialed else [])]
 
     def failed(self, address: str) -> list[Step]:
@@ -178,7 +185,7 @@ class Overlay:
         self.known.forget(address)
         return [Undial(address)]
 
-    # What neighbours say
+    # Messages from neighbours
 
     def take(self, name: str, message: OverlayMessage, now: float) -> list[Step]:
         """A message about views. Of a stranger only `Hello` counts."""
@@ -204,7 +211,8 @@ class Overlay:
             case Pulse(_, links, age_s, hops):
                 neighbour.links = links
                 if age_s >= 0:
-                    neighbour.word_at, neighbour.hops = now - age_s, min(hops + 1, HOPS_MAX)
+                    neighbour.word_at = now - age_s
+                    neighbour.hops = min(hops + 1, HOPS_MAX)
         return []
 
     def heard(self, name: str, now: float) -> None:
@@ -213,7 +221,8 @@ class Overlay:
             self.active[name].heard = now
 
     def _greet(self, contact: Contact, wish: Wish, now: float) -> list[Step]:
-        name, room = contact.name, ACTIVE_MAX - len(self.active)
+        name = contact.name
+        room = ACTIVE_MAX - len(self.active)
         if (wish == "may" and room <= 0) or (wish == "need" and room <= ACTIVE_MAX - CROWD_MAX):
             del self.waiting[name]
             self._learn(contact)
@@ -248,7 +257,7 @@ class Overlay:
     # Time
 
     def beat(self, now: float) -> list[Step]:
-        """Give up who is silent, drop who is too much, look for who is missing, swap contacts."""
+        """Drop silent and surplus neighbours, look for missing ones, and exchange contacts."""
         self._beats += 1
         steps: list[Step] = []
         for name, neighbour in list(self.active.items()):
@@ -273,7 +282,8 @@ class Overlay:
     def _seek(self, now: float) -> list[Step]:
         lost = not self.active or self.age_s(now) > LOST_BEATS * self._beat_s
         if not lost:
-            self._home_beats, self._home_until = 1, 0
+            self._home_beats = 1
+            self._home_until = 0
         elif self._beats >= self._home_until:
             homes = [one for one in self.known.members.values() if one.name not in self.active]
             self._home_until = self._beats + 1 + int(self._dice() * self._home_beats)
@@ -297,13 +307,15 @@ class Overlay:
         self._dialing[address] = _Try(contact, wish, now)
         return [Dial(address)]
 
-    # Who goes
+    # Eviction
 
     def _drop(self, name: str) -> list[Step]:
-        contact, sample = self.active[name].contact, self._sample()
+        contact = self.active[name].contact
+        sample = self._sample()
         steps = [Send(name, Elsewhere(sample)), *self.down(name), Close(name)]
         self._learn(contact)
-        self._wait_beats, self._wait_until = WAIT_BEATS_MAX, self._beats + WAIT_BEATS_MAX
+        self._wait_beats = WAIT_BEATS_MAX
+        self._wait_until = self._beats + WAIT_BEATS_MAX
         return steps
 
     def _most_linked(self) -> str:
@@ -315,11 +327,11 @@ class Overlay:
     # How far from the members
 
     def age_s(self, now: float) -> float:
-        """How old the newest word of a member is; infinity for none. A member's own is 0."""
+        """Age of the latest news from a member: 0 for a member itself, infinity if there is none."""
         return 0.0 if self.me.member else now - max((one.word_at for one in self.active.values()), default=-math.inf)
 
     def hops(self, now: float) -> int | None:
-        """Links between us and a member, by the shortest way on which a word came lately; None for no way."""
+        """Hops to a member along the shortest path that carried recent news; None if there is none."""
         if self.me.member:
             return 0
         since = now - LOST_BEATS * self._beat_s
@@ -327,8 +339,10 @@ class Overlay:
 
     def pulse(self, digest: bytes, now: float) -> Pulse:
         """What to tell each neighbour at each beat."""
-        age_s, hops = self.age_s(now), self.hops(now)
-        links, known_s = min(len(self.active), LINKS_MAX), age_s if age_s < math.inf else -1.0
+        age_s = self.age_s(now)
+        hops = self.hops(now)
+        links = min(len(self.active), LINKS_MAX)
+        known_s = age_s if age_s < math.inf else -1.0
         return Pulse(digest, links, known_s, HOPS_MAX if hops is None else hops)
 
     # Contacts

@@ -1,7 +1,7 @@
-"""Whom a replica knows of without being linked with it: the passive view, and the members to come back to. Pure.
+"""The passive view: known but unlinked followers, and members to fall back on. Pure.
 
-Bounded, and random where there is too much: what one neighbour says can push out what others said, but never an address
-that the user gave.
+It is bounded, with random eviction. One neighbour's contacts can displace another's, but never an address that the user
+gave.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ class PassiveView:
         Args:
             dice: draws from 0 to below 1.
         """
-        self._me, self._dice = me, dice
+        self._me = me
+        self._dice = dice
         self.passive: dict[str, Contact] = {}
         """Followers."""
         self.members: dict[str, Contact] = {}
@@ -72,7 +73,8 @@ class PassiveView:
 
     def sample(self, near: Sequence[Contact]) -> tuple[Contact, ...]:
         """Some of those and of the passive view, and a member if we know one by name."""
-        left, found = [*near, *self.passive.values()], list[Contact]()
+        left = [*near, *self.passive.values()]
+        found = list[Contact]()
         while left and len(found) < SAMPLE - 1:
             found.append(left.pop(int(self._dice() * len(left))))
         homes = [one for one in self.members.values() if one.name]

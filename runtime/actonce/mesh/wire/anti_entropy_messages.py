@@ -1,7 +1,7 @@
-"""What two replicas with many chains say to find where their documents differ: see `mesh/anti_entropy.py`.
+"""Anti-entropy messages for documents with many chains: see `mesh/anti_entropy.py`.
 
-Tags from 64 on. What is inside the bytes is checked when it is used, since only the side that asked knows how many
-buckets it asked about.
+Tags start at 64. Their byte fields are validated on use, because only the requester knows how many buckets it asked
+about.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from msgspec import Meta
 from actonce.mesh.wire.base import MessageBase
 
 NUMBER_MAX = 2**50
-"""Nobody counts so far on one link."""
+"""Upper bound of the per-link counters; never reached in practice."""
 SUMS_BYTES_MAX = 8 * 1024
 ROWS_BYTES_MAX = 32 * 1024 * 1024
 
@@ -31,9 +31,9 @@ class Sums(MessageBase, frozen=True, tag=64):
 
 
 class Rows(MessageBase, frozen=True, tag=65):
-    """All that the sender holds: in the buckets named here these rows, in all others what the receiver had at `moment`.
+    """The sender's complete chain table: `rows` in the named buckets, and the receiver's table at `moment` elsewhere.
 
-    So it is at once a statement of all that the sender has read, and, with `ask`, a question for what it lacks.
+    It states everything the sender has read and, with `ask`, requests what it lacks.
     """
 
     moment: Number

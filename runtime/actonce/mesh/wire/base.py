@@ -1,6 +1,6 @@
-"""What all messages have in common: how they are written, and the types of their fields with their limits.
+"""The base class of all messages, and the field types with their limits.
 
-msgspec holds types and limits while it decodes, in C; `MessageBase.is_sound` holds what it cannot say.
+msgspec enforces types and limits in C while decoding; `MessageBase.is_sound` checks the rest.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What replicas say to each other about the ways between them: `Routes` writes and reads it, `Gossip` never sees it."""
+"""Routing envelopes for relayed links. `Routes` writes and reads them; `Gossip` never sees them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What replicas say to each other: messages, each a msgpack array `[tag, ...]`, one to a frame.
+"""The messages between replicas: each is a msgpack array `[tag, ...]` in one frame.
 
-A frame comes from someone who knows the agent's secret, which is not to say from a correct replica: `decode` checks
-every type and size and raises `MessageInvalid`. Document bytes inside `Push` are checked by `actonce_crdt`.
+A frame's sender knows the agent's secret but may still be faulty, so `decode` checks every type and size and raises
+`MessageInvalid`. `actonce_crdt` validates the document bytes inside `Push`.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ class Announce:
     settled: bool
     leaving: bool
     vouches: bool = True
-    """Others may settle on the sender's word: it has read all of everybody who may have acted."""
+    """Peers may catch up from the sender: it has read everything from every replica that may have acted."""
     accused: frozenset[Member] = frozenset()
     """Lingering members that were removed because they are too slow: they have to give up what they do."""
     addresses: tuple[str, ...] = ()
@@ -138,9 +138,11 @@ class Kept(MessageBase, frozen=True, tag=8):
 
 
 class Want(MessageBase, frozen=True, tag=16):
-    """What the sender needs of limited resources: resource -> (rights in use or soon needed, how many of them are
-    waited for in vain, how many the first call in line asks for, since when it waits, in unix milliseconds, how many
-    are spent). It lists every resource that it has a use for."""
+    """The sender's demand for every resource it can use.
+
+    `needs` maps a resource to: permits in use or soon needed; permits awaited that the sender lacks; the amount that
+    the first queued call requests; when that call began to wait, in unix milliseconds; permits spent.
+    """
 
     needs: Annotated[Mapping[str, tuple[Count, Count, Count, Count, Count]], Meta(max_length=RESOURCES_MAX)]
 
@@ -230,7 +232,8 @@ def unpack_view(data: bytes | None) -> tuple[View | None, tuple[str, ...]]:
 
 
 def _announced(word: Announce) -> _Announced:
-    view, accused = word.view, _rows(word.accused)
+    view = word.view
+    accused = _rows(word.accused)
     rows = _rows(view.members), _rows(view.lingering), accused
     return _Announced(view.number, *rows, word.settled, word.leaving, word.vouches, word.addresses)
 

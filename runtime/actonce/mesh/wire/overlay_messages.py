@@ -1,4 +1,4 @@
-"""What is said on links of the overlay, beside `Push` and `Ask`. Tags from 48 on."""
+"""Messages on overlay links, in addition to `Push` and `Ask`. Tags start at 48."""
 
 from __future__ import annotations
 
@@ -48,9 +48,9 @@ Wish: TypeAlias = Literal["join", "need", "may"]
 
 
 class Hello(MessageBase, frozen=True, tag=48):
-    """First on every link, by the side that dialed: it wants to be a neighbour.
+    """The dialer's first message on every link: a request to become a neighbour.
 
-    `wish`: "join", it knows nobody else; "need", it has few links; "may", it has some, and takes a no.
+    `wish` is "join" if it knows nobody else, "need" if it has few links, and "may" if it accepts a refusal.
     """
 
     wish: Wish
@@ -92,7 +92,7 @@ class Pulse(MessageBase, frozen=True, tag=52):
     links: Annotated[int, Meta(ge=0, le=LINKS_MAX)]
     """How many neighbours it has."""
     age_s: float
-    """How old its newest word of a member is; -1: it never had one. A member's own is 0."""
+    """Age of its latest news from a member: 0 for a member itself, -1 if it never had any."""
     hops: Hops
     """Links between it and that member."""
 
@@ -113,7 +113,7 @@ class Graft(MessageBase, frozen=True, tag=54):
 
 
 class Prune(MessageBase, frozen=True, tag=55):
-    """What you sent I had: do not send, only say what you have."""
+    """Your update was a duplicate: switch this link to lazy push."""
 
 
 OverlayMessage: TypeAlias = Hello | Elsewhere | Walk | Swap | Pulse | Have | Graft | Prune

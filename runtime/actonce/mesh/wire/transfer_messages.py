@@ -1,4 +1,4 @@
-"""What two replicas say of a message too large to be sent unasked: see `mesh/state_transfer.py`. Tags from 72 on."""
+"""Messages for pulling a payload too large to push: see `mesh/state_transfer.py`. Tags start at 72."""
 
 from __future__ import annotations
 
