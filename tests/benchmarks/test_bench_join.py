@@ -18,6 +18,7 @@ def test_what_an_entry_costs(capsys: pytest.CaptureFixture[str], monkeypatch: py
     assert found["times_raw"].keys() == {"integrate", "decode", "fold", "all"}
 
 
+@pytest.mark.slow
 def test_a_fresh_replica_joins(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "argv", ["join", "--tasks", "50", "--runs", "1", "--json"])
     join.main()
@@ -27,6 +28,7 @@ def test_a_fresh_replica_joins(capsys: pytest.CaptureFixture[str], monkeypatch: 
     assert found["sent_bytes"] >= found["missing_bytes"]
 
 
+@pytest.mark.slow
 def test_a_replica_that_does_not_come_is_no_result(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(join, "_acts", lambda engine: engine.me.name != join.FRESH)
     monkeypatch.setattr(join, "LIMIT_S", 2.0)

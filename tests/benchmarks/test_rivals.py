@@ -68,6 +68,7 @@ def test_records_are_followed_and_become_figures(tmp_path: Path, monkeypatch: py
     assert measure.start_waits(records, {2: int(1e9), 3: int(1.5e9)}) == [0.25, 0.5]
 
 
+@pytest.mark.slow
 def test_a_fake_one_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FAKE_RIVAL", "twice")
     monkeypatch.setattr(stage, "WORKERS", 1)
@@ -79,6 +80,7 @@ def test_a_fake_one_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     assert taken["takeover_s"] is None
 
 
+@pytest.mark.slow
 def test_one_that_does_nothing_is_given_up(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("FAKE_RIVAL", "never")
     monkeypatch.setattr(stage, "WORKERS", 1)

@@ -141,11 +141,13 @@ def test_any_order_of_events_converges() -> None:
     run_state_machine_as_test(Documents, settings=SETTINGS)
 
 
+@pytest.mark.slow
 def test_a_reused_client_id_is_found() -> None:
     with pytest.raises((AssertionError, ValueError, CrdtError)):
         run_state_machine_as_test(ReusedClientId, settings=SETTINGS)
 
 
+@pytest.mark.slow
 def test_an_accepted_hole_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     hole_accepted(monkeypatch)
     with pytest.raises((AssertionError, KeyError)):

@@ -21,6 +21,7 @@ def test_random_histories_converge(seed: int) -> None:
     assert all(present == first for present in others)
 
 
+@pytest.mark.slow
 def test_the_histories_are_worth_their_name() -> None:
     meshes = [Mesh(seed) for seed in range(20)]
     for mesh in meshes:

@@ -58,6 +58,7 @@ def violations(seed: int, faults: tuple[Fault, ...], seconds: float, tasks: int)
     return [text for text in found if set(re.findall(r"\b([abc])\b", text.partition(": ")[2])) not in apart]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(SEEDS))
 def test_two_that_accuse_each_other_leave_each_others_work_alone(seed: int) -> None:
     assert violations(seed, plan(seed), 12.0, 80) == []
@@ -67,6 +68,7 @@ def test_the_plan_that_found_it() -> None:
     assert violations(1188, from_json(FOUND), 60.0, 30) == []
 
 
+@pytest.mark.slow
 def test_who_takes_its_accuser_in_again_gives_up_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """As it was: it gave up when it heard, began again, and answered later."""
 

@@ -31,6 +31,7 @@ def test_what_a_handler_puts_off_until_later_is_no_violation() -> None:
     assert outcome.sometimes["due later"] > 0
 
 
+@pytest.mark.slow
 def test_tasks_that_fail_are_counted_by_kind(capsys: pytest.CaptureFixture[str]) -> None:
     agent = Agent("kevin")
 

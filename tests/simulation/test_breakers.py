@@ -102,6 +102,7 @@ ILL_AT = ["abc", "a"]
 SEEDS = range(int(os.environ.get("BREAKER_SEEDS", "1")))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ill_at", ILL_AT)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_sink_that_is_gone_delays_nobody_elses_effects(seed: int, ill_at: str) -> None:

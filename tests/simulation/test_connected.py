@@ -27,6 +27,7 @@ def test_nothing_is_lost_and_nothing_is_doubled(first: int) -> None:
     assert sum(totals[name]["posts"] for name in ("asked", "unasked") if totals[name]) > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "seeds"),
     [
@@ -114,6 +115,7 @@ FOUND: dict[str, tuple[range, Plan]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FOUND)
 def test_what_seeds_found(name: str) -> None:
     seeds, plan = FOUND[name]

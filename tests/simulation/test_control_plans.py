@@ -17,6 +17,8 @@ from . import planted_control
 from .planted import Patch, only
 from .planted_control import ORDERS, make_agent, payload
 
+pytestmark = pytest.mark.slow
+
 SEEDS = int(os.environ.get("CONTROL_SEEDS", "1"))
 
 

@@ -21,6 +21,8 @@ from . import planted
 from .mesh import Mesh, broken, run
 from .mesh import Plan as Handlers
 
+pytestmark = pytest.mark.slow
+
 VICTIM = "b"
 DOWN_S = 0.05
 SPREAD_S = 0.02

@@ -307,6 +307,7 @@ def test_a_replica_that_lost_its_disk_is_another_holder() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hasty", [False, True], ids=["as it is", "planted fault"])
 def test_a_giver_that_crashes_has_not_kept_what_it_gave(hasty: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     if hasty:

@@ -51,6 +51,7 @@ def found_in(seed: int) -> tuple[list[str], Counter[str]]:
     return [f"{text} (seed {seed}, plan {to_json(outcome.plan)})" for text in outcome.violations], outcome.sometimes
 
 
+@pytest.mark.slow
 def test_meshes_whose_disks_are_damaged_again_and_again() -> None:
     sometimes: Counter[str] = Counter()
     violations: list[str] = []
@@ -279,6 +280,7 @@ def test_a_story_ends_well(story: Story) -> None:
     assert run(story).failures == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "story"),
     [
@@ -300,6 +302,7 @@ def test_a_bug_spoils_its_story(bug: Callable[[Patch], None], story: Story, monk
     assert mesh.failures
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "says"),
     [

@@ -18,6 +18,8 @@ from actonce_crdt import Cursor, Gift, Record, Rules, State, Tally, is_forgotten
 
 from .everything import SCENARIO, SHORT, run_everything
 
+pytestmark = pytest.mark.slow
+
 SEEDS = int(os.environ.get("ACTONCE_FORGETTING_SEEDS", "1"))
 RARE = ("late submits", "late writes: Cell", "late writes: Tally", "late", "passes", "forgotten")
 Patch = pytest.MonkeyPatch

@@ -22,6 +22,8 @@ import pytest
 from actonce.core.ownership import Member, View, in_play, owner, required
 from actonce_crdt import order
 
+pytestmark = pytest.mark.slow
+
 TASK = "reply/m"
 STATES_MAX = 400_000
 Item = TypeVar("Item")

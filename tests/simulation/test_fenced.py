@@ -80,12 +80,14 @@ def found(hunt: Hunt, seed: int) -> list[str]:
     return [f"seed {seed}: {text} (plan {plan})" for text in outcome.violations if OUTSIDE not in text]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hunt", [MIXED, MIXED_UNASKED, SIDES, RESTARTED, CUT_OFF, CUT_OFF_EARLY, TAKEN_OVER])
 def test_once(hunt: Hunt) -> None:
     for seed in range(1, 4):
         assert found(hunt, seed) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "seeds", "hunt", "says"), FAULTS, ids=[name for name, *_ in FAULTS])
 def test_a_fault_is_found(name: str, seeds: int, hunt: Hunt, says: str) -> None:
     for seed in range(1, seeds + 1):
@@ -119,6 +121,7 @@ def spare_s(seed: int) -> float:
     return run(look)
 
 
+@pytest.mark.slow
 def test_what_passes_the_gate_arrives_within_the_lease() -> None:
     """So nothing of an old holder arrives after anything of a new one."""
     assert spare_s(1) > 0
@@ -134,6 +137,7 @@ async def sides(seed: int) -> Run:
     return cut
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(1, 4)))
 def test_what_one_side_has_done_the_other_waits_for(seed: int) -> None:
     """It is not run again, to be found done at the sink: the service remembers it."""

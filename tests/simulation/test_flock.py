@@ -13,6 +13,8 @@ from actonce.mesh.followers.overlay import ACTIVE_MAX, ACTIVE_MIN, CROWD_MAX
 
 from .flock import Flock
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(1, 1 + int(os.environ.get("FLOCK_SEEDS", "1")))
 REPLICAS = int(os.environ.get("FLOCK_REPLICAS", "250"))
 

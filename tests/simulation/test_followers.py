@@ -75,6 +75,7 @@ async def troubled(seed: int) -> None:
     await flock.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_after_all_faults_followers_hold_what_members_hold(seed: int) -> None:
     run(troubled, seed)
@@ -322,6 +323,7 @@ said = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=8, deadline=None)
 @given(st.lists(said, min_size=10, max_size=40), st.booleans())
 def test_whatever_a_neighbour_says_work_goes_on(words: list[Message], to_member: bool) -> None:

@@ -39,6 +39,7 @@ HOUR_S = 3600.0
 Patch = pytest.MonkeyPatch
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_nothing_begins_again_whoever_was_away(seed: int) -> None:
     for scenario in SCENARIOS:
@@ -111,6 +112,7 @@ def test_what_was_forgotten_does_not_begin_again_when_its_copy_comes_back() -> N
     after_long(check)
 
 
+@pytest.mark.slow
 def test_without_floors_it_would(monkeypatch: Patch) -> None:
     """The planted bug: what comes from below a floor counts like anything else."""
     monkeypatch.setattr(horizon, "passes", lambda task, stamp, reopened, floors: True)

@@ -195,6 +195,7 @@ def test_a_replica_that_was_away_reads_the_order_before_its_first_effect(away: s
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("away", ["crash"])
 def test_a_newcomer_that_ignores_the_order_is_found(away: str, monkeypatch: Patch) -> None:
     planted_control.orders_of_before_ignored(monkeypatch)
@@ -227,6 +228,7 @@ async def resumed_elsewhere() -> bool:
     return all(halted)
 
 
+@pytest.mark.slow
 def test_a_resume_on_one_side_does_not_undo_an_emergency_stop_on_the_other(monkeypatch: Patch) -> None:
     assert run(resumed_elsewhere)
     planted_control.last_writer_wins(monkeypatch)
@@ -281,6 +283,7 @@ async def halted_while_a_sink_is_at_work() -> tuple[bool, bool]:
     return named, asked[0] >= over_at[0]
 
 
+@pytest.mark.slow
 def test_an_emergency_stop_is_confirmed_only_when_nothing_is_under_way(monkeypatch: Patch) -> None:
     assert run(halted_while_a_sink_is_at_work) == (True, True)
     planted_control.effects_under_way_forgotten(monkeypatch)

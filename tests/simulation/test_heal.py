@@ -131,6 +131,7 @@ def order_of_arrival_told(patch: Patch) -> None:
     patch.setattr(partition_report, "report", arrived)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [receipt_of_the_other_side_forgotten, order_of_arrival_told])
 def test_planted_bugs_are_found(fault: Any, monkeypatch: Patch) -> None:
     fault(monkeypatch)
@@ -166,6 +167,7 @@ async def rough(seed: int, scenario: Scenario) -> tuple[Cluster, dict[str, Any]]
     return one.cluster, check(one.cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 1 + SEEDS))
 def test_reports_on_bad_days(seed: int) -> None:
     cluster, found = simulate(lambda: rough(seed, ROUGH))
@@ -173,6 +175,7 @@ def test_reports_on_bad_days(seed: int) -> None:
     assert surplus(cluster).keys() <= listed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 1 + SEEDS))
 def test_no_double_is_reported_where_replicas_only_die(seed: int) -> None:
     cluster, found = simulate(lambda: rough(seed, CONNECTED))

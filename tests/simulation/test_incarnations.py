@@ -17,6 +17,8 @@ from actonce.mesh.anti_entropy import CLIENTS_FEW, NEWS_MAX
 from . import incarnations
 from .incarnations import BAD_DAYS, FAR_DROPS, SCENARIOS, run
 
+pytestmark = pytest.mark.slow
+
 SEEDS = int(os.environ.get("ACTONCE_INCARNATIONS_SEEDS", "1"))
 
 

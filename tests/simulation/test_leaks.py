@@ -30,6 +30,8 @@ from .forgetting import FORGET_AFTER_S, RETENTION_S, SOON
 from .memory_checkers import all_forgotten
 from .mesh import Team
 
+pytestmark = pytest.mark.slow
+
 BATCH = 12
 """Tasks of each kind."""
 SIMULATED = ("actonce.lab.sim.", "asyncio", "_asyncio")

@@ -21,6 +21,8 @@ from . import limited
 from .limited import about_limits, scenario
 from .test_planted_bugs import OTHERS
 
+pytestmark = pytest.mark.slow
+
 FEW_SEEDS = 1
 SEEDS = int(os.environ.get("LIMITS_SEEDS", FEW_SEEDS))
 FIRST = int(os.environ.get("LIMITS_FIRST", 0))

@@ -134,6 +134,7 @@ async def _each_its_own() -> Listening:
     return cluster
 
 
+@pytest.mark.slow
 def test_a_key_that_names_the_replica_is_seen() -> None:
     """The planted mistake: it shows that the count above can fail."""
     assert Counter(post.body for post in run(_each_its_own).feed.posts) == {1: 2}

@@ -185,6 +185,7 @@ def test_once_whoever_claims(hunt: Hunt, seed: int) -> None:
     assert found_without_a_fault(hunt, seed) == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "shows", "hunt", "says"), FAULTS, ids=[name for name, *_ in FAULTS])
 def test_a_fault_is_found(name: str, shows: int, hunt: Hunt, says: str) -> None:
     for seed in (shows, *OTHERS):

@@ -206,6 +206,7 @@ def counted_by_name(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Memory, "_record", record)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "seeds", "says"),
     [

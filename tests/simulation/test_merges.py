@@ -111,6 +111,7 @@ CRASHES = Scenario(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", [SPLITS, CRASHES], ids=["splits", "crashes"])
 def test_whatever_is_cut_or_crashes_all_that_was_written_is_merged(scenario: Scenario) -> None:
     made = Merging()
@@ -329,6 +330,7 @@ def merged_by_all(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Merges, "_follow", lambda self, task: None)
 
 
+@pytest.mark.slow
 def test_planted_replaced_by_all_that_is_known(monkeypatch: pytest.MonkeyPatch) -> None:
     replaces_all(monkeypatch)
     made, read = third_write_during_the_merge()
@@ -336,11 +338,13 @@ def test_planted_replaced_by_all_that_is_known(monkeypatch: pytest.MonkeyPatch) 
     assert len(made.shown) == 1
 
 
+@pytest.mark.slow
 def test_planted_merged_by_all(monkeypatch: pytest.MonkeyPatch) -> None:
     merged_by_all(monkeypatch)
     assert len(two_cut_off_writers()[0].shown) > 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "says"),
     [(replaces_all, "are lost"), (replaces_nothing, "still in conflict"), (read_is_seen, "are lost")],

@@ -382,6 +382,7 @@ def cancelled_effects_leave(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Executor, "revoke", lambda self, task: None)
 
 
+@pytest.mark.slow
 def test_a_cancelled_effect_that_leaves_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     cancelled_effects_leave(monkeypatch)
     found = (text for seed in range(2) for text in broken(run(cancelled, seed)))

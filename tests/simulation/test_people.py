@@ -11,6 +11,7 @@ from collections import Counter
 from typing import Any
 
 import anyio
+import pytest
 
 from actonce.engine.context import Context
 from actonce.lab.sim.feed import Feed, FeedSink
@@ -20,6 +21,8 @@ from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, OnDoubt
 
 from .planted import only
+
+pytestmark = pytest.mark.slow
 
 SEEDS = int(os.environ.get("PEOPLE_SEEDS", "1"))
 CRASHES = only((0.2, 0.6), Mix(down_s=(0.1, 1.5)), Crash=2, Pause=1)

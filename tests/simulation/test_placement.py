@@ -75,6 +75,7 @@ def test_a_heavier_replica_takes_more(seed: int) -> None:
     go(scenario, seed)
 
 
+@pytest.mark.slow
 @SEEDS
 def test_the_primary_takes_all_and_its_standby_takes_over(seed: int) -> None:
     async def scenario(seed: int) -> None:
@@ -89,6 +90,7 @@ def test_the_primary_takes_all_and_its_standby_takes_over(seed: int) -> None:
     go(scenario, seed)
 
 
+@pytest.mark.slow
 @SEEDS
 def test_a_local_task_runs_where_it_was_received_and_elsewhere_only_when_that_is_gone(seed: int) -> None:
     async def scenario(seed: int) -> None:
@@ -104,6 +106,7 @@ def test_a_local_task_runs_where_it_was_received_and_elsewhere_only_when_that_is
     go(scenario, seed)
 
 
+@pytest.mark.slow
 @SEEDS
 def test_another_region_waits_longer_before_it_stands_in(seed: int) -> None:
     async def scenario(seed: int) -> None:
@@ -120,6 +123,7 @@ def test_another_region_waits_longer_before_it_stands_in(seed: int) -> None:
     go(scenario, seed)
 
 
+@pytest.mark.slow
 @SEEDS
 def test_nobody_stands_in_for_a_region_that_is_on_its_way_back(seed: int) -> None:
     async def scenario(seed: int) -> None:
@@ -136,6 +140,7 @@ def test_nobody_stands_in_for_a_region_that_is_on_its_way_back(seed: int) -> Non
     go(scenario, seed)
 
 
+@pytest.mark.slow
 @SEEDS
 def test_replicas_that_declare_different_placements_never_both_act(seed: int) -> None:
     """A rolling upgrade: whoever is not the owner by both waits."""
@@ -167,6 +172,7 @@ def test_replicas_that_declare_different_placements_never_both_act(seed: int) ->
     go(scenario, seed)
 
 
+@pytest.mark.slow
 @SEEDS
 def test_a_task_waits_for_a_replica_that_has_a_handler_and_harms_nobody_meanwhile(seed: int) -> None:
     """A version is rolled back: those that are left have never heard of that kind."""

@@ -89,6 +89,7 @@ def test_there_is_a_strategy_for_every_fault() -> None:
     assert set(STRATEGIES) == set(KINDS) - NOT_HERE
 
 
+@pytest.mark.slow
 @given(plan=plans, seed=st.integers(min_value=1, max_value=10_000))
 @settings(
     max_examples=int(os.environ.get("PLANS", "40")),
@@ -104,6 +105,7 @@ def test_no_plan_breaks_a_rule(plan: Plan, seed: int) -> None:
     assert outcome.violations == [], f"seed {seed}; repeat it with: {command(plan, seed)}"
 
 
+@pytest.mark.slow
 @given(plan=plans)
 @settings(max_examples=100, derandomize=True, database=None, deadline=None)
 def test_a_plan_survives_json(plan: Plan) -> None:
@@ -123,6 +125,7 @@ def test_what_is_no_plan_is_refused_with_a_sentence(text: str) -> None:
         from_json(text)
 
 
+@pytest.mark.slow
 def test_a_planted_fault_shrinks_to_a_small_plan(monkeypatch: pytest.MonkeyPatch) -> None:
     """Effects that pass a gate which is always open: pauses alone show it."""
     pauses: st.SearchStrategy[Fault] = st.builds(faults.Pause, st.just(1.0), names, st.just(PAUSE_S))

@@ -26,6 +26,8 @@ from .mesh import GIVEN_UP_S, SETTLE_S, Mesh, Plan, run
 from .planted import intent_not_adopted, settled_on_any_word
 from .test_silence import paused_at_the_gate
 
+pytestmark = pytest.mark.slow
+
 POINTS = range(1, 51)
 
 

@@ -28,6 +28,8 @@ from .mesh import Mesh, run
 from .planted import only, scenario
 from .test_determinism import printed
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass(frozen=True, slots=True)
 class Hunt:

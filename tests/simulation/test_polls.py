@@ -27,6 +27,7 @@ from .polling import PERIOD_S, Polling, away, killed
 SEEDS = int(os.environ.get("POLLS_SEEDS", "1"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_a_killed_poller_loses_no_item_and_doubles_none(seed: int) -> None:
     cluster = run(killed, seed, 6)
@@ -36,6 +37,7 @@ def test_a_killed_poller_loses_no_item_and_doubles_none(seed: int) -> None:
     assert all(not engine.ledger.state.tasks["poll:feed_of"].deaths for engine in cluster.live())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_a_poller_that_slept_changes_nothing(seed: int) -> None:
     cluster = run(away, seed, "pause")
@@ -43,6 +45,7 @@ def test_a_poller_that_slept_changes_nothing(seed: int) -> None:
     assert len({call.replica for call in cluster.calls}) > 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_after_a_partition_one_cursor_counts_and_no_item_is_lost(seed: int) -> None:
     """Each side polls, and handles what it reads: an item is handled once a side, and never lost."""
@@ -253,6 +256,7 @@ FAULTS: tuple[tuple[Callable[[pytest.MonkeyPatch], None], Callable[..., Any], An
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "scenario", "how", "seed", "sentence"), FAULTS, ids=lambda value: getattr(value, "__name__", "")
 )

@@ -20,6 +20,8 @@ from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.run import Outcome, Run, Scenario
 from actonce.lab.sim.world import SimWorld
 
+pytestmark = pytest.mark.slow
+
 SEEDS = int(os.environ.get("POLLS_SEEDS", "1"))
 SECONDS = 30.0
 SCENARIO = Scenario(replicas=(2, 4), seconds=SECONDS, tasks=10)

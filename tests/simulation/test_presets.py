@@ -8,6 +8,8 @@ from actonce.core.settings import LAN, LAPTOP, WAN, Settings
 
 from .mesh import Mesh, Plan, run
 
+pytestmark = pytest.mark.slow
+
 KEYS = 3
 FORM_S = 10.0
 

@@ -329,6 +329,7 @@ def test_a_plain_handler_uses_quotas_too() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_users_agent_is_simulated_with_its_quotas() -> None:
     agent = Agent("kevin")
     agent.quota("llm", 5, 1.0)

@@ -244,6 +244,7 @@ def test_a_lease_shorter_than_suspicion_is_refused() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_leases_hold_in_every_split() -> None:
     """Seed 3: a holder that was cut off announced, and gave, after the others had lapsed its session."""
     taken = 0

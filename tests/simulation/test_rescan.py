@@ -86,6 +86,7 @@ def facts(claims: Claims) -> tuple[Any, ...]:
     return [dict(one) for one in own], runs, runs_not, waiting, claims._ledger.next_clock
 
 
+@pytest.mark.slow
 def test_a_look_would_have_done_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     audit = Audit(monkeypatch)
     for seed in range(1, SEEDS + 1):
@@ -113,6 +114,7 @@ def blind_to_what_was_taken(patch: pytest.MonkeyPatch) -> None:
 PLANTED = ((blind_to_replicas, 3), (blind_to_time, 1), (blind_to_what_was_taken, 1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("plant", "seed"), PLANTED)
 def test_planted(plant: Any, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     plant(monkeypatch)

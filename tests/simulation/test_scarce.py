@@ -18,6 +18,7 @@ from .limited import Patch
 SEEDS = range(1, 9)
 
 
+@pytest.mark.slow
 def test_the_provider_never_sees_more_than_the_limit() -> None:
     totals, wrong = scarce.totals_of(SEEDS)
     assert wrong == []

@@ -381,6 +381,7 @@ def test_the_mark_is_never_ahead_of_what_is_settled(monkeypatch: pytest.MonkeyPa
     assert run(unsettled_below_the_mark) != []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "skew_s"),
     [(slot_by_own_clock, 0.0), (own_clock_only, 3600.0)],

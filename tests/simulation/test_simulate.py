@@ -68,6 +68,7 @@ def facts(output: str) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.slow
 def test_kinds_without_an_example_are_named_as_left_out(tmp_path: Path) -> None:
     status, output = simulated(tmp_path, "--seeds", "3", "--json")
     found = facts(output)
@@ -78,6 +79,7 @@ def test_kinds_without_an_example_are_named_as_left_out(tmp_path: Path) -> None:
     assert "not submitted      dice: give @agent.task(..., example=...)" in output
 
 
+@pytest.mark.slow
 def test_a_schedule_that_does_not_come_due_is_left_out_and_can_be_given_a_slot(tmp_path: Path) -> None:
     daily = REPLY.replace('task("reply", example={"text": "hello"})', 'cron("0 8 * * *")') + "    pass\n"
     assert simulated(tmp_path, "--seeds", "1", agent=daily) == (1, "")
@@ -88,6 +90,7 @@ def test_a_schedule_that_does_not_come_due_is_left_out_and_can_be_given_a_slot(t
         assert (status, facts(output)["left_out"]) == (0, left_out)
 
 
+@pytest.mark.slow
 def test_a_handler_that_is_not_deterministic_is_named(tmp_path: Path) -> None:
     status, output = simulated(tmp_path, "--seeds", "2", "--payload", "dice={}", "--only", "none", "--json")
     found = facts(output)
@@ -95,6 +98,7 @@ def test_a_handler_that_is_not_deterministic_is_named(tmp_path: Path) -> None:
     assert any("look at the handler of 'dice'" in text for text in found["nondeterministic"].values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [1, 2])
 def test_handlers_may_print_and_that_is_shown_for_a_single_seed(
     seeds: int, tmp_path: Path, capfd: pytest.CaptureFixture[str]
@@ -106,6 +110,7 @@ def test_handlers_may_print_and_that_is_shown_for_a_single_seed(
     assert capfd.readouterr().err.count("{'text': 'hello'}\n.") == (found["tasks"] if seeds == 1 else 0)
 
 
+@pytest.mark.slow
 def test_each_simulated_process_has_a_module_of_its_own(tmp_path: Path) -> None:
     """A process that is killed holds its lock for ever; types are found by the name of their module, when needed."""
     busy = (
@@ -123,6 +128,7 @@ def test_each_simulated_process_has_a_module_of_its_own(tmp_path: Path) -> None:
     assert (status, found["violations"], found["sometimes"].get("failed reply", 0)) == (0, 0, 0)
 
 
+@pytest.mark.slow
 def test_a_file_that_adds_to_an_agent_of_another_module_runs_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -134,6 +140,7 @@ def test_a_file_that_adds_to_an_agent_of_another_module_runs_once(
     assert (status, found["violations"], found["unproved"]) == (0, 0, [])
 
 
+@pytest.mark.slow
 def test_what_connected_as_it_was_imported_reaches_nobody_any_more(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         connects = f"WIRE = socket.create_connection({server.getsockname()}).detach()\nagent ="
@@ -144,10 +151,12 @@ def test_what_connected_as_it_was_imported_reaches_nobody_any_more(tmp_path: Pat
     assert "BrokenPipeError" in found["errors"]["reply"]
 
 
+@pytest.mark.slow
 def test_seeds_without_a_result_are_an_error(tmp_path: Path) -> None:
     assert simulated(tmp_path, "--seeds", "2", agent=REPLY + "    os._exit(0)") == (1, "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("call", "error"),
     [
@@ -174,6 +183,7 @@ def test_a_handler_that_sleeps_in_real_time_does_not_hold_up_all(defined: str, t
     assert (status, found["violations"], found["unproved"]) == (0, 0, [])
 
 
+@pytest.mark.slow
 def test_what_was_refused_is_told_whatever_a_handler_makes_of_it(tmp_path: Path) -> None:
     """Clients of language models call it `Connection error`, and many a handler posts an apology."""
     swallows = f"{REPLY}    try:\n        os.system('true')\n    except Exception:\n        pass"
@@ -182,6 +192,7 @@ def test_what_was_refused_is_told_whatever_a_handler_makes_of_it(tmp_path: Path)
     assert re.search(r"refused programs +[1-9]\d*: a simulation has none", output)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "body", "why"),
     [
@@ -199,12 +210,14 @@ def test_who_needs_longer_than_the_mesh_is_told_why_it_is_not_done(
     assert "--patience 10m" in output
 
 
+@pytest.mark.slow
 def test_handlers_that_take_long_can_be_waited_for(tmp_path: Path) -> None:
     slow = REPLY + "    await asyncio.sleep(60)"
     status, output = simulated(tmp_path, "--seeds", "1", "--only", "none", "--patience", "2m", "--json", agent=slow)
     assert (status, facts(output)["violations"]) == (0, 0)
 
 
+@pytest.mark.slow
 def test_the_same_seed_is_the_same_history(tmp_path: Path) -> None:
     def trace(seed: str) -> object:
         return facts(simulated(tmp_path, "--first", seed, "--seeds", "1", "--only", "crash", "--json")[1])["trace"]
@@ -227,6 +240,7 @@ def test_a_plan_for_a_replica_that_is_not_there_is_refused(tmp_path: Path, fault
     assert (done.exit_code, done.stderr) == (1, "actonce: the plan names 'd'; the replicas of seed 1 are a, b, c\n")
 
 
+@pytest.mark.slow
 def test_ctrl_c_shows_what_was_found_by_then(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupted(summary: object) -> None:
         raise KeyboardInterrupt
@@ -236,6 +250,7 @@ def test_ctrl_c_shows_what_was_found_by_then(tmp_path: Path, monkeypatch: pytest
     assert (status, facts(output)["seeds"]) == (INTERRUPTED, 1)
 
 
+@pytest.mark.slow
 def test_workers_leave_ctrl_c_to_the_command(tmp_path: Path) -> None:
     """It goes to all processes of a terminal."""
     (tmp_path / "bot.py").write_text(AGENT)

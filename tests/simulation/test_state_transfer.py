@@ -49,6 +49,7 @@ def nobody_else_is_asked(patch: Patch) -> None:
     patch.setattr(StateTransfer, "_drop_later", lambda *args: None)
 
 
+@pytest.mark.slow
 def test_a_transfer_that_nobody_else_may_take_over_is_found(monkeypatch: Patch) -> None:
     nobody_else_is_asked(monkeypatch)
     found = (transferred(monkeypatch, seed, FAR_DROPS) for seed in range(1, 4))

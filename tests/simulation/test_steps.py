@@ -152,6 +152,7 @@ def on_own_disk_only(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ReplicationBarrier, "when_safe", lambda self, run, reply: self._ledger.when_durable(reply))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "seeds", "says"),
     [

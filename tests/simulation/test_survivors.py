@@ -18,6 +18,8 @@ from actonce.core.settings import LAN
 
 from .mesh import Mesh, dice, run
 
+pytestmark = pytest.mark.slow
+
 WAITS_S = 3 * LAN.start_alone_after_s
 """Who cannot know what the others did last waits for them for a third of this; a restart meanwhile begins that anew."""
 FOUND = [182, 251, 363, 368, 387, 429]

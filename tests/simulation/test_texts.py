@@ -114,6 +114,7 @@ CRASHES = Scenario(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", [SPLITS, CRASHES], ids=["splits", "crashes"])
 def test_every_run_is_there_once_on_all_replicas(scenario: Scenario) -> None:
     for seed in range(1, SEEDS + 1):
@@ -170,6 +171,7 @@ def positions_as_they_were(patch: Patch) -> None:
     patch.setattr(Track, "follow", lambda self, delta: None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "scenario", "says"),
     [

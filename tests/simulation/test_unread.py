@@ -78,6 +78,7 @@ def test_what_the_holder_before_was_about_to_post_is_read_first(seed: int, monke
     assert [post[0] for post in posts] == ["a"]
 
 
+@pytest.mark.slow
 def test_without_that_it_is_posted_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     planted.ownership_off(monkeypatch)
     planted.begun_unread(monkeypatch)

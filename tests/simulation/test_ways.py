@@ -60,6 +60,7 @@ def test_nothing_waits_long_and_nothing_doubles(trouble: str, replicas: int) -> 
         assert found.wait_s <= WAIT_S, f"seed {seed}: a task waited for {found.wait_s:.2f} s"
 
 
+@pytest.mark.slow
 def test_sides_come_and_go_and_each_acts_once() -> None:
     """Partitions longer than the grace, one after the other: what waits, waits for the others' side only."""
     for seed in SEEDS:

@@ -110,6 +110,7 @@ async def test_the_feed_bot_posts_each_entry_once(tmp_path: Path, monkeypatch: p
     assert posts.at["text e3"] >= datetime.fromisoformat(entries[3]["at"]).timestamp()
 
 
+@pytest.mark.slow
 async def test_the_cron_digest_posts_each_slot_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     posts = Posts()
     monkeypatch.setenv("DIGEST_CRON", "* * * * * *")

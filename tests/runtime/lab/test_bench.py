@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from actonce.lab.bench.event_log import BEGAN, ENDED, Reader, Writer, elsewhere, under_way
 from actonce.lab.bench.figures import Figures, Sample, by_deaths, spread
 
@@ -69,6 +71,7 @@ def test_a_task_that_lost_a_process_before_is_counted_apart() -> None:
     assert again == [3.0]
 
 
+@pytest.mark.slow
 def test_a_small_run() -> None:
     command = [sys.executable, "-W", "error", "-m", "actonce", "bench", "failover", "--json"]
     options = ["--kills", "1", "--stops", "1", "--vanishes", "1", "--work", "0.2"]

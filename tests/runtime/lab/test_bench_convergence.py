@@ -54,6 +54,7 @@ def test_what_is_missing_is_counted_on_the_side_that_lacks_most() -> None:
     assert 0 < found.apply_s < 1
 
 
+@pytest.mark.slow
 def test_a_heal_loses_and_doubles_nothing_and_repeats_with_its_seed() -> None:
     one, again = run_trial(7, SHORT), run_trial(7, SHORT)
     assert one.ok
@@ -95,6 +96,7 @@ def post_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(FeedSink, "publish", twice)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plant", "said"), [(lose_what_was_held, "do not agree"), (post_twice, "doubled of 0 allowed")]
 )
@@ -109,6 +111,7 @@ def test_a_heal_that_goes_wrong_is_found(
     assert json.loads(done.stdout.splitlines()[-1]).keys() >= KEYS
 
 
+@pytest.mark.slow
 def test_a_cut_that_outlasts_the_grace_doubles_within_its_bound() -> None:
     found = run_trial(3, Setup(replicas=2, partition_s=4.0, rate=5.0))
     assert found.ok
@@ -127,6 +130,7 @@ async def pay(ctx, order):
 """
 
 
+@pytest.mark.slow
 def test_an_agent_of_the_user_that_needs_a_majority_may_not_double_at_all(tmp_path: Path) -> None:
     (tmp_path / "careful.py").write_text(AGENT)
     options = ("--partition", "4s", "--load", "5/s", "--seeds", "1", "--json")

@@ -19,6 +19,7 @@ def invoke(*arguments: str) -> Any:
     return CliRunner().invoke(commands, ["bench", "scale", *arguments])
 
 
+@pytest.mark.slow
 def test_it_measures_and_draws(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     drawn: list[Path] = []
 
@@ -43,10 +44,12 @@ def test_it_measures_and_draws(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     assert drawn == [tmp_path / "scale.png"]
 
 
+@pytest.mark.slow
 def test_a_seed_gives_the_same_figures() -> None:
     assert scale.measure(5, seed=3) == scale.measure(5, seed=3)
 
 
+@pytest.mark.slow
 def test_followers_that_are_sent_nothing_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Broadcast, "grew", lambda *_: [])
     monkeypatch.setattr(StateTransfer, "asked", lambda *_: None)

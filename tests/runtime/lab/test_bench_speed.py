@@ -45,6 +45,7 @@ def test_what_all_heard_is_timed_from_the_submit_of_the_replica_that_began_it() 
     assert heard_waits([a, b]) == [0.5, 0.25, 0.25], "b began the second before it had heard of it by itself"
 
 
+@pytest.mark.slow
 def test_a_small_run_of_each_latency() -> None:
     done = run("latency", "--tasks", "10", "--replicas", "2", "--json")
     assert done.exit_code == 0, done.output
@@ -54,6 +55,7 @@ def test_a_small_run_of_each_latency() -> None:
         assert 0 < found[f"{name}_p50_ms"] <= found[f"{name}_p99_ms"] < 10_000
 
 
+@pytest.mark.slow
 def test_a_small_run() -> None:
     done = run("throughput", "--tasks", "30", "--replicas", "2", "--json")
     assert done.exit_code == 0, done.output
@@ -63,6 +65,7 @@ def test_a_small_run() -> None:
     assert found["cpu_s_per_1000"] > 0
 
 
+@pytest.mark.slow
 def test_a_real_cut_heals_and_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("IDLE_S", "WHOLE_S", "BEFORE_S"):
         monkeypatch.setattr(partition, name, 0.3)

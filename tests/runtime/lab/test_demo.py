@@ -251,6 +251,7 @@ def descendants(pid: int) -> set[int]:
     return {pid for child in map(int, direct) for pid in (child, *descendants(child))}
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads the process table, and relies on prctl(2)")
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGINT])
 def test_no_process_outlives_the_demo(how: signal.Signals, tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ def few_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(growth, "ROWS", 4)
 
 
+@pytest.mark.slow
 def test_every_figure_is_measured_in_one_run() -> None:
     found = run_growth(120)
     assert found.tasks == 120
@@ -29,6 +30,7 @@ def test_every_figure_is_measured_in_one_run() -> None:
     assert min(found.document_bytes, found.journal_bytes, found.naive_document_bytes, *found.cpu_ms_per_task) > 0
 
 
+@pytest.mark.slow
 def test_the_naive_layout_never_shrinks() -> None:
     naive, grown = Naive(), []
     for number in range(1, 601):
@@ -93,6 +95,7 @@ def test_what_cannot_be_measured_is_refused(arguments: list[str], says: str) -> 
     assert says in done.output + str(done.exception)
 
 
+@pytest.mark.slow
 def test_one_line_of_json_has_what_is_promised() -> None:
     done = click.testing.CliRunner().invoke(bench_growth.growth, ["--tasks", "120", "--json"])
     found = json.loads(done.output)

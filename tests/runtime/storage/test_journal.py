@@ -136,6 +136,7 @@ def test_after_close_nothing_is_written_and_a_second_close_does_nothing(engine: 
     assert engine.open(tmp_path)[1].updates == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("acknowledged", [1, 40, 333, 1500])
 def test_a_killed_writer_loses_nothing_that_was_durable(engine: Engine, tmp_path: Path, acknowledged: int) -> None:
     for round_number in (1, 2):
@@ -157,6 +158,7 @@ def test_a_killed_writer_loses_nothing_that_was_durable(engine: Engine, tmp_path
         shutil.rmtree(tmp_path.with_name("copy"))
 
 
+@pytest.mark.slow
 def test_a_process_that_ends_without_closing_leaves_no_damage(engine: Engine, tmp_path: Path) -> None:
     with writer("leave", tmp_path, 5) as process:
         process.communicate(timeout=WAIT_S)
@@ -193,6 +195,7 @@ def test_a_head_in_another_place_is_damage_before_another_one_stands_beside_it(e
     assert reopened(engine, tmp_path) is None
 
 
+@pytest.mark.slow
 def test_a_flipped_bit_is_damage_or_changes_nothing(engine: Engine, tmp_path: Path) -> None:
     whole = closed(engine, tmp_path / "whole")
     seed = random.randrange(2**32)
@@ -210,6 +213,7 @@ def test_a_flipped_bit_is_damage_or_changes_nothing(engine: Engine, tmp_path: Pa
     assert refused > 100, f"seed {seed}"
 
 
+@pytest.mark.slow
 def test_a_flipped_bit_in_the_log_costs_at_most_its_last_commit(engine: Engine, tmp_path: Path) -> None:
     crashed(tmp_path / "whole", rows=30)
     shutil.copytree(tmp_path / "whole", tmp_path / "copy")
