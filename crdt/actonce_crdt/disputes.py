@@ -76,4 +76,4 @@ def _differ(known: Done | Intent | Receipt | None, record: Done | Intent | Recei
 
 ABOUT_EFFECTS = frozenset({Intent, Receipt, Doubt})
 ABOUT = ABOUT_EFFECTS | {Claim, Done}
-"""The kinds of entries that `Disputes` looks at."""
+"""The entry types that `Disputes` tracks."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Ranges:
-    """`spans` are (start, end) pairs, the end not included."""
+    """A set of clocks. `spans` are half-open (start, end) pairs."""
 
     spans: tuple[tuple[int, int], ...] = ()
 

@@ -257,7 +257,7 @@ def _itself(record: Any) -> Any:
 
 
 def _nothing(record: Any) -> None:
-    """A cut says nothing."""
+    """A `Cut` has no state."""
 
 
 def _alone(record: Any) -> tuple[Any]:

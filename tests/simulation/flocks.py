@@ -13,7 +13,7 @@ from actonce.lab.sim.checkers import SAFETY
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
-from actonce.mesh.followers.overlay import ACTIVE_MAX, CROWD_MAX
+from actonce.mesh.followers.overlay import ACTIVE_HARD_MAX, ACTIVE_MAX
 from actonce.model.agent import Agent
 
 MEMBERS = ("a", "b", "c")
@@ -97,7 +97,7 @@ class Flock(Cluster):
             if engine.follow:
                 assert engine.membership.settled is None
                 assert not engine.gossip.sessions
-            assert len(engine.dissemination.views.active) <= CROWD_MAX + ACTIVE_MAX
+            assert len(engine.dissemination.views.active) <= ACTIVE_HARD_MAX + ACTIVE_MAX
 
     def states(self) -> list[Any]:
         return [(e.me.name, e.ledger.document.entry_count, sorted(e.dissemination.views.active)) for e in self.live()]

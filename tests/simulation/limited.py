@@ -13,7 +13,7 @@ from actonce.core.settings import LAN
 from actonce.engine.context import Context
 from actonce.features.quotas.escrow import Account
 from actonce.features.quotas.pool import PermitPool, Pool
-from actonce.features.quotas.resource_state import CalmWall, ResourceState
+from actonce.features.quotas.resource_state import ResourceState, SteadyWallClock
 from actonce.features.quotas.service import Quotas
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.feed import Feed, FeedSink
@@ -194,7 +194,7 @@ def estimate_given_back(patch: Patch) -> None:
 
 def jumps_believed(patch: Patch) -> None:
     """A calendar budget follows a wall clock that jumps."""
-    patch.setattr(CalmWall, "read", lambda self: self._wall())
+    patch.setattr(SteadyWallClock, "read", lambda self: self._wall())
 
 
 def short_days(patch: Patch, day_s: float = 20.0, skew_s: float = 3.0) -> None:

@@ -18,13 +18,13 @@ def reclaimed_too_early(patch: Patch) -> None:
 
 def taken_for_fresh(patch: Patch) -> None:
     """Rights that were taken are used at once, though their holder used them a moment ago."""
-    takings = Leases._takings
+    takings = Leases._reclaimable
 
     def hasty(self: Leases, spec: Any, holder: str) -> Iterator[Row]:
         for resource, giver, to, total, _ in takings(self, spec, holder):
             yield resource, giver, to, total, 0
 
-    patch.setattr(Leases, "_takings", hasty)
+    patch.setattr(Leases, "_reclaimable", hasty)
 
 
 def kept_by_who_returns(patch: Patch) -> None:

@@ -32,7 +32,7 @@ class Work:
 
 
 def permits(lab: Lab, index: int = 0, name: str = "a") -> Any:
-    return lab.engine(name).quotas.pools["llm"].basins[index]
+    return lab.engine(name).quotas.pools["llm"].permit_pools[index]
 
 
 def quick(limit: int = 5, per: str | float = 2.0, **rest: Any) -> Work:

@@ -179,7 +179,7 @@ def test_what_a_replica_spent_before_it_left_stays_spent(monkeypatch: pytest.Mon
         work.do = do
         await anyio.sleep(300.0)
         numbers = iter(range(100))
-        while not lab.engine("b").quotas.pools["llm"].basins[0].busy_total:
+        while not lab.engine("b").quotas.pools["llm"].permit_pools[0].busy_total:
             assert (await lab.outcome("do", 10, f"k{next(numbers)}", "b"))[0]
         spent = 10 * next(numbers)
         await lab.leave("b")

@@ -9,7 +9,7 @@ import pytest
 
 from actonce.mesh.followers import overlay
 from actonce.mesh.followers.broadcast import Act, Broadcast
-from actonce.mesh.followers.overlay import ACTIVE_MAX, ACTIVE_MIN, CROWD_MAX
+from actonce.mesh.followers.overlay import ACTIVE_HARD_MAX, ACTIVE_MAX, ACTIVE_MIN
 
 from .flock import Flock
 
@@ -37,7 +37,7 @@ def test_all_converge_with_loss_and_a_fifth_of_them_crashing(seed: int) -> None:
     assert flock.until(flock.converged, 5.0)
     flock.run(5.0)
     assert flock.islands() == 0
-    assert all(len(bird.overlay.active) <= CROWD_MAX for bird in flock.live())
+    assert all(len(bird.overlay.active) <= ACTIVE_HARD_MAX for bird in flock.live())
     few = sum(len(bird.overlay.active) < ACTIVE_MIN for bird in flock.live())
     assert few <= len(flock.live()) // 50
 

@@ -141,7 +141,7 @@ def test_what_calls_wait_for_while_their_replica_ends_is_not_spent(monkeypatch: 
         engine = await lab.form()
         await anyio.sleep(300.0)
         work.do = do
-        engine.quotas.cooling.complained("llm", "", LimitNotice(300.0, refused=False))
+        engine.quotas.cooling.record_notice("llm", "", LimitNotice(300.0, refused=False))
         await anyio.sleep(1.0)
         for number in range(10):
             lab.put("do", key=f"{number}")

@@ -177,7 +177,7 @@ class Parts:
         self.link_router = LinkRouter(
             world=self.world,
             mesh=self.routes,
-            spread=self.dissemination,
+            dissemination=self.dissemination,
             discovery=self.gossip.discovery,
             recovered=recovered,
         )
@@ -309,7 +309,7 @@ class Parts:
             journal=journal,
             witness=witness,
             submit=partial(_submit_reclaim, self.inbox),
-            say=self.gossip.tell,
+            broadcast=self.gossip.tell,
             note=self.note,
         )
         self.scheduler = Scheduler(

@@ -40,11 +40,10 @@ class Electorate:
         needed: bool,
         note: Callable[[str], None],
     ) -> None:
-        """
-        Args:
-            journal: id of our journal.
-            declared: names to be added automatically, one change at a time, once they are linked and settled.
-            needed: some kind of task needs a roster: the first replica of a new mesh founds it.
+        """Args:
+        journal: id of our journal.
+        declared: names to add automatically, one change at a time, once they are linked and caught up.
+        needed: some task kind needs a roster, so the first replica of a new mesh founds it.
         """
         self._world = world
         self._ledger = ledger

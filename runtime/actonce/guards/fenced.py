@@ -74,10 +74,9 @@ class Fenced:
         *,
         note: Callable[[str], None],
     ) -> None:
-        """
-        Args:
-            journal: id of the journal.
-            note: remember an event for people.
+        """Args:
+        journal: id of the journal.
+        note: records an event for operators.
         """
         self._world = world
         self._ledger = ledger
@@ -91,7 +90,7 @@ class Fenced:
         self.session: LockSession | None = None
         self.holds_of: dict[str, Hold] = {}
         """Tasks that we claimed or must release."""
-        self._leaving = self._was_trouble = False
+        self._leaving = self._had_error = False
         self._retention_s = {
             kind: settings.retention_s if spec.retention_s is None else spec.retention_s
             for kind, spec in agent.tasks.items()
@@ -168,17 +167,17 @@ class Fenced:
         hold = self.holds_of.get(task)
         if state is None or state.task is None or state.done is not None or state.task.kind not in self._retention_s:
             return ""
-        if self.session is not None and self.session.trouble and not self.session.live:
+        if self.session is not None and self.session.error and not self.session.live:
             return self.warning()
         return f"waits for its lock: {hold.why}" if hold is not None and hold.why and self._is_wanted(hold) else ""
 
     def warning(self) -> str:
         """What is wrong with the lock service, or ""."""
         session = self.session
-        if session is None or not session.trouble or self._world.locks is None:
+        if session is None or not session.error or self._world.locks is None:
             return ""
-        for_s = self._world.now() - session.trouble_since
-        return f"waiting for the lock service {self._world.locks.where}: {session.trouble}, since {for_s:.0f} s"
+        for_s = self._world.now() - session.error_since
+        return f"waiting for the lock service {self._world.locks.where}: {session.error}, since {for_s:.0f} s"
 
     def facts(self) -> dict[str, object] | None:
         """For `status`; None where no kind is fenced."""
@@ -205,7 +204,7 @@ class Fenced:
         if self.session is None:
             return
         self.session.pump()
-        self._tell()
+        self._log_service_errors()
         if not self.session.live:
             return
         in_play = self._membership.in_play()
@@ -312,12 +311,12 @@ class Fenced:
         if done:
             hold.busy = True  # the outcome is on disk before the service calls the task done
             epoch = hold.epoch  # of a retry that comes meanwhile the claim is a later one
-            self._ledger.when_durable(lambda: self._tell_done(hold, epoch))
+            self._ledger.when_durable(lambda: self._record_done(hold, epoch))
         else:
             self._locks.give_back(hold, None, lambda: self._gave_back(hold))
         return True
 
-    def _tell_done(self, hold: Hold, epoch: int) -> None:
+    def _record_done(self, hold: Hold, epoch: int) -> None:
         hold.busy = False
         self._locks.give_back(hold, epoch, lambda: self._gave_back(hold))
 
@@ -337,10 +336,10 @@ class Fenced:
         peer = self._membership.peers.get(member.name)
         return peer is not None and peer.member == member and peer.covers(clocks)
 
-    def _tell(self) -> None:
+    def _log_service_errors(self) -> None:
         """Log an event when the lock service starts or stops failing."""
         assert self.session is not None
-        trouble = bool(self.session.trouble)
-        if trouble != self._was_trouble:
-            self._was_trouble = trouble
+        trouble = bool(self.session.error)
+        if trouble != self._had_error:
+            self._had_error = trouble
             self._note(self.warning() if trouble else "the lock service answers again")

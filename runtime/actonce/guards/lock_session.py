@@ -63,9 +63,9 @@ class LockSession:
         self._next_at = -math.inf
         self._seen: dict[str, tuple[int, float]] = {}
         """Session -> the revision of its register, and since when it has not changed, on our clock."""
-        self.trouble = ""
+        self.error = ""
         """The current lock service error, or ""."""
-        self.trouble_since = 0.0
+        self.error_since = 0.0
         self.over = False
 
     @property
@@ -151,12 +151,12 @@ class LockSession:
             self._revision = answer
             lease.until = sent + self.ttl_s
             self._next_at = sent + self.ttl_s / RENEWALS
-            self.trouble = ""
+            self.error = ""
 
     def _failed(self, error: LockError) -> None:
-        if not self.trouble:
-            self.trouble_since = self._world.now()
-        self.trouble = str(error)
+        if not self.error:
+            self.error_since = self._world.now()
+        self.error = str(error)
         self._next_at = self._world.now() + RETRY_S
 
     # Other replicas' leases

@@ -67,7 +67,7 @@ class Majority:
         self._forget(task)
         self._asked[task] = (epoch, self._world.now())
         self.observed.emit("asked", task, epoch)
-        self._look(task)
+        self._advance_claim(task)
 
     def asking(self) -> int:
         return len(self._asked) + len(self._reading) if self.may_ask() else 0
@@ -117,7 +117,7 @@ class Majority:
         """Handle new local or remote entries for these tasks."""
         for task in tasks:
             if task in self._asked or task in self._reading:
-                self._look(task)
+                self._advance_claim(task)
             else:
                 self._release_void(task)
 
@@ -129,7 +129,7 @@ class Majority:
     def tick(self) -> None:
         """Time passed, a peer answered, or the disk did."""
         for task in [*self._asked, *self._reading, *self._held]:
-            self._look(task)
+            self._advance_claim(task)
 
     def decided(self, state: TaskState) -> tuple[Member, int] | None:
         """Who holds the task by a majority of the roster that we know, with its epoch: the highest there is."""
@@ -143,7 +143,7 @@ class Majority:
                 return member, epoch
         return None
 
-    def _look(self, task: str) -> None:
+    def _advance_claim(self, task: str) -> None:
         state = self._ledger.task(task)
         epoch, since = self._asked.get(task) or self._reading.get(task) or self._held[task]
         version = self._electorate.version

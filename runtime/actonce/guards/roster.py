@@ -65,9 +65,9 @@ def newest(rosters: Rosters) -> Version | None:
 def _announced(rosters: Rosters) -> Version | None:
     """The newest version of which somebody says that it was decided."""
     for number in sorted(_numbers(rosters), reverse=True):
-        words = [step for step in steps(rosters, number, "active") if step.voters]
-        if words:  # more than one only for version 1, when two replicas were started with --new
-            first = min(words, key=lambda step: (step.stamp, step.author, step.voters))
+        activations = [step for step in steps(rosters, number, "active") if step.voters]
+        if activations:  # more than one only for version 1, when two replicas were started with --new
+            first = min(activations, key=lambda step: (step.stamp, step.author, step.voters))
             return Version(number, first.voters)
     return None
 

@@ -18,7 +18,7 @@ from actonce.core.ownership import Member
 from actonce.core.world import Locks, World
 from actonce.guards.lock_session import Lease, LockSession
 
-Then = Callable[[], None]
+Callback = Callable[[], None]
 OnRead = Callable[[Register | None], None]
 
 
@@ -89,14 +89,14 @@ class TaskLocks:
         self._agent = agent
         self._me = me
 
-    def acquire(self, hold: Hold, in_play: frozenset[Member], then: Then) -> None:
+    def acquire(self, hold: Hold, in_play: frozenset[Member], then: Callback) -> None:
         """Try to get the task under our present lease. `in_play` are to be its readers where nobody held it before."""
         lease = self._session.lease
         assert lease is not None
         done = _begin(hold, then)
         self._read(hold, done, lambda found: self._decide(hold, lease, found, in_play, done))
 
-    def amend(self, hold: Hold, readers: frozenset[Member], then: Then) -> None:
+    def amend(self, hold: Hold, readers: frozenset[Member], then: Callback) -> None:
         """Record another set of readers for a task that we hold."""
         done = _begin(hold, then)
         if hold.revision is None or hold.record is None:
@@ -110,7 +110,7 @@ class TaskLocks:
 
         self._write(hold, record, hold.revision, done, written)
 
-    def give_back(self, hold: Hold, done: int | None, then: Then) -> None:
+    def give_back(self, hold: Hold, done: int | None, then: Callback) -> None:
         """Release the lock. The hold stops being ours once that is written or there is nothing to write.
 
         Args:
@@ -147,7 +147,9 @@ class TaskLocks:
 
     # Steps
 
-    def _decide(self, hold: Hold, lease: Lease, found: Register | None, in_play: frozenset[Member], then: Then) -> None:
+    def _decide(
+        self, hold: Hold, lease: Lease, found: Register | None, in_play: frozenset[Member], then: Callback
+    ) -> None:
         record = self._decode(hold, found)
         revision = found.revision if found is not None else 0
         if record is not None and record.state == "done" and record.done_ms <= hold.forgotten_ms:
@@ -176,7 +178,7 @@ class TaskLocks:
         revision: int,
         in_play: frozenset[Member],
         ended: bool | LockError,
-        then: Then,
+        then: Callback,
     ) -> None:
         if ended is True:
             self._take(hold, lease, record, revision, in_play, then)
@@ -198,7 +200,7 @@ class TaskLocks:
         before: TaskRecord | None,
         revision: int,
         in_play: frozenset[Member],
-        then: Then,
+        then: Callback,
     ) -> None:
         if lease.lost or lease is not self._session.lease:
             then()
@@ -220,10 +222,10 @@ class TaskLocks:
         else:
             hold.permit.readers |= readers  # of two writes of ours, either may be the one that stands
 
-    def _resync(self, hold: Hold, then: Then) -> None:
+    def _resync(self, hold: Hold, then: Callback) -> None:
         """Reread the record after a write whose reply was lost."""
 
-        def look(found: Register | None) -> None:
+        def on_read(found: Register | None) -> None:
             record = self._decode(hold, found)
             lease = hold.permit.lease if hold.permit is not None else None
             if found is None or record is None or lease is None or not _is_held(record, lease):
@@ -237,14 +239,14 @@ class TaskLocks:
                 self._ours(hold, lease, record, found.revision)
                 then()
 
-        self._read(hold, then, look)
+        self._read(hold, then, on_read)
 
     # Requests
 
     def _decode(self, hold: Hold, found: Register | None) -> TaskRecord | None:
         return None if found is None else decode(TaskRecord, task_key(self._agent, hold.task), found.value)
 
-    def _read(self, hold: Hold, then: Then, read: OnRead) -> None:
+    def _read(self, hold: Hold, then: Callback, read: OnRead) -> None:
         def answered(answer: Register | LockError | None) -> None:
             if isinstance(answer, LockError):
                 hold.why = str(answer)
@@ -258,7 +260,7 @@ class TaskLocks:
 
         self._locks.get(task_key(self._agent, hold.task), answered)
 
-    def _write(self, hold: Hold, record: TaskRecord, expected: int, then: Then, written: Then) -> None:
+    def _write(self, hold: Hold, record: TaskRecord, expected: int, then: Callback, written: Callback) -> None:
         hold.revision = None
 
         def answered(answer: int | LockError) -> None:
@@ -278,7 +280,7 @@ class TaskLocks:
         self._locks.put(task_key(self._agent, hold.task), encode(record), expected, answered)
 
 
-def _begin(hold: Hold, then: Then) -> Then:
+def _begin(hold: Hold, then: Callback) -> Callback:
     """One request, or several in a row, for a hold at a time."""
     assert not hold.busy
     hold.busy = True

@@ -69,7 +69,7 @@ class Voting:
         for task in tasks:
             state = states.get(task)
             if state is not None:
-                self._look(task, state)
+                self._scan_task(task, state)
             elif task in self._open:  # forgotten
                 for known in (self._open, self.refused, self.writing):
                     known.pop(task, None)
@@ -86,7 +86,7 @@ class Voting:
 
     _was_voting = False
 
-    def _look(self, task: str, state: TaskState) -> None:
+    def _scan_task(self, task: str, state: TaskState) -> None:
         self.refused.pop(task, None)
         if state.done is not None:
             self._open.pop(task, None)

@@ -67,7 +67,7 @@ SENT_MAX = 8
 
 @dataclass(frozen=True, slots=True)
 class _Sent:
-    """Fingerprints that we sent, and nobody has answered yet."""
+    """Fingerprints that we sent and that await an answer."""
 
     moment: int
     table: Table
@@ -83,7 +83,9 @@ class _Side:
     last_sent: int = 0
     """Statements that we have sent."""
     basis: int = 0
-    """The one that our heartbeats add to; 0: they say it all. Above `said` while we owe it."""
+    """The statement that our heartbeats extend; 0 if they are self-contained. Above the count sent while one is
+    owed.
+    """
     version: int = 0
     """Of our document, up to which the peer has been told."""
     told: dict[int, int] = field(default_factory=dict)
@@ -91,7 +93,7 @@ class _Side:
     began: bool = False
     """A heartbeat of ours is on its way: the others add to it."""
     heard_first: bool = False
-    """The peer's heartbeat that says all."""
+    """Whether we have received the peer's first, complete heartbeat."""
     heard: int = 0
     """The peer's statements that we took in."""
     heard_basis: int = -1
@@ -186,7 +188,7 @@ class AntiEntropy:
         return parse_rows(data, width, self._ledger.document.limits.known_clients_max)
 
     def _state(self, side: _Side, moment: int, theirs: tuple[int, ...]) -> None:
-        """Say all that we hold, beside what the peer held at that moment; of our own entries only those on disk."""
+        """Send a statement of all we hold, relative to the peer's table. Our own entries count only once on disk."""
         document = self._ledger.document
         ledger = self._ledger
         width = len(theirs)

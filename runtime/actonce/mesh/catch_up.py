@@ -29,9 +29,9 @@ class Waited(Enum):
 
     NOT = 0
     A_MOMENT = 1
-    """Whoever is there has had time to be found: a replica that was the last of its side looks for the other side."""
+    """Long enough to find running replicas: the last replica of one side of a partition searches for the other."""
     ENOUGH = 2
-    """Whoever is missing may be missing for ever."""
+    """Long enough that missing replicas may never return."""
 
     @classmethod
     def by(cls, waited_s: float, undenied_s: float, settings: Settings) -> Waited:

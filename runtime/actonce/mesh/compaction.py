@@ -61,7 +61,7 @@ class Pass:
 
     log: str
     left: int
-    """Entries that were in it when the pass began, and are not looked at yet."""
+    """Entries present when the pass began that it has not processed yet."""
     seen: int
     """Entries in it after the last turn."""
     written: int

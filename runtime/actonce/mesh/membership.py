@@ -233,7 +233,7 @@ class Membership:
         self._progress(now)
 
     def _give_up(self, now: float) -> None:
-        # Nobody is suspected sooner than the settings say: most members need no second look.
+        # Nobody is suspected sooner than `suspicion_s`, so most members need no further check.
         quiet = [m for m in self.view.members if m != self.me and self._silence(m) >= self.settings.suspicion_s]
         silent = {m for m in quiet if self._silence(m) >= self._suspicion_s(m)}
         late = self._late(now) - silent - self._accused.keys()

@@ -49,10 +49,10 @@ class PeerMetadata:
         return other.journal in (self.journal, self.replaces)
 
     def meet(self, name: str, peer: Identity) -> PeerMetadata:
-        """What a peer says of itself to this replica, which is called `name`.
+        """Decode and validate a peer's metadata. `name` is this replica's name.
 
         Raises:
-            MessageInvalid: it is none of ours; why, as a sentence for its user.
+            MessageInvalid: the peer may not join; the message tells its operator why.
         """
         metadata = PeerMetadata.decode(peer.about)
         if not name_is_valid(peer.name):
@@ -66,7 +66,7 @@ class PeerMetadata:
 
     @classmethod
     def of(cls, link: Link) -> PeerMetadata:
-        """What the peer on a link says of itself, with the host at which we see it where it does not know its own."""
+        """The metadata of a link's peer, with the observed host filled in if the peer does not know its own."""
         metadata = cls.decode(link.peer.about)
         if not metadata.address.startswith(":"):
             return metadata

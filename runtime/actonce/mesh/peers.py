@@ -34,7 +34,7 @@ class Peer:
     heard: float = 0.0
     """Our *active* time (see `Membership.observe_clock`) at its last frame, or when we first heard of it."""
     adopted: float = -math.inf
-    """Our active time when it came into our first view after settling: its silence counts from there."""
+    """Our active time when it entered our first view after catching up. Its silence counts from there."""
 
     view: View | None = None
     flushed: bool = False

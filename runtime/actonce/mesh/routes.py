@@ -88,7 +88,7 @@ class _Search:
 
 @dataclass(slots=True)
 class _Trial:
-    """A direct link that is there and not in use."""
+    """The probing state of a direct link that exists but is not in use."""
 
     number: int = 0
     """Of the question that has no answer yet; 0 for none."""
@@ -99,7 +99,7 @@ class _Trial:
 
 @dataclass(slots=True)
 class Routes:
-    """The transport's receiver."""
+    """The transport's receiver for member links. It selects a direct or relayed route to each peer."""
 
     world: World
     settings: Settings

@@ -21,7 +21,7 @@ CHUNK_BYTES = FRAME_BYTES_MAX - 1024
 """Leaves room for the envelope of a relayed frame."""
 
 DRAIN_AGAIN_S = 0.02
-"""Between two looks whether a link has room for more of a large message."""
+"""Interval between checks whether a link has room for more of a large message."""
 
 LARGE_HEADS = tuple(encode(one)[:2] for one in (Push(b""), Edit(b"", b""), Rows(1, 1, b"", False)))
 """How large messages begin."""

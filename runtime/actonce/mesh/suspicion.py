@@ -40,7 +40,7 @@ LATE_SHARE = 0.75
 
 
 def silence_s(peer: Peer | None, member: Member, active: float) -> float:
-    """Our active time since its last frame, or since we settled with it; for ever if it is not known."""
+    """Our active time since the member's last frame, or since we caught up with it; infinite if it is unknown."""
     return active - max(peer.heard, peer.adopted) if peer is not None and peer.member == member else math.inf
 
 
@@ -74,7 +74,7 @@ def look_at_answers(settings: Settings, peer: Peer, now: float, active: float) -
 
 
 def is_late(settings: Settings, peer: Peer, active: float) -> bool:
-    """For as long as it takes to be given up for silence: a shorter trouble must not move tasks."""
+    """Whether it has been late for as long as silence takes to evict. A shorter delay must not move tasks."""
     given_up_s = settings.suspicion_s + settings.grace_s
     return active - peer.late_since >= given_up_s - LATE_SHARE * settings.contact_window_s
 
@@ -86,7 +86,7 @@ def may_accuse(in_play: frozenset[Member], late: frozenset[Member]) -> bool:
 
 
 def is_out(me: Member, required: frozenset[Member], peers: Mapping[str, Peer]) -> bool:
-    """Whether somebody whose promise we need has put us out as too slow: it acts once we have answered that we know."""
+    """Whether a member whose promise we need has evicted us as too slow. It acts once we acknowledge that."""
     found = (peers.get(member.name) for member in required)
     return any(peer is not None and me in peer.accused for peer in found)
 
@@ -98,10 +98,10 @@ def removed(peer: Peer, active: float) -> None:
 
 
 def may_return(settings: Settings, peer: Peer, now: float, *, has_tasks: bool) -> bool:
-    """Enough fast answers in a row, for one that was removed; the first one, for any other.
+    """Whether a peer may be admitted: after one fast answer, or several in a row if it was removed before.
 
-    Whoever comes and goes has to give more of them each time, but not while it still `has_tasks` of its own: nobody
-    else may do these, so they would only wait for longer.
+    A flapping peer needs more each time, except while it still `has_tasks`: nobody else may run those, so they would
+    only wait longer.
     """
     if not peer.removals:
         return peer.round_trips >= 1 and now - peer.contact < settings.contact_window_s

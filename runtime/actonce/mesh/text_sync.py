@@ -84,7 +84,7 @@ class TextSync:
             self.ask(session)
 
     def digest(self, session: PeerSession, theirs: bytes) -> None:
-        """A peer said what it has."""
+        """Record a peer's digest."""
         self._peer(session).digest = theirs
 
     def answer(self, session: PeerSession, state_vector: bytes) -> None:

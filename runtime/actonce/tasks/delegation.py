@@ -1,9 +1,9 @@
-"""An owner without a free slot has another replica do the task: it writes the claim in that one's name.
+"""Delegation: an owner without a free worker slot writes the claim in another replica's name.
 
-The owner stays the only one who decides, so there is no race: nobody helps himself. A delegate that cannot start the
-task within DELEGATE_TIMEOUT_S hands it back, by a claim with a higher epoch in the owner's name.
+Only the owner decides and there is no work stealing, so there is no race. A delegate that cannot start the task within
+DELEGATE_TIMEOUT_S hands it back with a higher-epoch claim in the owner's name.
 
-A delegate starts only what a member of its present view gave it. A claim that a dead replica wrote may come late, when
+A delegate starts only tasks delegated by a member of its current view. A dead replica's claim may arrive late, after
 its successor has acted on our promise that we had read everything; such a task is handed to its owner instead.
 """
 

@@ -194,8 +194,9 @@ class Executor:
         return mine > 0 and any(must_be_apart(mine, deaths, age_s) for deaths, age_s in self._deadly())
 
     def running_suspects(self) -> frozenset[tuple[int, bool]]:
-        """All that `must_wait` looks at among the tasks that run here: as long as it stays the same, so does the answer
-        for a task of which nothing new is known."""
+        """The inputs of `must_wait` from the running tasks. While they are equal, an unchanged task gets the same
+        answer.
+        """
         return frozenset((deaths, age_s < APART_S) for deaths, age_s in self._deadly())
 
     def _deadly(self) -> Iterator[tuple[int, float]]:

@@ -60,7 +60,7 @@ def check_kind(agent: Agent, kind: object) -> None:
 
 
 class Inbox:
-    """Submissions that wait to be safe, and callers that wait for outcomes."""
+    """Submissions that await replication, and callers that await outcomes."""
 
     def __init__(
         self, world: World, agent: Agent, ledger: Ledger, membership: Membership, controls: ActiveControls

@@ -56,11 +56,11 @@ wait longer.
 
 
 def must_be_apart(deaths: int, running: int, running_s: float) -> bool:
-    """Whether a task with so many deaths may not begin beside one with `running` deaths that has run for so long.
+    """Whether a task with `deaths` must not start beside one with `running` deaths that has run for `running_s`.
 
-    A task whose first death went uncounted kills fast, and those that died with it have more deaths than it has. One
-    that kills slowly is always counted. So for a while each is kept apart from all others that saw a death, and whoever
-    saw two is so for good.
+    A task whose first death went uncounted kills fast, and the tasks that died with it have more deaths than it has.
+    One that kills slowly is always counted. So each is kept apart from all others that saw a death for a while, and
+    permanently once it has seen two.
     """
     if not deaths or not running or deaths >= DEATHS_MAX:
         return False

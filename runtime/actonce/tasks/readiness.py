@@ -118,9 +118,8 @@ class Readiness:
     """One replica's ready tasks, by priority and age, and its waiting tasks until they become ready."""
 
     def __init__(self, world: World, rescan: Callable[[list[str]], None]) -> None:
-        """
-        Args:
-            rescan: these tasks may have to wait no more: look at them again.
+        """Args:
+        rescan: called with tasks whose wait may be over.
         """
         self._world = world
         self._rescan = rescan
@@ -129,7 +128,7 @@ class Readiness:
         self._count = 0
         self._timers: dict[str, Cancel] = {}
         self._far: dict[str, int] = {}
-        """Task -> when it may begin, if that was more than `SCAN_S_MAX` away at the last look at all of these."""
+        """Task -> start time, for tasks more than `SCAN_S_MAX` away at the last scan of this set."""
         self._far_scan_scheduled = False
         self._on: dict[str, dict[str, None]] = {}
         """Task -> those that wait for it."""
@@ -202,7 +201,7 @@ class Readiness:
         self._rescan([task])
 
     def ended(self, task: str) -> None:
-        """It has an outcome: look at what waited for it."""
+        """Rescan the tasks that waited for this one, which now has an outcome."""
         waiting = self._on.pop(task, None)
         if waiting is not None:
             for one in waiting:

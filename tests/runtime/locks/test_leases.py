@@ -117,7 +117,7 @@ def test_the_next_process_of_a_replica_does_not_wait(bench: LockBench) -> None:
             table.kill(a)
             again = table.join("a", incarnation=2)
             assert await again.acquire()
-            assert not again.session.trouble_since, "it was made to wait"
+            assert not again.session.error_since, "it was made to wait"
             stranger = table.join("a", journal="another", incarnation=3)
             table.kill(again)
             began = table.loop.time()
@@ -178,7 +178,7 @@ def test_a_lost_answer_is_found_again(bench: LockBench) -> None:
             assert await a.acquire()
             service.lose = lambda key: ".session." in key
             await table.until(lambda: service.lost == 2)
-            await table.until(lambda: a.session.live and not a.session.trouble)
+            await table.until(lambda: a.session.live and not a.session.error)
             assert a.token
             assert not await b.acquire()
 
@@ -244,7 +244,7 @@ def test_a_killed_service_keeps_the_fence(bench: LockBench) -> None:
             token = a.token
             bench.stop()
             await table.until(lambda: not a.token)
-            assert a.session.trouble == "connection refused"
+            assert a.session.error == "connection refused"
             bench.start()
             await table.until(lambda: a.session.live)
             assert a.token == token

@@ -60,7 +60,7 @@ class Driver:
                 self.now += seconds
                 acts, said = tree.tick(self.now, self.mine)
                 for name, told in said.items():
-                    assert not tree.sides[name].eager or (name, Act.GRAFT) in acts
+                    assert not tree.neighbours[name].eager or (name, Act.GRAFT) in acts
                     assert all(clock == self.mine[client] for client, clock in told.items())
                 return acts
         return []
@@ -72,7 +72,7 @@ def test_whatever_comes_only_neighbours_are_spoken_to(happened: list[tuple[Any, 
     driver = Driver()
     for event in happened:
         acts = driver.happen(event)
-        assert all(name in driver.tree.sides for name, _ in acts)
+        assert all(name in driver.tree.neighbours for name, _ in acts)
         assert len(acts) <= 1
 
 
@@ -91,7 +91,7 @@ def test_what_a_neighbour_has_is_asked_for_in_bounded_time(
     driver.happen(("have", "a", clocks))
     acts = [act for _ in range(4) for act in driver.happen(("tick", 0.5))]
     assert ("a", Act.GRAFT) in acts or ("a", Act.ASK) in acts
-    assert driver.tree.sides["a"].eager
+    assert driver.tree.neighbours["a"].eager
 
 
 def test_a_claim_that_never_comes_true_is_given_up() -> None:
@@ -127,9 +127,9 @@ def test_the_last_one_that_feeds_us_is_not_pruned_and_is_replaced_when_it_prunes
     assert driver.happen(("pushed", "c", False)) == []
     driver.now += 1.0
     driver.happen(("pushed", "b", True))  # under way when it was pruned
-    assert not driver.tree.sides["b"].eager
+    assert not driver.tree.neighbours["b"].eager
     assert driver.happen(("prune", "c")) == [("b", Act.GRAFT)]
-    assert driver.tree.sides["b"].eager
+    assert driver.tree.neighbours["b"].eager
 
 
 def test_an_answer_that_came_too_late_to_bring_anything_prunes_nobody() -> None:

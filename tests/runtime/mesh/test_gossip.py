@@ -341,7 +341,7 @@ def test_replicas_with_a_new_secret_wait_until_all_have_it(monkeypatch: pytest.M
     secrets, accept = dict.fromkeys("abc", "old"), LinkRouter.accept
 
     def refuse(front: LinkRouter, peer: Identity, dialed: bool) -> str | None:
-        same = secrets[peer.name] == secrets[front._spread.me.name]
+        same = secrets[peer.name] == secrets[front._dissemination.me.name]
         return accept(front, peer, dialed) if same else "wrong secret"
 
     monkeypatch.setattr(LinkRouter, "accept", refuse)

@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from actonce.mesh.followers.overlay import (
+    ACTIVE_HARD_MAX,
     ACTIVE_MAX,
-    CROWD_MAX,
     WALK_HOPS,
     Close,
     Dial,
@@ -109,7 +109,9 @@ class Watch:
     def check(self) -> None:
         views = self.views
         assert self.up == set(views.active)
-        assert len(views.active) <= CROWD_MAX + ACTIVE_MAX  # those that we dialed ourselves come on top for a beat
+        assert (
+            len(views.active) <= ACTIVE_HARD_MAX + ACTIVE_MAX
+        )  # those that we dialed ourselves come on top for a beat
         assert len(views.known.passive) <= PASSIVE_MAX
         assert len(views.known.members) <= MEMBERS_KEPT + 1
         assert "me" not in {one.name for one in (*views.known.passive.values(), *views.known.members.values())}

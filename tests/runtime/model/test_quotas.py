@@ -13,7 +13,7 @@ from actonce.core.errors import ConfigError, GateClosed
 from actonce.engine.context import Context
 from actonce.features.quotas.escrow import Account
 from actonce.features.quotas.pool import COOL_KEPT_S, Pool
-from actonce.features.quotas.resource_state import WALL_AHEAD_S, CalmWall, ResourceState
+from actonce.features.quotas.resource_state import WALL_AHEAD_S, ResourceState, SteadyWallClock
 from actonce.model.agent import Agent
 from actonce.model.quotas import Resource
 from actonce_crdt import Gift, QuotaState
@@ -154,7 +154,7 @@ def test_a_handler_that_is_over_gets_no_turn() -> None:
         with pytest.raises(GateClosed):
             async with contexts[0].quota("llm"):
                 pytest.fail("it may make a call")
-        assert engine.quotas.pools["llm"].basins[0].in_use == 0
+        assert engine.quotas.pools["llm"].permit_pools[0].in_use == 0
 
     run(scenario)
 
@@ -182,7 +182,7 @@ def test_calendars_turn_at_local_midnight(calendar: str, last: str, first: str) 
 
 def test_a_clock_that_was_behind_at_the_start_is_believed_once_it_has_been_right_for_a_while() -> None:
     now, off_s, notes = 0.0, 0.0, list[str]()
-    calm = CalmWall(lambda: now + off_s, lambda: now, notes.append)
+    calm = SteadyWallClock(lambda: now + off_s, lambda: now, notes.append)
     off_s = 10 * 86_400.0
     assert calm.read() == now
     now += WALL_AHEAD_S / 2
@@ -199,7 +199,7 @@ def test_a_clock_that_was_behind_at_the_start_is_believed_once_it_has_been_right
 
 def test_a_clock_that_is_set_back_is_not_believed() -> None:
     now, off_s = 0.0, 0.0
-    calm = CalmWall(lambda: now + off_s, lambda: now, lambda text: None)
+    calm = SteadyWallClock(lambda: now + off_s, lambda: now, lambda text: None)
     off_s = -86_400.0
     assert calm.read() == now
     now += 2 * WALL_AHEAD_S

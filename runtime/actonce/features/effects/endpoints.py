@@ -72,7 +72,7 @@ class Endpoint:
 
     @property
     def label(self) -> str:
-        """For people."""
+        """The endpoint's name for display."""
         named = getattr(self.sink, "url", None) or getattr(self.sink, "path", None)
         return str(named) if named is not None else type(self.sink).__name__
 

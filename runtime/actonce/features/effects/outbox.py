@@ -98,7 +98,7 @@ class Outbox:
         self._resends: dict[tuple[str, int], tuple[int, str | None]] = {}
         """(effect, epoch) being resent -> the fence it is sent under, and the resolution to record on success."""
         self._swept = 0
-        """How many notes there were left when they were last looked through."""
+        """The number of notes left after the last sweep."""
 
     def prepare(self, run: Run, key: str, sink: str, body: bytes, reply: Callable[[Plan], None]) -> None:
         """What to do about this effect; `reply` comes when it may be done."""
@@ -235,7 +235,7 @@ class Outbox:
         self._tried[key, run.epoch] -= 1
 
     def done(self, run: Run, key: str, receipt: bytes, settled: str | None, reply: Callable[[], None]) -> None:
-        """The sink did it. `settled` says how a doubt ended, if it was one. `reply` comes when that is on disk."""
+        """Record the receipt and, for an in-doubt effect, its resolution `settled`. Reply once that is on disk."""
         self._forget(run, key)
         if settled is not None:
             self._doubt(run, key, settled)

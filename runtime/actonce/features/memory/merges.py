@@ -114,7 +114,7 @@ class Merges:
         self._inbox = inbox
         self._controls = controls
         self._waiting: dict[str, tuple[float, float]] = {}
-        """Places that may be in conflict -> when to look, and when at the latest, if there are more writes."""
+        """Locations that may be in conflict -> when to scan them, and the latest such time if writes continue."""
         self._open: dict[str, set[str]] = {}
         """Place -> merges of it that have no outcome yet."""
         self._scan_at = -1.0
@@ -134,7 +134,7 @@ class Merges:
                     self._follow(key)
 
     def _follow(self, task: str) -> None:
-        """A merge was begun or ended; what it left is looked at again."""
+        """Track a merge task that started or ended, and rescan its location once it has ended."""
         state = self._ledger.state.tasks[task]
         if state.task is None or state.task.kind not in self._agent.tasks:  # a function that was renamed, and is gone
             return

@@ -92,7 +92,7 @@ class Value:
 
 
 def to_value(cell: Cell) -> Value:
-    """What a cell says."""
+    """The `Value` stored in a cell."""
     return Value(unpack_value(cell.value), cell.author, cell.task, stamp_wall_s(cell.stamp))
 
 
@@ -158,7 +158,7 @@ class Memory:
         state = self._ledger.state
         shapes = dict[str, str]()
         for name, shape in dict.fromkeys((write.name, _shape(write)) for write in writes):
-            plain = set(state.shapes(name)) <= {shape}  # mostly so, and then no place need be looked at
+            plain = set(state.shapes(name)) <= {shape}  # the common case, in which no location needs checking
             current = shapes.setdefault(name, shape if plain else self.shape(name) or shape)
             if current != shape:
                 raise MemoryInvalid(f"{name!r} is a {SHAPES[current]}: it cannot be used as a {SHAPES[shape]}")

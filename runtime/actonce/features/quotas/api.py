@@ -79,7 +79,7 @@ class Spend:
         """
         if not 0 <= seconds < math.inf:
             raise ConfigError(f"cool({seconds!r}): a number of seconds from 0")
-        self._complain(LimitNotice(float(seconds), refused=False), everything)
+        self._report_limit(LimitNotice(float(seconds), refused=False), everything)
 
     def answered(self, status: int, headers: Mapping[str, str], *, everything: bool = False) -> None:
         """Report an HTTP response. All replicas obey its rate-limit signals (429, 503, 529, Retry-After, quota
@@ -87,13 +87,13 @@ class Spend:
 
         A refused call (`UNBILLED`) spends only the requests of a budget, unless `used` says otherwise.
         """
-        complaint = read_complaint(status, headers, self._wall())
+        notice = read_complaint(status, headers, self._wall())
         self._refused = status in UNBILLED and self._refused is not False
-        if complaint is not None:
-            self._complain(complaint, everything)
+        if notice is not None:
+            self._report_limit(notice, everything)
 
-    def _complain(self, complaint: LimitNotice, everything: bool) -> None:
-        self._tell(complaint, "" if everything else self._scope)
+    def _report_limit(self, notice: LimitNotice, everything: bool) -> None:
+        self._tell(notice, "" if everything else self._scope)
 
     def _spent(self) -> tuple[int, ...]:
         if not self._refused or self._used is not self._amounts:
@@ -203,9 +203,9 @@ class Spending:
             if parks == math.inf:
                 self._services.tell(lambda: self._services.executor.end_long_wait(self._run))
 
-    def _tell(self, complaint: LimitNotice, scope: str) -> None:
+    def _tell(self, notice: LimitNotice, scope: str) -> None:
         name = self._pool.spec.name
-        self._services.tell(lambda: self._services.quotas.cooling.complained(name, scope, complaint))
+        self._services.tell(lambda: self._services.quotas.cooling.record_notice(name, scope, notice))
 
 
 class SyncSpending:

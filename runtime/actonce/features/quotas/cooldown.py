@@ -26,16 +26,16 @@ class Cooldown:
         self._pools = pools
         self._halved_at: dict[str, float] = {}
 
-    def complained(self, quota: str, scope: str, complaint: LimitNotice) -> None:
+    def record_notice(self, quota: str, scope: str, notice: LimitNotice) -> None:
         """Record a provider's pause request or refusal for all replicas, unless it is already known."""
         pool = self._pools[quota]
         now = self._world.now()
         key = f"{quota}@{scope}" if scope else quota
         factor = pool.factor(now)
-        for_s = min(complaint.for_s, COOL_S_MAX)
+        for_s = min(notice.for_s, COOL_S_MAX)
         # Calls refused together count as one notice.
         again_s = min(pool.spec.window_s, pool.spec.flight_s)
-        lower = pool.spec.adaptive and complaint.refused and now - self._halved_at.get(quota, -math.inf) >= again_s
+        lower = pool.spec.adaptive and notice.refused and now - self._halved_at.get(quota, -math.inf) >= again_s
         known = now + for_s <= pool.cool.get(scope, -math.inf) + self._settings.heartbeat_s
         if lower:
             self._halved_at[quota] = now

@@ -25,7 +25,7 @@ class Need(NamedTuple):
     lack: int = 0
     """How many of them calls are waiting for that the replica cannot supply itself."""
     first: int = 0
-    """How many the first call in line asks for."""
+    """How many the first queued call requests."""
     turn: int = 0
     """When that call began to wait (`Waiter.turn`).
 
@@ -40,7 +40,7 @@ class Need(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Word:
+class _DemandReport:
     needs: dict[str, Need] = field(default_factory=dict)
     at: float = -math.inf
 
@@ -54,25 +54,24 @@ class Demand:
         membership: Membership,
         holder: str,
         now: Callable[[], float],
-        say: Callable[[Want], None],
+        broadcast: Callable[[Want], None],
     ) -> None:
-        """
-        Args:
-            holder: our own name as one.
-            say: tells every linked peer.
+        """Args:
+        holder: our own holder name.
+        broadcast: sends to every linked peer.
         """
         self._settings = settings
         self._membership = membership
         self._holder = holder
         self._now = now
-        self._say = say
-        self._needs: dict[str, _Word] = {}
-        self._said: Mapping[str, Need] = {}
-        self._said_at = -math.inf
+        self._broadcast = broadcast
+        self._needs: dict[str, _DemandReport] = {}
+        self._reported: Mapping[str, Need] = {}
+        self._reported_at = -math.inf
 
-    def heard(self, name: str, word: Want) -> None:
+    def heard(self, name: str, report: Want) -> None:
         """Record a peer's demand report."""
-        self._needs[name] = _Word({key: Need(*counts) for key, counts in word.needs.items()}, self._now())
+        self._needs[name] = _DemandReport({key: Need(*counts) for key, counts in report.needs.items()}, self._now())
 
     def present(self) -> dict[str, str]:
         """Holder -> name of every replica that could use a permit now, including this one."""
@@ -89,17 +88,17 @@ class Demand:
         return {holder: name for holder, name in here if holder == self._holder or self._need(name, key) is not None}
 
     def of(self, name: str, key: str) -> Need:
-        """What a peer said last, if that was a moment ago."""
+        """A peer's latest demand report, if it is recent."""
         return self._need(name, key) or Need()
 
     def tell(self, needs: Mapping[str, Need]) -> None:
-        """Say what we need, unless that was said a moment ago."""
+        """Report our demand, unless that was done recently."""
         now = self._now()
-        again_s = NEED_AGAIN_S if needs == self._said else self._settings.heartbeat_s
-        if now - self._said_at >= again_s:
-            self._said = needs
-            self._said_at = now
-            self._say(Want(needs))
+        again_s = NEED_AGAIN_S if needs == self._reported else self._settings.heartbeat_s
+        if now - self._reported_at >= again_s:
+            self._reported = needs
+            self._reported_at = now
+            self._broadcast(Want(needs))
 
     def _need(self, name: str, key: str) -> Need | None:
         need = self._needs.get(name)

@@ -257,8 +257,19 @@ class Account:
 
     def _write_share(self) -> int:
         self._seq += 1
-        words = (self._seq, self.open, self.late_settled, self.period, self.away, self._lease_ms)
-        return self.write(Share(self.resource.key, self.stamp(), self.author, self.holder, *words))
+        share = Share(
+            key=self.resource.key,
+            stamp=self.stamp(),
+            author=self.author,
+            holder=self.holder,
+            seq=self._seq,
+            open=self.open,
+            late=self.late_settled,
+            period=self.period,
+            away=self.away,
+            lease_ms=self._lease_ms,
+        )
+        return self.write(share)
 
     @property
     def _lease_ms(self) -> int:

@@ -47,7 +47,7 @@ Row = tuple[str, str, str, int, int]
 
 
 @dataclass(slots=True)
-class Keeping:
+class ReplicationCheck:
     """Tracks whether a local entry is durable on a majority of voters that were not then bound to a later roster."""
 
     clock: int
@@ -96,20 +96,20 @@ class Leases:
         contacts = sorted((min(now, self._electorate.contact(one)) for one in self._vouching(version)), reverse=True)
         return contacts[version.majority - 1] + lease_s if len(contacts) >= version.majority else -math.inf
 
-    def is_kept(self, quota: str, keeping: Keeping) -> bool:
-        """Whether whoever may take our permits will find this entry."""
+    def is_kept(self, quota: str, replication: ReplicationCheck) -> bool:
+        """Whether any replica that may reclaim our permits will find this entry."""
         version = self._electorate.version
         now = self._world.now()
         electorate = self._electorate
         if version is None or self._is_lapsed(quota):
-            return False  # whoever kept it after its lapse tells no taker of it
+            return False  # a voter that stored it after its lapse tells no reclaimer of it
         count = 0
         for voter in self._vouching(version):
             peer = electorate.peer(voter)
             kept = self._ledger.durable_clock if voter == electorate.me else peer.kept if peer is not None else 0
-            if kept >= keeping.clock:
+            if kept >= replication.clock:
                 # An answer to a heartbeat sent since: it was free, and had not lapsed, when it kept the entry.
-                count += electorate.contact(voter) > keeping.since.setdefault(voter, now)
+                count += electorate.contact(voter) > replication.since.setdefault(voter, now)
         return count >= version.majority
 
     def session(self, quota: str, holder: str) -> int:
@@ -139,7 +139,7 @@ class Leases:
 
     def _has(self, row: Row) -> bool:
         resource, giver, to, total, _ = row
-        gift = self._rights(resource).gifts.get((giver, to))
+        gift = self._quota_state(resource).gifts.get((giver, to))
         return gift is not None and gift.total >= total
 
     def _vouching(self, version: Version) -> list[Voter]:
@@ -166,7 +166,7 @@ class Leases:
         if self._electorate.votes and self._electorate.has_majority:
             for quota, spec in self._quotas.items():
                 for holder in self._holders(spec):
-                    self._look(quota, spec, holder)
+                    self._lapse_if_expired(quota, spec, holder)
 
     def mutes(self, member: Member) -> bool:
         """Whether heartbeats of this member must not be answered now: a lapse of it is on its way to the disk."""
@@ -180,7 +180,7 @@ class Leases:
         settings = self._membership.settings
         reclaim_s = spec.reclaim_s or 0.0
         for resource in spec.resources:
-            state = self._rights(resource.key)
+            state = self._quota_state(resource.key)
             share = state.shares.get(holder)
             lease_s = (share.lease_ms / 1000 if share is not None else 0.0) or math.inf
             if lease_s > reclaim_s and state.held(holder) > 0:  # mostly they are the same, and nothing is counted
@@ -188,13 +188,13 @@ class Leases:
         since = max(self._started, self._electorate.adopted_at, self._heard.get(holder, -math.inf))
         return since + reclaim_s * (1 + settings.clock_rate_error_max) + settings.tick_s
 
-    def _look(self, quota: str, spec: QuotaSpec, holder: str) -> None:
+    def _lapse_if_expired(self, quota: str, spec: QuotaSpec, holder: str) -> None:
         version = self._electorate.version
         (name, journal) = self._electorate.me
-        if version is None or self._world.now() < self.ends(spec, holder) or not any(self._takings(spec, holder)):
+        if version is None or self._world.now() < self.ends(spec, holder) or not any(self._reclaimable(spec, holder)):
             return
         session = self.session(quota, holder)
-        mine = self._rights(quota).lapses.get((holder, name, journal))
+        mine = self._quota_state(quota).lapses.get((holder, name, journal))
         if mine is not None and (mine.session, mine.roster) >= (session, version.number):
             return
         self._submit(task_of(quota, holder, session))
@@ -202,14 +202,14 @@ class Leases:
         self._muted[holder] = self._ledger.write(lapse)
 
     def _holders(self, spec: QuotaSpec) -> list[str]:
-        states = [self._rights(resource.key) for resource in spec.resources]
+        states = [self._quota_state(resource.key) for resource in spec.resources]
         found = {holder for state in states for holder, count in state.balances.items() if count > 0}
         return sorted(found - {self._holder})
 
     # The reclaimer
 
     def decide(self, task: str) -> list[Row] | None:
-        """What is taken at the end of this session; None while that cannot be said. Taking nothing is always safe."""
+        """The transfers that end this session; None while undecided. Reclaiming nothing is always safe."""
         found = _session_of(task)
         if found is None or found[0] not in self._quotas or self.session(*found[:2]) > found[2]:
             return []
@@ -227,9 +227,9 @@ class Leases:
                 mine = voter == self._electorate.me
                 on_disk = self._ledger.durable_clock >= self._muted.get(holder, 0)
                 agreed += on_disk if mine else self._has_read(quota, lapse, voter, now)
-        takings = list(self._takings(self._quotas[quota], holder))
-        if agreed >= version.majority or not takings:
-            return takings
+        reclaimable = list(self._reclaimable(self._quotas[quota], holder))
+        if agreed >= version.majority or not reclaimable:
+            return reclaimable
         return [] if self._is_back(holder, now) else None
 
     def take(self, rows: Any, reply: Callable[[], None]) -> None:
@@ -242,9 +242,9 @@ class Leases:
                 self._ledger.write(Gift(resource, stamp, me, giver, to, total, late))
         self._ledger.when_durable(reply)
 
-    def _takings(self, spec: QuotaSpec, holder: str) -> Iterator[Row]:
+    def _reclaimable(self, spec: QuotaSpec, holder: str) -> Iterator[Row]:
         for resource in spec.resources:
-            state = self._rights(resource.key)
+            state = self._quota_state(resource.key)
             giver = holder + TAKEN
             before = state.gifts.get((giver, self._holder))
             count = takeable(state, holder)
@@ -263,11 +263,11 @@ class Leases:
 
     # Queries
 
-    def _rights(self, key: str) -> QuotaState:
+    def _quota_state(self, key: str) -> QuotaState:
         return self._ledger.state.quotas.get(key) or QuotaState()
 
     def _lapses(self, quota: str, holder: str) -> list[Lapse]:
-        return [lapse for _, lapse in sorted(self._rights(quota).lapses.items()) if lapse.holder == holder]
+        return [lapse for _, lapse in sorted(self._quota_state(quota).lapses.items()) if lapse.holder == holder]
 
 
 def takeable(state: QuotaState, holder: str) -> int:

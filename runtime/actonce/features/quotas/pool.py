@@ -53,7 +53,7 @@ class PermitPool:
     """How many the engine has asked to have back."""
     queued: int = 0
     held: int = 0
-    """Permits of this replica, as its engine said last: also those that it has not opened."""
+    """This replica's permits as last reported by the engine, including unopened ones."""
     taken: int = 0
     """Ever."""
     overshoot: int = 0
@@ -144,16 +144,16 @@ class Pool:
         self.spec = spec
         self._now = now
         self._tell = tell
-        self.basins = tuple(PermitPool(resource, clock_error) for resource in spec.resources)
-        self.on_hungry: Callable[[], None] = lambda: None
-        """Called on the engine when somebody begins to wait."""
+        self.permit_pools = tuple(PermitPool(resource, clock_error) for resource in spec.resources)
+        self.on_waiter: Callable[[], None] = lambda: None
+        """Called on the engine thread when a call starts to wait."""
         self.on_returned: Callable[[int, int], None] = lambda index, count: None
         """Called on the engine with permits that it asked back."""
         self.closed = False
         self.until = math.inf
         """On our clock: until when permits may be used here (`Leases.until`)."""
         self.ahead_s = 0.0
-        """What the clock that all replicas share shows, less what ours does, as the engine said last."""
+        """The replicas' shared clock minus ours, as last reported by the engine."""
         self.cool: dict[str, float] = {}
         """Scope -> until when nothing may be taken; "" is every scope."""
         self._factor = 1.0
@@ -178,9 +178,9 @@ class Pool:
         waiter = Waiter(amounts, scope, max(0, int((since + self.ahead_s) * 1000)))
         self._arrivals += 1
         insort(self._queue, (since, self._arrivals, waiter))
-        for permits, amount in zip(self.basins, amounts, strict=True):
+        for permits, amount in zip(self.permit_pools, amounts, strict=True):
             permits.queued += amount
-        self._tell(self.on_hungry)
+        self._tell(self.on_waiter)
         self.serve()
         return waiter
 
@@ -190,20 +190,20 @@ class Pool:
             self.give_back(waiter.amounts)
             return
         self._queue = [row for row in self._queue if row[2] is not waiter]
-        for permits, amount in zip(self.basins, waiter.amounts, strict=True):
+        for permits, amount in zip(self.permit_pools, waiter.amounts, strict=True):
             permits.queued -= amount
         self.serve()
 
     def give_back(self, amounts: tuple[int, ...]) -> None:
         """Return permits that were certainly not used."""
-        for permits, amount in zip(self.basins, amounts, strict=True):
+        for permits, amount in zip(self.permit_pools, amounts, strict=True):
             permits.spend(amount, 0, 0.0)
         self.serve()
 
     def finish(self, amounts: tuple[int, ...], used: tuple[int, ...], *, answered: bool) -> None:
         """A use is over; if there was no answer, what was sent may still arrive for `flight_s`."""
         now = self._now()
-        for permits, amount, spent in zip(self.basins, amounts, used, strict=True):
+        for permits, amount, spent in zip(self.permit_pools, amounts, used, strict=True):
             permits.spend(amount, spent, permits.again_at(now, 0.0 if answered else self.spec.flight_s))
         self.serve()
 
@@ -217,7 +217,7 @@ class Pool:
             waiter = row[2]
             if not blocked and self._fits(waiter.amounts, waiter.scope, now):
                 waiter.granted = True
-                for permits, amount in zip(self.basins, waiter.amounts, strict=True):
+                for permits, amount in zip(self.permit_pools, waiter.amounts, strict=True):
                     permits.queued -= amount
                 self._hand_out(waiter.amounts)
                 waiter.wake()
@@ -231,19 +231,19 @@ class Pool:
 
     @property
     def first(self) -> Waiter | None:
-        """The first in line that waits for permits. Any thread."""
+        """The first queued waiter that lacks permits. Safe on any thread."""
         now = self._now()
         return next((waiter for _, _, waiter in self._queue if self._cool_until(waiter.scope) <= now), None)
 
     def heads(self, waiter: Waiter) -> bool:
-        """Whether this one is first in line."""
+        """Whether this waiter is at the head of the queue."""
         return bool(self._queue) and self._queue[0][2] is waiter
 
     def next_change(self) -> float:
         """When, on our clock, time alone may let somebody through; infinity for never."""
         now = self._now()
         times = [at for at in self.cool.values() if at > now]
-        times += [permits.next_at for permits in self.basins if not permits.resource.calendar]
+        times += [permits.next_at for permits in self.permit_pools if not permits.resource.calendar]
         if self.factor(now) < 1.0:
             times.append(now + self.spec.window_s / 20)
         return min(times, default=math.inf)
@@ -255,7 +255,7 @@ class Pool:
             return "this replica was out of touch with a majority of the roster, which may take its rights"
         if self._cool_until(scope) > now:
             return "the provider asked for a pause"
-        for permits, amount in zip(self.basins, amounts, strict=True):
+        for permits, amount in zip(self.permit_pools, amounts, strict=True):
             if amount and now >= permits.ends_at:
                 return f"the budget's next {permits.resource.calendar} was about to begin"
             if permits.total < amount:
@@ -275,18 +275,18 @@ class Pool:
 
     def add(self, index: int, count: int) -> None:
         """Permits of resource `index` that are reserved durably, and free."""
-        self.basins[index].free += count
+        self.permit_pools[index].free += count
         self.serve()
 
     def take_back(self, index: int, count: int) -> None:
         """Return so many as they become free, before anybody else gets them."""
-        self.basins[index].owed = count
+        self.permit_pools[index].owed = count
         self.serve()
 
     def seal(self, index: int, count: int) -> None:
         """Return up to so many that are free now, but for those that somebody waits for."""
         self.serve()
-        permits = self.basins[index]
+        permits = self.permit_pools[index]
         count = min(count, permits.free - permits.queued)
         if count > 0:
             permits.free -= count
@@ -294,13 +294,13 @@ class Pool:
 
     def advance(self, index: int, period: int, ends_at: float) -> None:
         """A new calendar period has begun."""
-        self.basins[index].period = period
-        self.basins[index].ends_at = ends_at
+        self.permit_pools[index].period = period
+        self.permit_pools[index].ends_at = ends_at
         self.serve()
 
     def forfeit(self, index: int) -> None:
-        """The permits that were here belong to somebody else."""
-        self.basins[index].forfeit()
+        """Drop a resource's permits, which a majority has reclaimed."""
+        self.permit_pools[index].forfeit()
 
     def pause(self, scope: str, until: float) -> None:
         """Obey a cool-down."""
@@ -326,7 +326,7 @@ class Pool:
 
     @property
     def waiting(self) -> int:
-        """Handlers in line."""
+        """The number of queued handlers."""
         return len(self._queue)
 
     def close(self) -> None:
@@ -344,7 +344,7 @@ class Pool:
             self._queue[0][2].wake()
 
     def _renew(self, now: float) -> None:
-        for index, permits in enumerate(self.basins):
+        for index, permits in enumerate(self.permit_pools):
             if permits.busy:
                 permits.renew(now)
             if permits.owed and permits.free > 0:
@@ -359,7 +359,7 @@ class Pool:
         if self.closed or now >= self.until or self._cool_until(scope) > now:
             return False
         factor = self.factor(now) if self._factor < 1.0 else 1.0
-        for permits, amount in zip(self.basins, amounts, strict=True):
+        for permits, amount in zip(self.permit_pools, amounts, strict=True):
             if permits.free < amount or (amount and now >= permits.ends_at):  # who asks for none waits for a debt, too
                 return False
             used = permits.in_use + permits.busy_total
@@ -375,7 +375,7 @@ class Pool:
         return max(until, self.cool.get(scope, -math.inf)) if scope else until
 
     def _hand_out(self, amounts: tuple[int, ...]) -> None:
-        for permits, amount in zip(self.basins, amounts, strict=True):
+        for permits, amount in zip(self.permit_pools, amounts, strict=True):
             permits.free -= amount
             permits.in_use += amount
             permits.taken += amount

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from actonce.features.quotas.demand import Need
 from actonce.features.quotas.escrow import Account
-from actonce.features.quotas.leases import Keeping
+from actonce.features.quotas.leases import ReplicationCheck
 from actonce.features.quotas.pool import PermitPool, Pool
 from actonce.model.quotas import ALARMS
 
@@ -49,7 +49,7 @@ class ResourceState:
     give_at: float = -math.inf
     idle_give_at: float = -math.inf
     idle_since: float = 0.0
-    keeping: Keeping | None = None
+    replication: ReplicationCheck | None = None
     """Whether a majority has what the account announced."""
     forfeits: int = 0
     """The pool is forgetting permits that were taken from us: what it returned before is not ours."""
@@ -64,7 +64,7 @@ class ResourceState:
 
     @property
     def permits(self) -> PermitPool:
-        return self.pool.basins[self.index]
+        return self.pool.permit_pools[self.index]
 
     @property
     def ahead(self) -> int:
@@ -182,7 +182,7 @@ class ResourceState:
         return f"{resource.key}: {reached} % of the budget of this {resource.calendar} is used"
 
 
-class CalmWall:
+class SteadyWallClock:
     """A wall clock that ignores jumps unless they persist, so that a jump renews no budget."""
 
     def __init__(self, wall: Callable[[], float], now: Callable[[], float], note: Callable[[str], None]) -> None:

@@ -20,7 +20,7 @@ from actonce.features.quotas.demand import Demand
 from actonce.features.quotas.escrow import Account, gone
 from actonce.features.quotas.leases import Leases
 from actonce.features.quotas.pool import Pool
-from actonce.features.quotas.resource_state import CalmWall, ResourceState
+from actonce.features.quotas.resource_state import ResourceState, SteadyWallClock
 from actonce.features.quotas.transfers import Transfers
 from actonce.guards.electorate import Electorate
 from actonce.mesh.membership import Membership
@@ -41,7 +41,7 @@ WAIT_NOTED_S = 0.05
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """A call that had to wait, from `wall` on; or until then, once it is over."""
+    """A quota wait. `wall` is its start while it lasts, and its end afterwards."""
 
     wall: float
     task: str
@@ -65,7 +65,7 @@ class Quotas:
         *,
         witness: bool,
         submit: Callable[[str], None],
-        say: Callable[[Want], None],
+        broadcast: Callable[[Want], None],
         note: Callable[[str], None],
     ) -> None:
         """
@@ -73,7 +73,7 @@ class Quotas:
             journal: id of our journal: a replica that lost it is another holder.
             witness: no handler runs here, so others have all the permits.
             submit: asks for a task of this id, whose kind says all.
-            say: tells every linked peer.
+            broadcast: sends to every linked peer.
 
         Raises:
             ConfigError: a window is shorter than a heartbeat, or `reclaim` than the time after which we give others up.
@@ -92,9 +92,9 @@ class Quotas:
         self.waits: deque[Wait] = deque(maxlen=WAITS_MAX)
         self.waiting: dict[object, tuple[Wait, Callable[[], str]]] = {}
         """Calls that wait now, and why."""
-        self.calm_wall = CalmWall(world.wall, world.now, note)
+        self.calm_wall = SteadyWallClock(world.wall, world.now, note)
         self.cooling = Cooldown(world, settings, ledger, self.pools)
-        self.needs = Demand(settings, membership, self.holder, world.now, say)
+        self.needs = Demand(settings, membership, self.holder, world.now, broadcast)
         self.leases = Leases(world, ledger, membership, electorate, self.holder, agent.quotas, submit=submit)
         self._transfers = Transfers(self.holder, self.needs, self._take_back)
         self._leave_until = math.inf
@@ -121,7 +121,7 @@ class Quotas:
         ledger = self._ledger
         error = settings.quota_clock_error
         pool = self.pools[name] = Pool(spec, error, world.now, world.runner.engine)
-        pool.on_hungry = lambda: self._hungry(name)
+        pool.on_waiter = lambda: self._waiter_arrived(name)
         pool.on_returned = lambda index, count: self._returned(self.slots[spec.resources[index].key], count)
         for index, resource in enumerate(spec.resources):
             account = Account(
@@ -145,14 +145,14 @@ class Quotas:
         self._is_heir = bool(self.founders) and self.holder not in self.founders
         now = self._world.now()
         wall = self.calm_wall.read()
-        for slot in self.slots.values():
-            resource = slot.account.resource
-            earlier = resource.period(wall - slot.account.flight_s)
-            slot.account.recover(now, resource.period(wall), earlier)
-            slot.follow(now, wall)
-            if slot.account.leased:
-                slot.pool.until = -math.inf
-            self._advance(slot)
+        for resource_state in self.slots.values():
+            resource = resource_state.account.resource
+            earlier = resource.period(wall - resource_state.account.flight_s)
+            resource_state.account.recover(now, resource.period(wall), earlier)
+            resource_state.follow(now, wall)
+            if resource_state.account.leased:
+                resource_state.pool.until = -math.inf
+            self._advance(resource_state)
         for key in sorted(self._ledger.state.quotas):
             self.cooling.changed(key)
 
@@ -207,8 +207,8 @@ class Quotas:
 
     def _found_more(self) -> None:
         """Quotas that were declared since, and raised or lowered limits."""
-        for slot in self.slots.values():
-            slot.account.found()
+        for resource_state in self.slots.values():
+            resource_state.account.found()
 
     @property
     def founders(self) -> list[str]:
@@ -218,7 +218,7 @@ class Quotas:
 
     @property
     def has_lost_founder(self) -> bool:
-        """Whether nobody in touch has the journal of the first."""
+        """Whether no connected replica has the first founder's journal."""
         return bool(self.founders) and self.founders[0] not in self.needs.present()
 
     # Events
@@ -261,30 +261,30 @@ class Quotas:
             return
         if self._membership.settled is not None and self.founders[:1] == [self.holder]:
             self._found_more()
-        for slot in self.slots.values():
-            self._step(slot, now, wall)
+        for resource_state in self.slots.values():
+            self._step(resource_state, now, wall)
         self._tell_needs()
 
-    def _step(self, slot: ResourceState, now: float, wall: float) -> None:
-        account = slot.account
-        period = slot.account.period
+    def _step(self, resource_state: ResourceState, now: float, wall: float) -> None:
+        account = resource_state.account
+        period = resource_state.account.period
         ready = account.pass_time(now, account.resource.period(wall))
-        slot.follow(now, wall)
-        slot.permits.held = account.held
+        resource_state.follow(now, wall)
+        resource_state.permits.held = account.held
         if account.period != period:
-            self._renewed(slot, ready)
+            self._renewed(resource_state, ready)
         elif ready:
-            self._hand_over(slot, ready)
-        if slot.permits.next_at <= slot.permits.clock(now):
-            self._world.runner.post(slot.pool.serve)  # there may be no waiter to trigger the renewal
-        slot.rate(now)
-        if now >= slot.give_at:
-            self._give(slot, now, wall)
-        self._reserve(slot)
-        if slot.is_idle(now):
-            self._seal(slot, slot.permits.free)  # so that a crash costs nothing
-            slot.idle_since = now
-        alarm = slot.alarm()
+            self._hand_over(resource_state, ready)
+        if resource_state.permits.next_at <= resource_state.permits.clock(now):
+            self._world.runner.post(resource_state.pool.serve)  # there may be no waiter to trigger the renewal
+        resource_state.rate(now)
+        if now >= resource_state.give_at:
+            self._give(resource_state, now, wall)
+        self._reserve(resource_state)
+        if resource_state.is_idle(now):
+            self._seal(resource_state, resource_state.permits.free)  # so that a crash costs nothing
+            resource_state.idle_since = now
+        alarm = resource_state.alarm()
         if alarm is not None:
             self._note(alarm)
 
@@ -297,72 +297,76 @@ class Quotas:
                 pool.until = max(pool.until, self.leases.until(name, lease_s))
                 if was <= now < pool.until:
                     self._world.runner.post(pool.serve)
-        for slot in self.slots.values():
-            if slot.keeping is not None and self.leases.is_kept(slot.pool.spec.name, slot.keeping):
-                slot.keeping = None
-                slot.account.asked = 0
+        for resource_state in self.slots.values():
+            if resource_state.replication is not None and self.leases.is_kept(
+                resource_state.pool.spec.name, resource_state.replication
+            ):
+                resource_state.replication = None
+                resource_state.account.asked = 0
 
     def lease_s(self, name: str) -> float | None:
         """How long this quota's permits may be used without contact with a majority; None for no limit."""
         accounts = (self.slots[resource.key].account for resource in self.pools[name].spec.resources)
         return min((account.lease_s for account in accounts if account.leased), default=None)
 
-    def _forfeit(self, slot: ResourceState) -> None:
+    def _forfeit(self, resource_state: ResourceState) -> None:
         """If a majority took our permits: forget them, also where handlers take from."""
-        if slot.account.forfeit(self._world.now()):
-            slot.forfeits += 1
-            self._note(f"a majority took this replica's rights of {slot.account.resource.key}, while it was away")
-            self._world.runner.post(lambda: slot.pool.forfeit(slot.index))
-            self._world.runner.post(lambda: self._world.runner.engine(lambda: self._forgotten(slot)))
+        if resource_state.account.forfeit(self._world.now()):
+            resource_state.forfeits += 1
+            self._note(
+                f"a majority took this replica's rights of {resource_state.account.resource.key}, while it was away"
+            )
+            self._world.runner.post(lambda: resource_state.pool.forfeit(resource_state.index))
+            self._world.runner.post(lambda: self._world.runner.engine(lambda: self._forgotten(resource_state)))
 
-    def _forgotten(self, slot: ResourceState) -> None:
-        slot.forfeits -= 1
+    def _forgotten(self, resource_state: ResourceState) -> None:
+        resource_state.forfeits -= 1
 
-    def _reserve(self, slot: ResourceState) -> None:
+    def _reserve(self, resource_state: ResourceState) -> None:
         """Open what is waited for, or will be in a moment."""
-        if slot.need > 0 and slot.account.sealed > 0:
-            count = slot.account.reserve(slot.need)
+        if resource_state.need > 0 and resource_state.account.sealed > 0:
+            count = resource_state.account.reserve(resource_state.need)
             if count:
-                taken = slot.account.taken_known
-                self._ledger.when_durable(lambda: self._reserved(slot, count, taken))
+                taken = resource_state.account.taken_known
+                self._ledger.when_durable(lambda: self._reserved(resource_state, count, taken))
 
-    def _reserved(self, slot: ResourceState, count: int, taken: int) -> None:
-        if not self.left and taken == slot.account.taken_known:
-            slot.account.reserved(count)
-            self._hand_over(slot, count)
+    def _reserved(self, resource_state: ResourceState, count: int, taken: int) -> None:
+        if not self.left and taken == resource_state.account.taken_known:
+            resource_state.account.reserved(count)
+            self._hand_over(resource_state, count)
 
-    def _hand_over(self, slot: ResourceState, count: int) -> None:
-        self._world.runner.post(lambda: slot.pool.add(slot.index, count))
+    def _hand_over(self, resource_state: ResourceState, count: int) -> None:
+        self._world.runner.post(lambda: resource_state.pool.add(resource_state.index, count))
 
-    def _take_back(self, slot: ResourceState, count: int) -> None:
-        self._world.runner.post(lambda: slot.pool.take_back(slot.index, count))
+    def _take_back(self, resource_state: ResourceState, count: int) -> None:
+        self._world.runner.post(lambda: resource_state.pool.take_back(resource_state.index, count))
 
-    def _seal(self, slot: ResourceState, count: int) -> None:
-        self._world.runner.post(lambda: slot.pool.seal(slot.index, count))
+    def _seal(self, resource_state: ResourceState, count: int) -> None:
+        self._world.runner.post(lambda: resource_state.pool.seal(resource_state.index, count))
 
-    def _renewed(self, slot: ResourceState, ready: int) -> None:
+    def _renewed(self, resource_state: ResourceState, ready: int) -> None:
         """A calendar period began. It is on disk before anything is used in it; all but a block is sealed again."""
-        account = slot.account
+        account = resource_state.account
         account.pooled -= ready
         account.open -= ready
         account.returned(0)
-        self._ledger.when_durable(lambda: self._advance(slot))
+        self._ledger.when_durable(lambda: self._advance(resource_state))
 
-    def _advance(self, slot: ResourceState) -> None:
-        if not self.left and slot.account.resource.calendar:
-            period = slot.account.period
-            ends_at = slot.account.ends_at
-            count = slot.account.pooled
-            self._world.runner.post(lambda: slot.pool.advance(slot.index, period, ends_at))
-            self._seal(slot, count)
+    def _advance(self, resource_state: ResourceState) -> None:
+        if not self.left and resource_state.account.resource.calendar:
+            period = resource_state.account.period
+            ends_at = resource_state.account.ends_at
+            count = resource_state.account.pooled
+            self._world.runner.post(lambda: resource_state.pool.advance(resource_state.index, period, ends_at))
+            self._seal(resource_state, count)
 
-    def _returned(self, slot: ResourceState, count: int) -> None:
-        if self.left or slot.forfeits:
+    def _returned(self, resource_state: ResourceState, count: int) -> None:
+        if self.left or resource_state.forfeits:
             return  # they went with all others
-        slot.account.returned(count)
-        self._give(slot, self._world.now(), self.calm_wall.read())
+        resource_state.account.returned(count)
+        self._give(resource_state, self._world.now(), self.calm_wall.read())
 
-    def _hungry(self, name: str) -> None:
+    def _waiter_arrived(self, name: str) -> None:
         if self.left:
             return
         now = self._world.now()
@@ -377,12 +381,12 @@ class Quotas:
 
     # Moving permits
 
-    def gone(self, slot: ResourceState) -> dict[str, int]:
+    def gone(self, resource_state: ResourceState) -> dict[str, int]:
         """Holder -> permits that nobody can use until it returns."""
-        return gone(slot.account.state(), self.needs.present())
+        return gone(resource_state.account.state(), self.needs.present())
 
-    def _give(self, slot: ResourceState, now: float, wall: float) -> None:
-        self._transfers.give(slot, now, wall, is_founder=self.founders[:1] == [self.holder])
+    def _give(self, resource_state: ResourceState, now: float, wall: float) -> None:
+        self._transfers.give(resource_state, now, wall, is_founder=self.founders[:1] == [self.holder])
 
     def leave(self) -> bool:
         """Transfer all permits to peers, once no handler runs here. Return whether that is as complete as it can be.
@@ -394,18 +398,18 @@ class Quotas:
         if not self.left:
             self.left = True
             self.close()
-            for slot in self.slots.values():
-                slot.seal_free()
+            for resource_state in self.slots.values():
+                resource_state.seal_free()
         if len(self.needs.present()) == 1:
             return True  # the permits come back with our journal
-        waits = [slot for slot in self.slots.values() if not self._transfers.leave(slot)]
+        waits = [resource_state for resource_state in self.slots.values() if not self._transfers.leave(resource_state)]
         return not waits or now >= self._leave_until
 
     def part(self) -> None:
         """Stop immediately. Handlers may still run, so only the permits they do not hold go to peers."""
         self.close()  # first: what is free there now must not be taken any more
-        for slot in self.slots.values() if not self.left else ():
-            self._transfers.part(slot)
+        for resource_state in self.slots.values() if not self.left else ():
+            self._transfers.part(resource_state)
         self.left = True
 
     def close(self) -> None:
@@ -414,7 +418,9 @@ class Quotas:
             pool.close()
 
     def _tell_needs(self) -> None:
-        self.needs.tell({key: slot.needs for key, slot in self.slots.items() if slot.takes_part})
+        self.needs.tell(
+            {key: resource_state.needs for key, resource_state in self.slots.items() if resource_state.takes_part}
+        )
 
 
 def _reader(ledger: Ledger, key: str) -> Callable[[], QuotaState]:

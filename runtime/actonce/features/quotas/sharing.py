@@ -13,12 +13,12 @@ NO_CALLS: Mapping[str, int] = MappingProxyType({})
 
 
 def targets(capacity: int, demands: Mapping[str, int], calls: Mapping[str, int] = NO_CALLS) -> dict[str, int]:
-    """Max-min fair shares of `capacity`, which they add up to; ties go by name.
+    """Max-min fair shares that add up to `capacity`; ties go by name.
 
     Args:
-        calls: how many the first call in line at some of them asks for, the one that waited longest first. Where a fair
-            share is too little for one of them, they take turns: each gets that many in this order, as far as there are
-            any, and the rest is shared. Else nobody could ever begin.
+        calls: the amount that each holder's first queued call requests, longest-waiting first. If a fair share
+            is too small for one of them they take turns: each gets its amount in this order while permits last,
+            and the rest is shared. Otherwise no call could ever start.
     """
     shares = _fair(capacity, demands)
     if all(shares[name] >= count for name, count in calls.items()):
@@ -54,13 +54,13 @@ def gifts(
     *,
     idle_step: int,
 ) -> dict[str, int]:
-    """What `me` should give to whom now.
+    """The transfers that `me` should make now.
 
     Args:
-        held: permits of everybody in touch.
-        wanted: what `targets` says; nothing for who is not in it.
-        queued: how many each waits for: these are helped first, and at once.
-        idle_step: a shortage of nobody who waits is worth a transfer from this size on.
+        held: the permits of every connected holder.
+        wanted: the result of `targets`; a missing holder wants none.
+        queued: how many each is waiting for. These holders are served first, and at once.
+        idle_step: the smallest shortfall worth a transfer when no call is waiting.
     """
     surplus = {name: max(0, held[name] - wanted.get(name, 0)) for name in held}
     missing = {name: max(0, wanted.get(name, 0) - held[name]) for name in held if name != me}

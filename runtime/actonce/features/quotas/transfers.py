@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from actonce.features.quotas.demand import Demand, Need
 from actonce.features.quotas.escrow import CLOCKS_DIFFER_S
-from actonce.features.quotas.leases import Keeping
+from actonce.features.quotas.leases import ReplicationCheck
 from actonce.features.quotas.resource_state import ResourceState
 from actonce.features.quotas.sharing import gifts, targets
 from actonce_crdt import QuotaState
@@ -27,39 +27,41 @@ class Transfers:
         self._needs = needs
         self._take_back = take_back
 
-    def give(self, slot: ResourceState, now: float, wall: float, *, is_founder: bool) -> None:
+    def give(self, resource_state: ResourceState, now: float, wall: float, *, is_founder: bool) -> None:
         """Transfer permits to peers with more demand, and destroy those above a lowered limit."""
-        account = slot.account
-        resource = slot.account.resource
+        account = resource_state.account
+        resource = resource_state.account.resource
         if resource.calendar and resource.period(wall - CALENDAR_SKEW_S) != account.period:
             return
-        slot.excess = account.excess() if is_founder else 0
-        if slot.excess:
-            self._destroy(slot, slot.excess)
+        resource_state.excess = account.excess() if is_founder else 0
+        if resource_state.excess:
+            self._destroy(resource_state, resource_state.excess)
         here = self._needs.users(resource.key)
         if len(here) == 1:
             return
         state = account.state()
         needs = {holder: self._needs.of(name, resource.key) for holder, name in here.items()}
-        needs[self._holder] = slot.needs
+        needs[self._holder] = resource_state.needs
         held = _usable(state, needs)
-        in_line = sorted(needs.items(), key=lambda one: (one[1].turn, one[0]))
-        calls = {holder: need.first for holder, need in in_line if need.first}
+        queue_order = sorted(needs.items(), key=lambda one: (one[1].turn, one[0]))
+        calls = {holder: need.first for holder, need in queue_order if need.first}
         demands = {holder: need.demand for holder, need in needs.items()}
-        if not slot.takes_part:
+        if not resource_state.takes_part:
             del demands[self._holder]
         wanted = targets(sum(held.values()), demands, calls)
         queued = {holder: need.lack for holder, need in needs.items()}
-        idle_step = max(1, resource.limit // (4 * len(here))) if now >= slot.idle_give_at else resource.limit + 1
+        idle_step = (
+            max(1, resource.limit // (4 * len(here))) if now >= resource_state.idle_give_at else resource.limit + 1
+        )
         plan = gifts(self._holder, held, wanted, queued, idle_step=idle_step)
         if not plan:
-            if slot.permits.owed and not resource.calendar:
-                self._take_back(slot, 0)
+            if resource_state.permits.owed and not resource.calendar:
+                self._take_back(resource_state, 0)
             return
-        if not self._announce(slot, sum(plan.values())):
+        if not self._announce(resource_state, sum(plan.values())):
             return  # once a majority knows
-        slot.give_at = now + slot.interval_s
-        slot.idle_give_at = now + 5 * slot.interval_s
+        resource_state.give_at = now + resource_state.interval_s
+        resource_state.idle_give_at = now + 5 * resource_state.interval_s
         for to, count in plan.items():
             now_given = min(count, account.sealed)
             if now_given > 0:
@@ -67,52 +69,54 @@ class Transfers:
             plan[to] = count - max(0, now_given)
         missing = sum(plan.values())
         if missing and account.pooled:
-            self._take_back(slot, min(missing, account.pooled))
+            self._take_back(resource_state, min(missing, account.pooled))
 
-    def _destroy(self, slot: ResourceState, excess: int) -> None:
-        if slot.account.sealed > 0 and not self._announce(slot, min(excess, slot.account.sealed)):
+    def _destroy(self, resource_state: ResourceState, excess: int) -> None:
+        if resource_state.account.sealed > 0 and not self._announce(
+            resource_state, min(excess, resource_state.account.sealed)
+        ):
             return
-        if slot.account.sealed > 0:
-            slot.account.destroy(min(excess, slot.account.sealed))
-        elif slot.account.pooled:
-            self._take_back(slot, min(excess, slot.account.pooled))
+        if resource_state.account.sealed > 0:
+            resource_state.account.destroy(min(excess, resource_state.account.sealed))
+        elif resource_state.account.pooled:
+            self._take_back(resource_state, min(excess, resource_state.account.pooled))
 
-    def leave(self, slot: ResourceState) -> bool:
+    def leave(self, resource_state: ResourceState) -> bool:
         """Transfer all permits on shutdown. Those possibly in use are marked late, so the receiver waits a window.
 
         Return False while a majority has yet to learn of the transfer.
         """
-        account = slot.account
+        account = resource_state.account
         if account.held > 0:
-            if not self._announce(slot, account.held):
+            if not self._announce(resource_state, account.held):
                 return False
-            if self._give_all(slot, account.held, account.held - max(0, account.sealed)):
+            if self._give_all(resource_state, account.held, account.held - max(0, account.sealed)):
                 account.empty()
         return True
 
-    def part(self, slot: ResourceState) -> None:
+    def part(self, resource_state: ResourceState) -> None:
         """Transfer the permits that no handler holds. Recently used ones are marked late."""
-        slot.seal_free()
-        account = slot.account
-        count = min(account.held - slot.permits.in_use, account.allowance)
+        resource_state.seal_free()
+        account = resource_state.account
+        count = min(account.held - resource_state.permits.in_use, account.allowance)
         if count > 0:
-            self._give_all(slot, count, max(0, count - max(0, account.sealed)))
+            self._give_all(resource_state, count, max(0, count - max(0, account.sealed)))
 
-    def _announce(self, slot: ResourceState, count: int) -> bool:
+    def _announce(self, resource_state: ResourceState, count: int) -> bool:
         """Whether `count` permits may be transferred now; if not, announce the transfer."""
-        account = slot.account
+        account = resource_state.account
         if count <= account.allowance:
             return True
         if account.leased and not account.asked:
             account.announce(count)
-            slot.keeping = Keeping(account.asked)
+            resource_state.replication = ReplicationCheck(account.asked)
         return False
 
-    def _give_all(self, slot: ResourceState, left: int, late: int) -> bool:
+    def _give_all(self, resource_state: ResourceState, left: int, late: int) -> bool:
         """`left` permits, `late` of them perhaps in use, to those that need them. False if nobody is there."""
-        account = slot.account
-        state = slot.account.state()
-        key = slot.account.resource.key
+        account = resource_state.account
+        state = resource_state.account.state()
+        key = resource_state.account.resource.key
         others = self._needs.users(key)
         del others[self._holder]
         if not others:

@@ -5,7 +5,7 @@ AGAIN_S = 0.5
 AGAIN_S_MAX = 60.0
 
 
-def pause_s(failures: int, dice: float, longest_s: float = AGAIN_S_MAX) -> float:
-    """The delay after consecutive failures: exponential, with its upper half jittered by `dice` (0 to 1)."""
+def pause_s(failures: int, jitter: float, longest_s: float = AGAIN_S_MAX) -> float:
+    """The delay after consecutive failures: exponential, with its upper half jittered by `jitter` (0 to 1)."""
     cap = min(longest_s, AGAIN_S * 2.0 ** min(failures - 1, 30))
-    return cap * (1 + dice) / 2
+    return cap * (1 + jitter) / 2

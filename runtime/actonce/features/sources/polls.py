@@ -46,7 +46,7 @@ NOTHING = pack_value(None)
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """What one call found, checked and packed."""
+    """The validated and packed result of one poll call."""
 
     since: Cursor | None
     """Where it began."""
@@ -78,8 +78,8 @@ class Polls:
         self._barrier = barrier
         self._executor = executor
         self._controls = controls
-        self._orders = TaskCommands(ledger, membership, inbox)
-        self._resting: list[tuple[Run, Poll, Callable[[Cursor | None], None]]] = []
+        self._commands = TaskCommands(ledger, membership, inbox)
+        self._suspended: list[tuple[Run, Poll, Callable[[Cursor | None], None]]] = []
         """Runs that wait for a control command to be lifted."""
         self._failures: Counter[str] = Counter()
         """Source -> calls in a row that failed here."""
@@ -94,10 +94,10 @@ class Polls:
         """Begin what nobody has begun yet, or may go on. The caller has checked that we may act at this moment."""
         if not self._agent.polls:
             return
-        rested = [waiting for waiting in self._resting if waiting[0].revoked or not self._rests(waiting[1])]
-        self._resting = [waiting for waiting in self._resting if waiting not in rested]
-        for waiting in rested:
-            self.begin(*waiting)
+        resumed = [waiting for waiting in self._suspended if waiting[0].revoked or not self._is_suspended(waiting[1])]
+        self._suspended = [waiting for waiting in self._suspended if waiting not in resumed]
+        for run, poll, reply in resumed:
+            self.begin(run=run, poll=poll, reply=reply)
         tasks = self._ledger.state.tasks
         for _, poll in sorted(self._agent.polls.items()):
             state = tasks.get(poll.task)
@@ -108,15 +108,15 @@ class Polls:
                 if owner(poll.task, self._membership.in_play(), able) != self._membership.me:
                     continue
                 if over:
-                    self._orders.retry(poll.task, nothing)
+                    self._commands.retry(poll.task, nothing)
                 else:
                     self._inbox.add(poll.task, poll.task, NOTHING, Terms())
 
     def begin(self, run: Run, poll: Poll, reply: Callable[[Cursor | None], None]) -> None:
         """Reply with the cursor from which to poll, once that is allowed; or at once if the run is revoked."""
         self._executor.park(run)
-        if not run.revoked and self._rests(poll):
-            self._resting.append((run, poll, reply))
+        if not run.revoked and self._is_suspended(poll):
+            self._suspended.append((run, poll, reply))
             return
 
         def read() -> None:
@@ -127,7 +127,7 @@ class Polls:
 
         self._barrier.when_all_read(run, read)
 
-    def _rests(self, poll: Poll) -> bool:
+    def _is_suspended(self, poll: Poll) -> bool:
         """Whether a control command suspends polling. A drain accepts nothing new, and a call starts like any task."""
         taken = self._controls.accepts(poll.task) and self._controls.accepts(poll.kind)
         return not taken or not self._controls.may_start(poll.task)

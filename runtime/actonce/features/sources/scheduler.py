@@ -36,7 +36,7 @@ BACKFILL_MAX = 100
 MARK_EVERY_S = 10.0
 """Between two marks of a schedule."""
 SCAN_MAX = 2_000
-"""Occurrences that are looked at in one turn: after a long absence it takes several."""
+"""Occurrences scanned per turn. After a long absence it takes several turns."""
 
 NOTHING = pack_value(None)
 
@@ -49,7 +49,7 @@ class _Progress:
     cursor: int = -1
     """Occurrences up to here were seen."""
     ahead: Iterator[int] | None = None
-    next_slot: int = 0
+    next_occurrence: int = 0
     missed: deque[int] = field(default_factory=deque)
     made_up_to: int = -1
     """The last occurrence that was due when missed ones were made up for."""
@@ -93,9 +93,9 @@ class Scheduler:
             for progress in self._all:
                 kind = progress.schedule.kind
                 if self._controls.accepts(kind) and not self._controls.held(kind):  # else its occurrences are missed
-                    self._look(progress, wall)
+                    self._scan_schedule(progress, wall)
 
-    def _look(self, progress: _Progress, wall: float) -> None:
+    def _scan_schedule(self, progress: _Progress, wall: float) -> None:
         schedule = progress.schedule
         mark = self._ledger.state.marks.get(schedule.name)
         able = self._membership.able(schedule.kind)
@@ -110,57 +110,57 @@ class Scheduler:
             progress.ahead = None
         # Occurrences handled while we were suspended may be forgotten by now, and would look unstarted.
         del progress.open[: bisect(progress.open, mark.slot)]
-        progress.unknown = [slot for slot in progress.unknown if slot > mark.slot]
+        progress.unknown = [occurrence for occurrence in progress.unknown if occurrence > mark.slot]
         self._advance(progress, wall)
         tasks = self._ledger.state.tasks
-        progress.unknown = [slot for slot in progress.unknown if schedule.task(slot) not in tasks]
-        for slot in list(progress.unknown):
-            overlap, busy = self._overlap(progress, slot)
+        progress.unknown = [occurrence for occurrence in progress.unknown if schedule.task(occurrence) not in tasks]
+        for occurrence in list(progress.unknown):
+            overlap, busy = self._overlap(progress, occurrence)
             if busy and overlap == "skip" and self._specs[schedule.kind].guard != "available":
-                progress.unknown.remove(slot)  # without an outcome: the other side of a partition may run it
+                progress.unknown.remove(occurrence)  # without an outcome: the other side of a partition may run it
             elif ours:
-                self._begin(schedule, slot, overlap, busy)
-        self._settle(progress, mark, marks)
+                self._begin(schedule, occurrence, overlap, busy)
+        self._advance_mark(progress, mark, marks)
 
     def _advance(self, progress: _Progress, wall: float) -> None:
         """See the occurrences that have become due."""
         if progress.ahead is None:
             progress.ahead = progress.schedule.rhythm.slots(progress.cursor)
-            progress.next_slot = next(progress.ahead)
+            progress.next_occurrence = next(progress.ahead)
         tasks = self._ledger.state.tasks
         for _ in range(SCAN_MAX):
-            slot = progress.next_slot
-            if slot > wall:
+            occurrence = progress.next_occurrence
+            if occurrence > wall:
                 break
-            progress.cursor = slot
-            progress.next_slot = next(progress.ahead)
-            if wall - slot > MISSED_AFTER_S and progress.schedule.task(slot) not in tasks:
-                progress.missed.append(slot)
+            progress.cursor = occurrence
+            progress.next_occurrence = next(progress.ahead)
+            if wall - occurrence > MISSED_AFTER_S and progress.schedule.task(occurrence) not in tasks:
+                progress.missed.append(occurrence)
             else:
                 if progress.schedule.missed == "once":
                     progress.missed.clear()  # this one is newer
-                insort(progress.open, slot)
-                insort(progress.unknown, slot)
-        if progress.next_slot > wall and progress.missed:
+                insort(progress.open, occurrence)
+                insort(progress.unknown, occurrence)
+        if progress.next_occurrence > wall and progress.missed:
             self._note(f"schedule {progress.schedule.name} makes up for {len(progress.missed)} missed slots")
             progress.made_up_to = progress.cursor
             while progress.missed:
                 insort(progress.open, progress.missed[0])
                 insort(progress.unknown, progress.missed.popleft())
 
-    def _overlap(self, progress: _Progress, slot: int) -> tuple[Overlap, int | None]:
+    def _overlap(self, progress: _Progress, occurrence: int) -> tuple[Overlap, int | None]:
         """The rule for this occurrence, and an earlier one that is not over: the last, if it is to queue."""
         schedule = progress.schedule
         overlap = progress.schedule.overlap
-        if overlap == "skip" and schedule.missed == "all" and slot <= progress.made_up_to:
+        if overlap == "skip" and schedule.missed == "all" and occurrence <= progress.made_up_to:
             overlap = "queue"  # they all come at once: the first would be the only one
         # One that runs for months is the first of them, and all others were skipped: so it is found at once.
         found: Iterable[int] = reversed(progress.open) if overlap == "queue" else progress.open
-        return overlap, next((one for one in found if one < slot and not self._is_over(progress, one)), None)
+        return overlap, next((one for one in found if one < occurrence and not self._is_over(progress, one)), None)
 
-    def _begin(self, schedule: Schedule, slot: int, overlap: Overlap, busy: int | None) -> None:
-        task = schedule.task(slot)
-        payload = pack_value({"slot": slot_text(slot)})
+    def _begin(self, schedule: Schedule, occurrence: int, overlap: Overlap, busy: int | None) -> None:
+        task = schedule.task(occurrence)
+        payload = pack_value({"slot": slot_text(occurrence)})
         after = (schedule.task(busy),) if busy and overlap == "queue" else ()
         self._inbox.add(task, schedule.kind, payload, Terms(after=after, needs_ok=False))
         if busy and overlap == "skip":
@@ -168,14 +168,14 @@ class Scheduler:
             stamp = self._ledger.stamp()
             self._ledger.write(Done(task, stamp, me, 0, True, NOTHING, "skipped"))
 
-    def _is_over(self, progress: _Progress, slot: int) -> bool:
-        state = self._ledger.state.tasks.get(progress.schedule.task(slot))
-        return state.done is not None if state is not None else slot not in progress.unknown
+    def _is_over(self, progress: _Progress, occurrence: int) -> bool:
+        state = self._ledger.state.tasks.get(progress.schedule.task(occurrence))
+        return state.done is not None if state is not None else occurrence not in progress.unknown
 
-    def _settle(self, progress: _Progress, mark: Mark, marks: bool) -> None:
+    def _advance_mark(self, progress: _Progress, mark: Mark, marks: bool) -> None:
         over = 0
-        for slot in progress.open:
-            if not self._is_over(progress, slot):
+        for occurrence in progress.open:
+            if not self._is_over(progress, occurrence):
                 break
             over += 1
         del progress.open[:over]
@@ -185,11 +185,11 @@ class Scheduler:
         if marks and settled > mark.slot:
             self._write_mark(progress, settled)
 
-    def _write_mark(self, progress: _Progress, slot: int) -> None:
+    def _write_mark(self, progress: _Progress, occurrence: int) -> None:
         progress.marked_at = self._world.now()
         schedule = progress.schedule
         me = self._membership.me.name
-        self._ledger.write(Mark(schedule.name, self._ledger.stamp(), me, slot, schedule.rhythm.describe()))
+        self._ledger.write(Mark(schedule.name, self._ledger.stamp(), me, occurrence, schedule.rhythm.describe()))
 
 
 def mesh_wall(world: World, membership: Membership) -> float:

@@ -37,7 +37,7 @@ DIFFERS_MAX = 5
 
 
 class Act(Enum):
-    """What to send."""
+    """A request to send to a neighbour."""
 
     PRUNE = auto()
     GRAFT = auto()
@@ -48,7 +48,7 @@ class Act(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Pace:
-    """Durations in seconds."""
+    """Broadcast timing, in seconds."""
 
     lazy_s: float = 0.25
     """Between two messages that say what we have."""
@@ -59,7 +59,7 @@ class Pace:
 
 
 @dataclass(slots=True)
-class Side:
+class NeighbourState:
     """The broadcast state of one neighbour."""
 
     eager: bool = True
@@ -82,7 +82,7 @@ class Side:
 
 @dataclass(slots=True)
 class Missing:
-    """Entries of one client that a neighbour has and we have not."""
+    """Entries of one client that a neighbour announced and we lack."""
 
     clock: int
     since: float
@@ -96,7 +96,7 @@ class Broadcast:
     pace: Pace = field(default_factory=Pace)
     root: bool = False
     """Updates come to us in other ways: nobody needs to feed us."""
-    sides: dict[str, Side] = field(default_factory=dict)
+    neighbours: dict[str, NeighbourState] = field(default_factory=dict)
     missing: dict[int, Missing] = field(default_factory=dict)
     _news: dict[int, None] = field(default_factory=dict)
     """Clients that grew since the lazy neighbours were told."""
@@ -108,16 +108,16 @@ class Broadcast:
 
     def up(self, name: str) -> None:
         """A new neighbour: eager until one of us finds that it need not be."""
-        self.sides[name] = Side()
+        self.neighbours[name] = NeighbourState()
 
     def down(self, name: str) -> None:
         """It is none any more. Its claims go with it."""
-        self.sides.pop(name, None)
+        self.neighbours.pop(name, None)
 
     @property
     def eager(self) -> list[str]:
         """Names of those to whom every update is sent."""
-        return [name for name, side in self.sides.items() if side.eager]
+        return [name for name, neighbour in self.neighbours.items() if neighbour.eager]
 
     # What we hold
 
@@ -131,47 +131,47 @@ class Broadcast:
             missing = self.missing.get(client)
             if missing is not None and mine.get(client, 0) >= missing.clock:
                 del self.missing[client]
-            if source in self.sides:
-                self._note(self.sides[source].told, client, mine.get(client, 0))
-        return [name for name, side in self.sides.items() if side.eager and name != source]
+            if source in self.neighbours:
+                self._note(self.neighbours[source].told, client, mine.get(client, 0))
+        return [name for name, neighbour in self.neighbours.items() if neighbour.eager and name != source]
 
     # Messages from neighbours
 
     def pushed(self, name: str, *, fresh: bool, now: float, mine: Mapping[int, int]) -> list[tuple[str, Act]]:
         """An update of this neighbour was taken in; `fresh` if it brought anything."""
-        side = self.sides.get(name)
-        if side is None:
+        neighbour = self.neighbours.get(name)
+        if neighbour is None:
             return []
-        answered = now - side.asked_at < self.pace.ask_s
+        answered = now - neighbour.asked_at < self.pace.ask_s
         if name == self._asked:
             self._asked = ""
         if fresh:
-            side.fed_at = now
-            side.eager = side.eager or side.feeds
-        elif side.eager and not answered and (self.root or self._fed_without(name)):
-            self._make_lazy(side, mine)
+            neighbour.fed_at = now
+            neighbour.eager = neighbour.eager or neighbour.feeds
+        elif neighbour.eager and not answered and (self.root or self._fed_without(name)):
+            self._make_lazy(neighbour, mine)
             return [(name, Act.PRUNE)]
         return []
 
     def _fed_without(self, name: str) -> bool:
         """Whether another one feeds us. Two that are pruned at once, for what each was late with, would leave none."""
-        return any(side.feeds for other, side in self.sides.items() if other != name)
+        return any(neighbour.feeds for other, neighbour in self.neighbours.items() if other != name)
 
     def gap(self, name: str, now: float) -> list[tuple[str, Act]]:
         """An update of this neighbour starts beyond what we hold."""
-        if name in self.sides:
-            self.sides[name].wanted = True
+        if name in self.neighbours:
+            self.neighbours[name].wanted = True
         return self._ask(now)
 
     def have(self, name: str, clocks: Mapping[int, int], now: float, mine: Mapping[int, int]) -> None:
         """This neighbour says what it holds."""
-        side = self.sides.get(name)
-        if side is None:
+        neighbour = self.neighbours.get(name)
+        if neighbour is None:
             return
         for client, clock in clocks.items():
-            self._note(side.told, client, clock)
+            self._note(neighbour.told, client, clock)
             if clock > mine.get(client, 0):
-                self._note(side.claims, client, clock)
+                self._note(neighbour.claims, client, clock)
                 missing = self.missing.get(client)
                 if missing is not None:
                     missing.clock = max(missing.clock, clock)
@@ -180,42 +180,42 @@ class Broadcast:
 
     def graft(self, name: str) -> None:
         """This neighbour wants every update."""
-        if name in self.sides:
-            self.sides[name].eager = True
+        if name in self.neighbours:
+            self.neighbours[name].eager = True
 
     def prune(self, name: str, now: float, mine: Mapping[int, int]) -> list[tuple[str, Act]]:
         """This neighbour gets updates from somebody else, and sends us none from now on. If it was the last that fed
         us, another one has to."""
-        if name not in self.sides:
+        if name not in self.neighbours:
             return []
-        self._make_lazy(self.sides[name], mine)
-        others = [other for other in self.sides if other != name]
-        if self.root or not others or any(side.feeds for side in self.sides.values()):
+        self._make_lazy(self.neighbours[name], mine)
+        others = [other for other in self.neighbours if other != name]
+        if self.root or not others or any(neighbour.feeds for neighbour in self.neighbours.values()):
             return []
-        return self._feed_by(max(others, key=lambda other: (self.sides[other].fed_at, other)), now)
+        return self._feed_by(max(others, key=lambda other: (self.neighbours[other].fed_at, other)), now)
 
     def _feed_by(self, name: str, now: float) -> list[tuple[str, Act]]:
-        side = self.sides[name]
-        side.asked_at = now
-        side.eager = True
-        side.feeds = True
+        neighbour = self.neighbours[name]
+        neighbour.asked_at = now
+        neighbour.eager = True
+        neighbour.feeds = True
         return [(name, Act.GRAFT)]
 
     def pulse(self, name: str, digest: bytes, ours: bytes, now: float) -> list[tuple[str, Act]]:
-        """This neighbour holds a document with this digest; `ours` is that of our own.
+        """Compare a neighbour's digest with `ours`.
 
-        On a new link a difference is looked into at once. Later it may just be under way: then it is looked into when
-        it stays and our own document stands still.
+        On a new link a difference triggers a sync at once. Later it may only be an update in flight, so it triggers one
+        when it persists while our own document is unchanged.
         """
-        side = self.sides.get(name)
-        if side is None:
+        neighbour = self.neighbours.get(name)
+        if neighbour is None:
             return []
-        still = ours == side.ours
-        side.ours = ours
-        first = side.differs == 0 and not side.told and side.asked_at == -math.inf
-        side.differs = side.differs + 1 if digest != ours else 0
-        side.wanted = bool(side.differs) and (
-            side.wanted or first or (still and side.differs > 1) or side.differs >= DIFFERS_MAX
+        still = ours == neighbour.ours
+        neighbour.ours = ours
+        first = neighbour.differs == 0 and not neighbour.told and neighbour.asked_at == -math.inf
+        neighbour.differs = neighbour.differs + 1 if digest != ours else 0
+        neighbour.wanted = bool(neighbour.differs) and (
+            neighbour.wanted or first or (still and neighbour.differs > 1) or neighbour.differs >= DIFFERS_MAX
         )
         return self._ask(now)
 
@@ -224,10 +224,10 @@ class Broadcast:
     def tick(
         self, now: float, mine: Mapping[int, int], *, busy: bool = False
     ) -> tuple[list[tuple[str, Act]], dict[str, dict[int, int]]]:
-        """Look at the clock, a few times in `lazy_s`.
+        """Advance timers; call a few times per `lazy_s`.
 
-        `busy`: a large answer is just coming in, so that nothing is asked for. Returns what to ask of whom, and whom
-        to tell of which clocks.
+        With `busy`, a large answer is arriving and nothing is requested. Return the requests to send, and the clocks to
+        announce to each neighbour.
         """
         return (self._ask(now) or self._graft(now, mine) if not busy else []), self._tell(now, mine)
 
@@ -237,23 +237,23 @@ class Broadcast:
         news = self._news
         self._news = {}
         self._told_at = now
-        said: dict[str, dict[int, int]] = {}
-        for name, side in self.sides.items():
-            if side.eager:
+        announcements: dict[str, dict[int, int]] = {}
+        for name, neighbour in self.neighbours.items():
+            if neighbour.eager:
                 continue
-            grown = (client for client in news if mine.get(client, 0) > side.told.get(client, 0))
+            grown = (client for client in news if mine.get(client, 0) > neighbour.told.get(client, 0))
             fresh = {client: mine[client] for client in islice(grown, CLAIMS_MAX)}
             if fresh:
-                side.told.update(fresh)
-                said[name] = fresh
-        return said
+                neighbour.told.update(fresh)
+                announcements[name] = fresh
+        return announcements
 
     def _graft(self, now: float, mine: Mapping[int, int]) -> list[tuple[str, Act]]:
         overdue = [client for client, one in self.missing.items() if now - one.since >= self.pace.graft_s]
         counts: dict[str, int] = {}
         for client in overdue:
             have = mine.get(client, 0)
-            names = [name for name, side in self.sides.items() if side.claims.get(client, 0) > have]
+            names = [name for name, neighbour in self.neighbours.items() if neighbour.claims.get(client, 0) > have]
             if not names or self.missing[client].grafts >= GRAFTS_MAX:
                 self._forget(client)
                 continue
@@ -261,7 +261,7 @@ class Broadcast:
                 counts[name] = counts.get(name, 0) + 1
         if not counts:
             return []
-        name = min(counts, key=lambda name: (self.sides[name].asked_at, -counts[name], name))
+        name = min(counts, key=lambda name: (self.neighbours[name].asked_at, -counts[name], name))
         for client in overdue:
             if client in self.missing:
                 self.missing[client].since = now
@@ -270,27 +270,27 @@ class Broadcast:
 
     def _ask(self, now: float) -> list[tuple[str, Act]]:
         """One question at a time: its answer is all that we lack."""
-        wanted = [name for name, side in self.sides.items() if side.wanted]
-        if not wanted or (self._asked in self.sides and now - self._asked_at < self.pace.ask_s):
+        wanted = [name for name, neighbour in self.neighbours.items() if neighbour.wanted]
+        if not wanted or (self._asked in self.neighbours and now - self._asked_at < self.pace.ask_s):
             return []
-        name = min(wanted, key=lambda name: (self.sides[name].asked_at, name))
-        side = self.sides[name]
-        if now - side.asked_at < self.pace.ask_s:
+        name = min(wanted, key=lambda name: (self.neighbours[name].asked_at, name))
+        neighbour = self.neighbours[name]
+        if now - neighbour.asked_at < self.pace.ask_s:
             return []
-        side.wanted = False
-        side.differs = 0
-        side.asked_at = self._asked_at = now
+        neighbour.wanted = False
+        neighbour.differs = 0
+        neighbour.asked_at = self._asked_at = now
         self._asked = name
         return [(name, Act.ASK)]
 
     def _forget(self, client: int) -> None:
         self.missing.pop(client, None)
-        for side in self.sides.values():
-            side.claims.pop(client, None)
+        for neighbour in self.neighbours.values():
+            neighbour.claims.pop(client, None)
 
-    def _make_lazy(self, side: Side, mine: Mapping[int, int]) -> None:
-        side.eager = side.feeds = False
-        side.told = dict(mine)
+    def _make_lazy(self, neighbour: NeighbourState, mine: Mapping[int, int]) -> None:
+        neighbour.eager = neighbour.feeds = False
+        neighbour.told = dict(mine)
 
     def _note(self, clocks: dict[int, int], client: int, clock: int) -> None:
         if client in clocks or len(clocks) < CLAIMS_MAX:

@@ -60,7 +60,7 @@ class Dissemination:
             gossip: has the links between members.
         """
         self._world = world
-        self._about = about
+        self._metadata = about
         self._ledger = ledger
         self._pulse_s = settings.pulse_s
         self._membership = membership
@@ -94,18 +94,18 @@ class Dissemination:
     @property
     def follow(self) -> bool:
         """Whether this replica only follows."""
-        return self._about.follows_only
+        return self._metadata.follows_only
 
     # The transport's receiver
 
     def accept(self, peer: Identity, dialed: bool) -> str | None:
         """As `Receiver.accept`."""
         try:
-            about = self._about.meet(self.me.name, peer)
+            about = self._metadata.meet(self.me.name, peer)
         except MessageInvalid as error:
             return str(error)
-        line = self.lines.get(peer.name)
-        if peer.name in self._gossip.sessions or (line is not None and not about.follows(line.metadata)):
+        session = self.lines.get(peer.name)
+        if peer.name in self._gossip.sessions or (session is not None and not about.follows(session.metadata)):
             return f"name taken: another live replica is called {peer.name!r}"
         if self.follow and not about.follows_only and not dialed:
             return "a follower: join a member instead"
@@ -123,9 +123,9 @@ class Dissemination:
         """As `Receiver.link_down`. It says nothing about anybody's life."""
         name = link.peer.name
         if name in self.lines and self.lines[name].link is link:
-            line = self.lines.pop(name)
-            self.anti_entropy.link_down(line)
-            self.text_sync.link_down(line)
+            session = self.lines.pop(name)
+            self.anti_entropy.link_down(session)
+            self.text_sync.link_down(session)
             self._do(self.views.down(name))
 
     def dial_failed(self, address: str, reach: Reach, reason: str) -> None:
@@ -143,54 +143,54 @@ class Dissemination:
         """As `Receiver.frame`."""
         name = link.peer.name
         now = self._world.now()
-        line = self.lines.get(name)
-        if line is None or line.link is not link:
+        session = self.lines.get(name)
+        if session is None or session.link is not link:
             return
         self._membership.observe_clock(now)
         try:
-            message = line.receive(data)
+            message = session.receive(data)
         except MessageInvalid as error:
-            self._refuse(line, str(error))
+            self._refuse(session, str(error))
             return
         if name in self.views.active:
             self.views.heard(name, now)
             if message is not None:
-                self._take(name, line, message)
+                self._take(name, session, message)
         elif isinstance(message, Hello):
             self._do(self.views.take(name, message, now))
 
-    def _take(self, name: str, line: PeerSession, message: Message) -> None:
+    def _take(self, name: str, session: PeerSession, message: Message) -> None:
         now = self._world.now()
         match message:
             case Push(update):
-                self._integrate(name, line, update)
+                self._integrate(name, session, update)
             case Edit(update, text):
-                self._integrate(name, line, update, text)
+                self._integrate(name, session, update, text)
             case TextAsk(state_vector):
-                self.text_sync.answer(line, state_vector)
+                self.text_sync.answer(session, state_vector)
             case TextDigest(digest):
-                self.text_sync.digest(line, digest)
+                self.text_sync.digest(session, digest)
             case Have(clocks):
                 self.tree.have(name, clocks, now, self._ledger.reach)
             case Graft(state_vector):
                 self.tree.graft(name)
                 if state_vector:
-                    self.transfer.asked(line, state_vector)
+                    self.transfer.asked(session, state_vector)
             case Prune():
                 self._act(self.tree.prune(name, now, self._ledger.state_vector()))
             case Ask(state_vector):
-                self.transfer.asked(line, state_vector)
+                self.transfer.asked(session, state_vector)
             case Offer() | Take() | Part():
-                self.transfer.take(line, message)
+                self.transfer.take(session, message)
             case Sums() | Rows():
-                self.anti_entropy.take(line, message)
+                self.anti_entropy.take(session, message)
             case Pulse(digest):
                 self._do(self.views.take(name, message, now))
                 self._act(self.tree.pulse(name, digest, self._ledger.document.digest, now))
             case Hello() | Elsewhere() | Walk() | Swap():
                 self._do(self.views.take(name, message, now))
             case _:
-                self._refuse(line, "a message for members on a link of a follower")
+                self._refuse(session, "a message for members on a link of a follower")
 
     # Document
 
@@ -203,7 +203,7 @@ class Dissemination:
             self.counts["sent Push"] += 1
             self.lines[name].send_frames(parts)
 
-    def _integrate(self, name: str, line: PeerSession, update: bytes, text: bytes = b"") -> None:
+    def _integrate(self, name: str, session: PeerSession, update: bytes, text: bytes = b"") -> None:
         now = self._world.now()
         before = self._ledger.document.digest
         self._source = name
@@ -215,12 +215,12 @@ class Dissemination:
         except UpdateGap:
             self.counts["gaps"] += 1
             if text:
-                self.text_sync.ask(line)
-            if not line.receiving and not self.transfer.busy:
+                self.text_sync.ask(session)
+            if not session.receiving and not self.transfer.busy:
                 self._act(self.tree.gap(name, now))
             return
         except UpdateInvalid as error:
-            self._refuse(line, str(error))
+            self._refuse(session, str(error))
             return
         except DocumentPoisoned as error:
             self.failed.emit(ReplicaFailed(f"{error}; start the replica again: it rebuilds from its journal"))
@@ -233,29 +233,29 @@ class Dissemination:
         self.counts["doubles"] += not fresh
         self._act(self.tree.pushed(name, fresh=fresh, now=now, mine=self._ledger.state_vector()))
 
-    def _arrived(self, line: PeerSession, message: Message) -> None:
-        self._take(line.name, line, message)
+    def _arrived(self, session: PeerSession, message: Message) -> None:
+        self._take(session.name, session, message)
 
     # Time
 
     def tick(self) -> None:
-        """Look at the clock; often."""
+        """Advance timers. Called frequently."""
         now = self._world.now()
         if now >= self._beats_at:
             self._beats_at = now + self._pulse_s * (1 - JITTER / 2 + JITTER * self._world.rng.random())
             self._beat(now)
-        if self.tree.sides:
-            busy = self.transfer.busy or any(line.receiving for line in self.lines.values())
-            acts, said = self.tree.tick(now, self._ledger.reach, busy=busy)
+        if self.tree.neighbours:
+            busy = self.transfer.busy or any(session.receiving for session in self.lines.values())
+            acts, announcements = self.tree.tick(now, self._ledger.reach, busy=busy)
             self._act(acts)
-            for name, clocks in said.items():
+            for name, clocks in announcements.items():
                 self._send(name, Have(clocks))
 
     def _beat(self, now: float) -> None:
         if self.views.me.member:
             lines = self._gossip.sessions.values()
             self.views.known.mesh(
-                Contact(line.name, line.metadata.address, True) for line in lines if line.metadata.address
+                Contact(session.name, session.metadata.address, True) for session in lines if session.metadata.address
             )
         self._do(self.views.beat(now))
         for name in list(self.views.active):
@@ -276,10 +276,10 @@ class Dissemination:
 
     def refusal(self) -> NotAMember:
         """The error that a follower returns for a write, naming members to use instead."""
-        homes = {one.name: one.address for one in self.views.known.members.values() if one.name}
+        members = {one.name: one.address for one in self.views.known.members.values() if one.name}
         near = (one for one in self.views.active.values() if one.contact.member and one.dialed)
-        homes |= {one.contact.name: one.dialed for one in near}
-        where = ", ".join(f"{name} at {address}" for name, address in sorted(homes.items())[:3])
+        members |= {one.contact.name: one.dialed for one in near}
+        where = ", ".join(f"{name} at {address}" for name, address in sorted(members.items())[:3])
         where = f": {where}" if where else ""
         return NotAMember(f"replica {self.me.name!r} only follows, and takes nothing in; ask a member{where}")
 
@@ -325,25 +325,25 @@ class Dissemination:
                         self._ask(name)
 
     def _ask(self, name: str) -> None:
-        line = self.lines.get(name)
-        if line is not None:
-            self.anti_entropy.ask(line)
+        session = self.lines.get(name)
+        if session is not None:
+            self.anti_entropy.ask(session)
 
     def _send(self, name: str, message: Message) -> None:
-        line = self.lines.get(name)
-        if line is not None:
-            self._send_on(line, message)
+        session = self.lines.get(name)
+        if session is not None:
+            self._send_on(session, message)
 
-    def _send_on(self, line: PeerSession, message: Message) -> bool:
-        if not self._is_live(line):
+    def _send_on(self, session: PeerSession, message: Message) -> bool:
+        if not self._is_live(session):
             return False
         self.counts[f"sent {type(message).__name__}"] += 1
-        return line.send(message)
+        return session.send(message)
 
-    def _is_live(self, line: PeerSession) -> bool:
-        return self.lines.get(line.name) is line
+    def _is_live(self, session: PeerSession) -> bool:
+        return self.lines.get(session.name) is session
 
-    def _refuse(self, line: PeerSession, reason: str) -> None:
+    def _refuse(self, session: PeerSession, reason: str) -> None:
         self.counts["refused"] += 1
-        self._note(f"refused a message of {line.name}: {reason}")
-        line.link.close(goodbye=False)
+        self._note(f"refused a message of {session.name}: {reason}")
+        session.link.close(goodbye=False)

@@ -18,18 +18,18 @@ class LinkRouter:
     """The transport's receiver: links between members go one way, all others to `Dissemination`."""
 
     def __init__(
-        self, world: World, mesh: Receiver, spread: Dissemination, discovery: Discovery, recovered: Recovered
+        self, world: World, mesh: Receiver, dissemination: Dissemination, discovery: Discovery, recovered: Recovered
     ) -> None:
         """
         Raises:
             ConfigError: this replica should only follow, and was a member on this journal.
         """
-        if spread.follow and recovered.view is not None:
+        if dissemination.follow and recovered.view is not None:
             raise ConfigError("this journal is a member's: a replica that only follows needs a --data of its own")
-        self.follow = spread.follow
+        self.follow = dissemination.follow
         self._world = world
         self._mesh = mesh
-        self._spread = spread
+        self._dissemination = dissemination
         self._followers: set[str] = set()
         """Names of the peers whose links belong to `Dissemination`."""
         self.joins = discovery.given
@@ -48,13 +48,13 @@ class LinkRouter:
             self._world.transport.dial(address)
             if self.follow:  # it picks one at a time: see `Overlay`
                 self._world.transport.undial(address)
-                self._spread.seed([address])
+                self._dissemination.seed([address])
         self._discovery.named(self._last)
 
     def accept(self, peer: Identity, dialed: bool) -> str | None:
         """As `Receiver.accept`."""
         # A member comes before a follower that has its name by mistake.
-        return (self._spread if self.follow or _follows(peer) else self._mesh).accept(peer, dialed)
+        return (self._dissemination if self.follow or _follows(peer) else self._mesh).accept(peer, dialed)
 
     def link_up(self, link: Link) -> None:
         """As `Receiver.link_up`."""
@@ -62,19 +62,19 @@ class LinkRouter:
             self.joins[link.address] = ""
         if self.follow or _follows(link.peer):
             self._followers.add(link.peer.name)
-            self._spread.link_up(link)
+            self._dissemination.link_up(link)
         else:
             self._mesh.link_up(link)
 
     def frame(self, link: Link, data: bytes) -> None:
         """As `Receiver.frame`."""
-        (self._spread if link.peer.name in self._followers else self._mesh).frame(link, data)
+        (self._dissemination if link.peer.name in self._followers else self._mesh).frame(link, data)
 
     def link_down(self, link: Link, end: End) -> None:
         """As `Receiver.link_down`."""
         if link.peer.name in self._followers:
             self._followers.discard(link.peer.name)
-            self._spread.link_down(link, end)
+            self._dissemination.link_down(link, end)
         else:
             self._mesh.link_down(link, end)
 
@@ -82,7 +82,7 @@ class LinkRouter:
         """As `Receiver.dial_failed`."""
         if address in self.joins:
             self.joins[address] = "" if reach is Reach.DENIED else reason
-        (self._spread if self.follow else self._mesh).dial_failed(address, reach, reason)
+        (self._dissemination if self.follow else self._mesh).dial_failed(address, reach, reason)
 
     def unanswered(self) -> list[str]:
         """The addresses to join at which there is no replica, each in a sentence."""

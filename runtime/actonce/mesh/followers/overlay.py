@@ -41,7 +41,7 @@ ACTIVE_MAX = 5
 """Neighbours; the paper finds five enough for ten thousand nodes."""
 ACTIVE_MIN = 3
 """With fewer a replica asks to be taken in also by those who are full."""
-CROWD_MAX = 2 * ACTIVE_MAX
+ACTIVE_HARD_MAX = 2 * ACTIVE_MAX
 """Nobody is taken in beyond it; between the two, those with most links go first, at the next beat."""
 WALK_HOPS = 6
 WALK_LEARN_HOPS = 3
@@ -59,7 +59,7 @@ DIAL_BEATS = 5
 """An attempt to dial is given up after so many."""
 WAIT_BEATS_MAX = 32
 """The longest pause between two attempts to get one neighbour more."""
-HOME_BEATS_MAX = 16
+MEMBER_RETRY_BEATS_MAX = 16
 """The longest pause between two attempts to reach a member."""
 
 Item = TypeVar("Item")
@@ -73,7 +73,7 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Dial:
-    """Keep trying until `Undial`."""
+    """Action: dial this address until `Undial`."""
 
     address: str
 
@@ -85,14 +85,14 @@ class Undial:
 
 @dataclass(frozen=True, slots=True)
 class Close:
-    """End the link; `Down` has been said already."""
+    """Action: close the link. `Down` has already been returned."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class Up:
-    """A neighbour from now on."""
+    """Action: treat this peer as a neighbour from now on."""
 
     name: str
 
@@ -107,7 +107,7 @@ Step = Send | Dial | Undial | Close | Up | Down
 
 @dataclass(slots=True)
 class Neighbour:
-    """One of the active view."""
+    """A peer in the active view."""
 
     contact: Contact
     dialed: str
@@ -115,7 +115,7 @@ class Neighbour:
     heard: float
     links: int = 0
     """How many it said it has."""
-    word_at: float = -math.inf
+    member_news_at: float = -math.inf
     """Time of its latest news from a member."""
     hops: int = HOPS_MAX
     """Links between us and a member by way of it."""
@@ -123,7 +123,7 @@ class Neighbour:
 
 @dataclass(slots=True)
 class _Try:
-    """A dial under way."""
+    """A dial in progress."""
 
     contact: Contact
     wish: Wish
@@ -131,28 +131,27 @@ class _Try:
 
 
 class Overlay:
-    """The views of one replica."""
+    """One replica's active and passive views."""
 
-    def __init__(self, me: Contact, beat_s: float, dice: Callable[[], float]) -> None:
-        """
-        Args:
-            me: what others are told to dial; a member neither dials nor looks for neighbours.
-            beat_s: how often `beat` is called, about.
-            dice: draws from 0 to below 1.
+    def __init__(self, me: Contact, beat_s: float, random: Callable[[], float]) -> None:
+        """Args:
+        me: the contact that others are told to dial. A member neither dials nor seeks neighbours.
+        beat_s: the approximate interval between calls of `beat`.
+        random: returns a random number in [0, 1).
         """
         self.me = me
         self._beat_s = beat_s
-        self._dice = dice
+        self._random = random
         self.active: dict[str, Neighbour] = {}
         self.waiting: dict[str, tuple[Contact, float]] = {}
         """Dialed us, when, and have not said hello."""
-        self.known = PassiveView(me, dice)
+        self.known = PassiveView(me, random)
         self._dialing: dict[str, _Try] = {}
         self._beats = 0
         self._wait_beats = 1
         self._wait_until = 0
-        self._home_beats = 1
-        self._home_until = 0
+        self._member_retry_beats = 1
+        self._member_retry_until = 0
 
     # Links
 
@@ -211,7 +210,7 @@ class Overlay:
             case Pulse(_, links, age_s, hops):
                 neighbour.links = links
                 if age_s >= 0:
-                    neighbour.word_at = now - age_s
+                    neighbour.member_news_at = now - age_s
                     neighbour.hops = min(hops + 1, HOPS_MAX)
         return []
 
@@ -223,12 +222,12 @@ class Overlay:
     def _greet(self, contact: Contact, wish: Wish, now: float) -> list[Step]:
         name = contact.name
         room = ACTIVE_MAX - len(self.active)
-        if (wish == "may" and room <= 0) or (wish == "need" and room <= ACTIVE_MAX - CROWD_MAX):
+        if (wish == "may" and room <= 0) or (wish == "need" and room <= ACTIVE_MAX - ACTIVE_HARD_MAX):
             del self.waiting[name]
             self._learn(contact)
             return [Send(name, Elsewhere(self._sample())), Close(name)]
         steps: list[Step] = []
-        if room <= ACTIVE_MAX - CROWD_MAX:  # who knows nobody else is always let in
+        if room <= ACTIVE_MAX - ACTIVE_HARD_MAX:  # who knows nobody else is always let in
             steps += self._drop(self._most_linked())
         if wish == "join" and contact.address:
             walk = Walk(contact, WALK_HOPS)
@@ -282,17 +281,17 @@ class Overlay:
     def _seek(self, now: float) -> list[Step]:
         lost = not self.active or self.age_s(now) > LOST_BEATS * self._beat_s
         if not lost:
-            self._home_beats = 1
-            self._home_until = 0
-        elif self._beats >= self._home_until:
-            homes = [one for one in self.known.members.values() if one.name not in self.active]
-            self._home_until = self._beats + 1 + int(self._dice() * self._home_beats)
-            self._home_beats = min(2 * self._home_beats, HOME_BEATS_MAX)
-            if homes:
-                return self._dial(self._pick(homes), "join", now)
+            self._member_retry_beats = 1
+            self._member_retry_until = 0
+        elif self._beats >= self._member_retry_until:
+            members = [one for one in self.known.members.values() if one.name not in self.active]
+            self._member_retry_until = self._beats + 1 + int(self._random() * self._member_retry_beats)
+            self._member_retry_beats = min(2 * self._member_retry_beats, MEMBER_RETRY_BEATS_MAX)
+            if members:
+                return self._dial(self._pick(members), "join", now)
         if self._beats >= self._wait_until and len(self.active) + len(self._dialing) < ACTIVE_MAX:
             found = [one for one in self.known.passive.values() if one.name not in self.active]
-            self._wait_until = self._beats + 1 + int(self._dice() * self._wait_beats)
+            self._wait_until = self._beats + 1 + int(self._random() * self._wait_beats)
             self._wait_beats = min(2 * self._wait_beats, WAIT_BEATS_MAX)
             if found:
                 return self._dial(self._pick(found), "need" if len(self.active) < ACTIVE_MIN else "may", now)
@@ -328,14 +327,18 @@ class Overlay:
 
     def age_s(self, now: float) -> float:
         """Age of the latest news from a member: 0 for a member itself, infinity if there is none."""
-        return 0.0 if self.me.member else now - max((one.word_at for one in self.active.values()), default=-math.inf)
+        return (
+            0.0
+            if self.me.member
+            else now - max((one.member_news_at for one in self.active.values()), default=-math.inf)
+        )
 
     def hops(self, now: float) -> int | None:
         """Hops to a member along the shortest path that carried recent news; None if there is none."""
         if self.me.member:
             return 0
         since = now - LOST_BEATS * self._beat_s
-        return min((one.hops for one in self.active.values() if one.word_at >= since), default=None)
+        return min((one.hops for one in self.active.values() if one.member_news_at >= since), default=None)
 
     def pulse(self, digest: bytes, now: float) -> Pulse:
         """What to tell each neighbour at each beat."""
@@ -357,4 +360,4 @@ class Overlay:
         return self.known.sample(near)
 
     def _pick(self, items: Sequence[Item]) -> Item:
-        return items[int(self._dice() * len(items))]
+        return items[int(self._random() * len(items))]

@@ -23,13 +23,13 @@ Item = TypeVar("Item")
 class PassiveView:
     """Contacts by address."""
 
-    def __init__(self, me: Contact, dice: Callable[[], float]) -> None:
+    def __init__(self, me: Contact, random: Callable[[], float]) -> None:
         """
         Args:
-            dice: draws from 0 to below 1.
+            random: returns a random number in [0, 1).
         """
         self._me = me
-        self._dice = dice
+        self._random = random
         self.passive: dict[str, Contact] = {}
         """Followers."""
         self.members: dict[str, Contact] = {}
@@ -76,9 +76,9 @@ class PassiveView:
         left = [*near, *self.passive.values()]
         found = list[Contact]()
         while left and len(found) < SAMPLE - 1:
-            found.append(left.pop(int(self._dice() * len(left))))
-        homes = [one for one in self.members.values() if one.name]
-        return (*found, self._pick(homes)) if homes else tuple(found)
+            found.append(left.pop(int(self._random() * len(left))))
+        members = [one for one in self.members.values() if one.name]
+        return (*found, self._pick(members)) if members else tuple(found)
 
     def _pick(self, items: Sequence[Item]) -> Item:
-        return items[int(self._dice() * len(items))]
+        return items[int(self._random() * len(items))]

@@ -161,7 +161,7 @@ class TextAsk(MessageBase, frozen=True, tag=33):
 
 
 class TextDigest(MessageBase, frozen=True, tag=34):
-    """Fingerprint of the sender's texts, when it is another than the one that it told before on this link."""
+    """The digest of the sender's texts, sent when it differs from the last one on this link."""
 
     digest: Digest
 
@@ -226,21 +226,30 @@ def unpack_view(data: bytes | None) -> tuple[View | None, tuple[str, ...]]:
     """
     if data is None:
         return None, ()
-    word = decode(data)
-    assert isinstance(word, Announce)
-    return word.view, word.addresses
+    announce = decode(data)
+    assert isinstance(announce, Announce)
+    return announce.view, announce.addresses
 
 
-def _announced(word: Announce) -> _Announced:
-    view = word.view
-    accused = _rows(word.accused)
-    rows = _rows(view.members), _rows(view.lingering), accused
-    return _Announced(view.number, *rows, word.settled, word.leaving, word.vouches, word.addresses)
+def _announced(announce: Announce) -> _Announced:
+    view = announce.view
+    return _Announced(
+        number=view.number,
+        members=_rows(view.members),
+        lingering=_rows(view.lingering),
+        accused=_rows(announce.accused),
+        settled=announce.settled,
+        leaving=announce.leaving,
+        vouches=announce.vouches,
+        addresses=announce.addresses,
+    )
 
 
-def _announcement(word: _Announced) -> Announce:
-    view = View(word.number, _members(word.members), _members(word.lingering))
-    return Announce(view, word.settled, word.leaving, word.vouches, _members(word.accused), word.addresses)
+def _announcement(announce: _Announced) -> Announce:
+    view = View(announce.number, _members(announce.members), _members(announce.lingering))
+    return Announce(
+        view, announce.settled, announce.leaving, announce.vouches, _members(announce.accused), announce.addresses
+    )
 
 
 def _rows(members: frozenset[Member]) -> tuple[Row, ...]:

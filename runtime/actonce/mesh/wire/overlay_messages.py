@@ -27,7 +27,7 @@ Hops: TypeAlias = Annotated[int, Meta(ge=0, le=HOPS_MAX)]
 
 
 class Contact(Struct, frozen=True, order=True, array_like=True, forbid_unknown_fields=True):
-    """A replica that somebody may dial."""
+    """A replica's name and dial address."""
 
     name: Name
     """"" where only the address is known."""
@@ -37,7 +37,7 @@ class Contact(Struct, frozen=True, order=True, array_like=True, forbid_unknown_f
     """Whether it acts; followers do not."""
 
     def is_printable(self) -> bool:
-        """People read names and addresses in `status`."""
+        """Whether the name and address are safe to show in `status`."""
         return (self.name + self.address).isprintable()
 
 
@@ -57,7 +57,7 @@ class Hello(MessageBase, frozen=True, tag=48):
 
 
 class Elsewhere(MessageBase, frozen=True, tag=49):
-    """The sender is about to close this link, on purpose; here are others."""
+    """The sender is closing this link deliberately, and suggests other contacts."""
 
     contacts: Contacts
 
@@ -66,7 +66,7 @@ class Elsewhere(MessageBase, frozen=True, tag=49):
 
 
 class Walk(MessageBase, frozen=True, tag=50):
-    """A replica that joined looks for neighbours: pass it on at random, `hops` times, the last one dials it."""
+    """A random walk for a joining replica. It is forwarded `hops` times, and the last receiver dials `contact`."""
 
     contact: Contact
     hops: Hops
@@ -76,7 +76,7 @@ class Walk(MessageBase, frozen=True, tag=50):
 
 
 class Swap(MessageBase, frozen=True, tag=51):
-    """Some contacts that the sender knows; it gets some back, unless this is the answer."""
+    """A sample of the sender's contacts. Unless `answer` is set, the receiver replies with its own."""
 
     contacts: Contacts
     answer: bool
@@ -86,7 +86,7 @@ class Swap(MessageBase, frozen=True, tag=51):
 
 
 class Pulse(MessageBase, frozen=True, tag=52):
-    """Sent now and then: the sender lives, and holds a document of this digest."""
+    """A periodic liveness message with the digest of the sender's document."""
 
     digest: Digest
     links: Annotated[int, Meta(ge=0, le=LINKS_MAX)]

@@ -15,14 +15,14 @@ Size: TypeAlias = Annotated[int, Meta(ge=0, le=MESSAGE_BYTES_MAX)]
 
 
 class Offer(MessageBase, frozen=True, tag=72):
-    """The sender has an answer of so many bytes, with this BLAKE2b checksum. It keeps it for a while: `Take` it."""
+    """The sender holds an answer of `size` bytes with this BLAKE2b checksum, and keeps it for a while for `Take`."""
 
     digest: Digest
     size: Annotated[int, Meta(ge=1, le=MESSAGE_BYTES_MAX)]
 
 
 class Take(MessageBase, frozen=True, tag=73):
-    """Send so many bytes of what was offered, from this one on. 0: all of it is here, or not wanted any more."""
+    """A request for `count` offered bytes from `offset`. A count of 0 means complete or no longer wanted."""
 
     digest: Digest
     offset: Size
