@@ -4,6 +4,7 @@ The package is pure. It reads no clock, draws no random numbers and does no I/O:
 README.md.
 """
 
+from .blobs import BLOB_DIGEST_BYTES, BlobRef, blob_refs, parse_ref, same_value
 from .chains import Entry
 from .compaction import Rules, is_forgotten, rewrite
 from .control.entries import Shut, Switch
@@ -89,6 +90,7 @@ __all__ = [
     "AFTER_MAX",
     "AGENT",
     "AUTHORS_MAX",
+    "BLOB_DIGEST_BYTES",
     "COUNT_MAX",
     "EMPTY_UPDATE",
     "ENTRY_BYTES_MAX",
@@ -104,6 +106,7 @@ __all__ = [
     "TEXT_PARTS_MAX",
     "VALUE_DEPTH_MAX",
     "VOTERS_MAX",
+    "BlobRef",
     "Cancel",
     "Cell",
     "CellState",
@@ -166,6 +169,7 @@ __all__ = [
     "UpdateInvalid",
     "ValueInvalid",
     "Version",
+    "blob_refs",
     "claim_order",
     "decode",
     "encode",
@@ -180,12 +184,14 @@ __all__ = [
     "order",
     "pack_value",
     "parse_place",
+    "parse_ref",
     "parse_state_vector",
     "parse_update",
     "place",
     "rank",
     "replica_target",
     "rewrite",
+    "same_value",
     "stamp_wall_s",
     "step_key",
     "unpack_value",

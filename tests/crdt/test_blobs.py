@@ -1,0 +1,56 @@
+"""References to blobs in the value fields of entries."""
+
+import pytest
+
+from actonce_crdt import (
+    BlobRef,
+    Cell,
+    Claim,
+    Done,
+    Intent,
+    Receipt,
+    Step,
+    Task,
+    ValueInvalid,
+    blob_refs,
+    pack_value,
+    parse_ref,
+    same_value,
+    unpack_value,
+)
+
+PACKED = pack_value("x" * 50_000)
+REF = BlobRef.of(PACKED)
+
+
+def records_with(value):
+    return [
+        Task("k/1", 1, "a", "k", value),
+        Done("k/1", 1, "a", 1, True, value),
+        Step("k/1/1.a.1", 1, "a", "k/1", 1, 1, 0, "", 0, "plan", "", value),
+        Intent("k/1/#1", 1, "a", "k/1", 1, "room", value),
+        Receipt("k/1/#1", 1, "a", 1, value),
+        Cell("r/name", 1, "a", value, (), 0, ""),
+    ]
+
+
+def test_every_value_field_can_refer_to_a_blob():
+    assert [blob_refs(record) for record in records_with(REF.encode())] == [(REF.digest,)] * 6
+    assert [blob_refs(record) for record in records_with(PACKED)] == [()] * 6
+    assert blob_refs(Claim("k/1", 1, "a", 1, 1)) == ()
+
+
+def test_no_value_reads_as_a_reference_and_no_reference_as_a_value():
+    assert parse_ref(REF.encode()) == REF
+    assert parse_ref(pack_value(REF.encode()[2:])) is None
+    with pytest.raises(ValueInvalid):
+        unpack_value(REF.encode())
+
+
+def test_an_inline_value_equals_its_reference():
+    other = pack_value("y" * 50_000)
+    assert same_value(PACKED, REF.encode())
+    assert same_value(REF.encode(), PACKED)
+    assert not same_value(other, REF.encode())
+    assert not same_value(BlobRef.of(other).encode(), REF.encode())
+    assert not same_value(PACKED, other)
