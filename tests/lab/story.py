@@ -169,7 +169,11 @@ class Story:
         said_s: float | None = None
         while time.monotonic() < at + self.lengths.partition:
             found = dict(zip("abc", await statuses(stage), strict=True))
-            minority = [name for name, facts in found.items() if any("minority" in fact for fact in facts["degraded"])]
+            minority = [
+                name
+                for name, facts in found.items()
+                if any("minority" in fact or " unreachable: " in fact for fact in facts["degraded"])
+            ]
             if said_s is None and minority == ["c"]:
                 said_s = time.monotonic() - at
             self.violations += [f"{name} holds itself to be the minority" for name in minority if name != "c"]

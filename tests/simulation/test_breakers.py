@@ -159,7 +159,7 @@ def test_the_pause_that_a_sink_asks_for_takes_neither_time_nor_slots_of_handlers
         await anyio.sleep(LIMIT_S / 2)
         told = [reporting.explain(engine, f"limited/k{number}") for engine in cluster.live() for number in range(12)]
         assert any("or for a sink" in str(story) for story in told)
-        assert any("is left alone for 3" in str(story["waits"]) for story in told if story is not None)
+        assert any("is backing off for 3" in str(story["waits"]) for story in told if story is not None)
         cluster.submit("a", "well", "well", "k")
         assert await cluster.until(lambda: len(cluster.feed.posts) == 1, PROMPT_S)
         assert await cluster.until(lambda: len(cluster.feed.posts) == 13, LIMIT_S)

@@ -147,7 +147,9 @@ def test_a_budget_survives_restarts_and_raises_alarms(monkeypatch: pytest.Monkey
         await anyio.sleep(0.2)
         for engine in lab.live():
             assert "llm/cents: 80 % of the budget of this day is used" in [text for _, text in engine.notes]
-            assert "llm/cents: 80 % of the budget of this day is used" in reporting.degraded(engine)
+            assert any(
+                "llm/cents: 80 % of the budget of this day is used" in text for text in reporting.degraded(engine)
+            )
         for name in "ab":
             lab.kill(name)
         for name in "ab":
@@ -207,7 +209,8 @@ def test_a_budget_that_is_used_up_says_until_when_calls_wait() -> None:
         work.do = do
         assert (await lab.outcome("do"))[0]
         word = (
-            "llm/cents: 100 % of the budget of this day is used; calls that need more wait until 2023-11-15 00:00 UTC"
+            "llm/cents: 100 % of the budget of this day is used. Calls that need more wait until "
+            "2023-11-15 00:00 UTC. Reduce usage or raise the budget."
         )
         await lab.sure(lambda: word in reporting.degraded(lab.engine("a")))
 
@@ -341,7 +344,10 @@ def test_a_quota_that_a_later_version_of_the_agent_declares_has_its_rights() -> 
             agents[name] = Work(limit=30, per=2.0).agent
             lab.start(name)
             await lab.sure(lambda: all(len(engine.membership.view.members) == 2 for engine in lab.live()))
-            said = {"b": ["llm/requests: no rights exist yet; a changes that when it can"], "a": []}[name]
+            warning = (
+                "llm/requests: no permits exist yet. Calls wait. Keep a running and connected: it adjusts the permits."
+            )
+            said = {"b": [warning], "a": []}[name]
             await lab.sure(lambda said=said: quota_report.quotas(lab.engine("b"))["warnings"] == said)  # type: ignore[misc]
         assert lab.engine("b").quotas.found_late() == "rights were founded by a already"
         await lab.sure(lambda: lab.engine("b").quotas.slots["llm/requests"].account.held == 15)

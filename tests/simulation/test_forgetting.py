@@ -103,7 +103,7 @@ def test_what_was_forgotten_does_not_begin_again_when_its_copy_comes_back() -> N
             done = engine.ledger.state.tasks["reply/mine"].done
             assert done is not None
             assert (done.ok, done.how) == (False, "late")
-            told = [text for text in troubles(engine) if "2 tasks came to light too late" in text]
+            told = [text for text in troubles(engine) if "2 tasks arrived after their outcomes" in text]
             assert len(told) == 1
             assert "submitted at c" in told[0]
             assert reporting.status(engine)["tasks"]["late"] == 2

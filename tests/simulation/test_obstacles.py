@@ -68,8 +68,8 @@ def test_a_silent_holder_and_the_takeover() -> None:
         lab.pause(holder)
         await pass_s(lab, BEFORE_GRACE_S)
         facts = told(lab, "work/k", other)
-        assert facts["waits"] == f"{holder} has it and is silent; it is taken over when {holder} is given up"
-        assert any(line.endswith("; silent, keeps its tasks for a grace") for line in facts["views"])
+        assert facts["waits"].startswith(f"{holder} holds it and is silent. Another replica takes over once {holder} ")
+        assert any(line.endswith("; silent, keeps its tasks for the grace period") for line in facts["views"])
         await pass_s(lab, AFTER_GRACE_S)
         facts = told(lab, "work/k", other)
         assert facts["waits"] is None
@@ -89,7 +89,7 @@ def test_a_minority_waits_and_does_not_say_that_it_runs() -> None:
         await pass_s(lab, 5.0)
         facts = told(lab, "decide/k", "c")
         assert facts["state"] in ("open", "waiting")
-        assert facts["waits"].startswith("minority side (1 of 3 voters in reach)")
+        assert facts["waits"].startswith("minority side (1 of 3 voters reachable)")
 
     scenario(do)
 
@@ -103,9 +103,9 @@ def test_an_owner_out_of_contact_says_whose_promise_it_lacks() -> None:
         stories = [told(lab, f"work/k{index}", "c") for index in range(20)]
         owned = [facts["waits"] for facts in stories if facts["owner_now"] == "c"]
         assert owned
-        assert all(why.startswith("we own it and may not act: a has not answered for 1.") for why in owned)
+        assert all(why.startswith("this replica owns it but may not act: a has not answered for 1.") for why in owned)
         others = {facts["waits"] for facts in stories if facts["owner_now"] == "a"}
-        assert others == {"a owns it: its status says why it does not begin"}
+        assert others == {"a owns it. Only the owner starts it. Run `actonce explain` there for the reason."}
 
     scenario(do)
 
@@ -119,7 +119,7 @@ def test_what_is_held_by_order_waits_for_nothing_else(kind: str) -> None:
         await pass_s(lab, 1.0)
         for name in "abc":
             facts = told(lab, f"{kind}/k", name)
-            assert facts["held"].startswith(f"does not begin: kind {kind} is stopped by a")
+            assert facts["held"].startswith(f"does not start: kind {kind} is stopped by a")
             assert facts["waits"] is None
 
     scenario(do)
@@ -152,7 +152,7 @@ def test_a_task_that_is_left_to_a_region_that_may_come_back() -> None:
         lab.put("near")
         await pass_s(lab, 5.0)
         owner = told(lab, "near/k", "a")["owner_now"]
-        assert told(lab, "near/k", owner)["waits"].startswith("whoever comes first for it is gone, and has 5")
+        assert told(lab, "near/k", owner)["waits"].startswith("its preferred replica is gone and has 5")
 
     run(whole)
 

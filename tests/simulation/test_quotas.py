@@ -82,7 +82,7 @@ def test_an_underestimate_is_reported_and_paid_back() -> None:
         work.do = do
         await lab.outcome("do")
         assert (permits(lab).overshoot, permits(lab).free, permits(lab).busy_total) == (40, -20, 120)
-        assert "llm/tokens: 40 more were used here than estimated" in reporting.degraded(lab.engine("a"))
+        assert any("llm/tokens: 40 more units were used here" in text for text in reporting.degraded(lab.engine("a")))
         await lab.outcome("do", key="again")
         assert lab.loop.time() >= 2.0
 

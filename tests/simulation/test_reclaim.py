@@ -58,7 +58,10 @@ def test_the_rights_of_a_dead_replica_come_back_after_its_lease() -> None:
         await anyio.sleep(RECLAIM_S / 2)
         slot = lab.engine("a").quotas.slots["llm/requests"]
         assert lab.engine("a").quotas.gone(slot) == {"c/journal-c": 10}
-        warning = "10 of 30 rights of llm/requests are held by c, which is gone: a majority of the roster takes them"
+        warning = (
+            "10 of 30 permits of llm/requests are held by c, which is gone. No other replica can use them. "
+            "Wait: a majority of the roster reclaims them"
+        )
         assert any(text.startswith(warning) for text in reporting.degraded(lab.engine("a")))
         await lab.sure(lambda: held(lab, "a") == LIMIT)
         assert RECLAIM_S <= lab.loop.time() - died <= 1.05 * RECLAIM_S + WINDOW_S + FLIGHT_S + 2.0
@@ -116,7 +119,7 @@ def test_a_minority_uses_its_rights_for_the_lease_and_no_longer() -> None:
         assert counts["c"] == 0
         assert counts["a"] + counts["b"] >= 1.6 * LIMIT
         words = quota_report.quotas(lab.engine("c"))["warnings"]
-        assert any(text.startswith("quota llm: not used here, out of touch with a majority") for text in words)
+        assert any(text.startswith("quota llm: this replica has lost contact with a majority") for text in words)
         lab.network.heal()
         await lab.sure(lambda: used(lab, since + 2 * WINDOW_S, lab.loop.time())["c"] > 0)
         check(lab, lab.engine("a").quotas.slots["llm/requests"].account.resource)
@@ -154,7 +157,7 @@ def test_what_a_dead_replica_had_only_announced_is_left_to_it() -> None:
         lab.kill("c")
         await anyio.sleep(2 * RECLAIM_S)
         assert held(lab, "a") + held(lab, "b") == LIMIT - announced()
-        told = "gone: they come back with c, on its data folder; if that is lost, give the quota another name"
+        told = "gone. No other replica can use them. Restart c on its data folder. If that is lost, rename the quota."
         assert any(told in text for text in reporting.degraded(lab.engine("a")))
         assert lab.engine("a").quotas.leases.session("llm", "c/journal-c") <= 2
 

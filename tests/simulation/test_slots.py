@@ -57,7 +57,7 @@ def test_a_schedule_that_began_by_a_clock_that_was_ahead_says_when_it_goes_on() 
         before = cluster.slots()
         for engine in cluster.live():
             [row], [trouble] = reporting.schedules(engine), health.schedules(engine)
-            assert trouble.startswith(f"schedule 'tick' stands still until {row['settled_up_to']}: ")
+            assert trouble.startswith(f"schedule 'tick' is stalled until {row['settled_up_to']}. ")
         await cluster.at(320)
         await cluster.rest()
         assert min(cluster.slots() - before) == row["next"]

@@ -190,7 +190,7 @@ async def test_doubts(asked: Asked) -> None:
     while not (rows := await asked.json("doubts", "list")):
         await anyio.lowlevel.checkpoint()
     assert [(row["effect"], row["sink"], row["body"]) for row in rows] == [("tell/k/#1", "room", {"text": "hi"})]
-    assert rows[0]["waits"] == "look whether it happened, and say so"
+    assert rows[0]["waits"] == "check at the sink, then run `actonce doubts resolve`"
     assert (await asked("doubts", "resolve", "tell/k/#1")).exit_code == 2
     refused = await asked("doubts", "resolve", "tell/k/#2", "--skip")
     assert refused.stderr == "actonce: no effect 'tell/k/#2' is known here: see `actonce doubts list`\n"
@@ -207,7 +207,7 @@ async def test_doubts(asked: Asked) -> None:
 async def test_orders(asked: Asked) -> None:
     first = await asked.json("submit", "fail", "1", "--key", "k", "--after", "echo/one", "--priority", "3")
     assert first["task"] == "fail/k"
-    assert (await asked.json("explain", "fail/k"))["held"] == "waits for echo/one, which is not known here"
+    assert (await asked.json("explain", "fail/k"))["held"].startswith("waits for echo/one, which is not known here.")
     assert "it waits for echo/one" in (await asked("explain", "fail/k")).stdout
     await asked("submit", "echo", "1", "--key", "one", "--delay", "10ms", "--wait", "20")
     handle = asked.replica.handle("fail/k")
@@ -251,8 +251,8 @@ async def test_orders_for_more_than_a_task(asked: Asked) -> None:
     assert (await asked("pause", "--kind", "echo", "--reason", "wrong prompt")).stdout == "kind echo is paused\n"
     handle = await asked.replica.submit("echo", 1, key="k")
     story = await asked.json("explain", "echo/k")
-    assert re.fullmatch(r"does not begin: kind echo is paused by a since \S+ \S+Z \(wrong prompt\)", story["held"])
-    assert "held     it does not begin: kind echo" in (await asked("explain", "echo/k")).stdout
+    assert re.match(r"does not start: kind echo is paused by a since \S+ \S+Z \(wrong prompt\)\. Run ", story["held"])
+    assert "held     it does not start: kind echo" in (await asked("explain", "echo/k")).stdout
     assert "degraded: kind echo is paused by a since" in (await asked("status")).stdout
     stopped = (await asked("stop", "--now")).stdout.splitlines()
     assert stopped[0] == "the agent has stopped: confirmed by a"
@@ -287,7 +287,8 @@ async def test_what_a_replica_shows_of_its_quotas(asked: Asked) -> None:
         {"a": 60},
     )
     assert (requests["in_use"], cents["spent"], facts["founders"]) == (1, 9, ["a"])
-    assert facts["warnings"] == ["llm/cents: 80 % of the budget of this day is used"]
+    [warning] = facts["warnings"]
+    assert warning.startswith("llm/cents: 80 % of the budget of this day is used. Calls will wait")
     assert 20 < facts["quotas"]["llm"]["cooling_s"]["all"] <= 30
     lines = (await asked("quota")).stdout.splitlines()
     assert lines[0].split("\t")[:3] == ["limit", "units", "per"]

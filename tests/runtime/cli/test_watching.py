@@ -53,20 +53,20 @@ def test_what_goes_on_is_told_once(capsys: pytest.CaptureFixture[str]) -> None:
             "sink room is left alone after 6 failures in a row: X",
         ),
         (
-            "llm/tokens: 12 more were used here than estimated",
-            "llm/tokens: 3400 more were used here than estimated",
+            "llm/tokens: 12 more units were used here than estimated",
+            "llm/tokens: 3400 more units were used here than estimated",
         ),
         (
-            "minority side (1 of 3 voters in reach): 1 task waits for a majority",
-            "minority side (1 of 3 voters in reach): 2 tasks wait for a majority",
+            "minority side (1 of 3 voters reachable): 1 task waits for a majority",
+            "minority side (1 of 3 voters reachable): 2 tasks wait for a majority",
         ),
         (
-            "8 tasks of kind 'old' wait: no replica in play has a handler for it; start one that has",
-            "9 tasks of kind 'old' wait: no replica in play has a handler for it; start one that has",
+            "no live replica has a handler for kind 'old'. 8 tasks wait for one.",
+            "no live replica has a handler for kind 'old'. 9 tasks wait for one.",
         ),
         (
-            "stamps of b are 60 minutes ahead of our clock: X",
-            "stamps of b are 59 minutes ahead of our clock: X",
+            "stamps of b are 60 minutes ahead of the local clock. X",
+            "stamps of b are 59 minutes ahead of the local clock. X",
         ),
     ],
     ids=["listener", "poll", "sink", "overshoot", "minority", "handler", "clock"],

@@ -41,7 +41,7 @@ def test_the_minority_says_so_until_it_is_over() -> None:
         assert await lab.until(lambda: bool(list(troubles(lab.engine("c")))), 3.0)
         await lab.until(lambda: False, LAN.suspicion_s + LAN.grace_s)
         [fact] = troubles(lab.engine("c"))
-        assert fact.startswith("minority side (1 of 3 replicas): dead or cut off: a, b; ")
+        assert fact.startswith("2 of 3 replicas are unreachable: a, b. If they are still up, unguarded tasks may run ")
         assert [list(troubles(lab.engine(name))) for name in "ab"] == [[], []]
         lab.network.heal()
         assert await lab.until(lambda: not any(list(troubles(engine)) for engine in lab.live()), 10.0)
@@ -59,7 +59,7 @@ def test_who_left_on_purpose_is_not_missed_and_the_dead_are() -> None:
         lab.kill("b")
         await lab.sure(lambda: len(lab.engine("a").membership.view.members) == 1)
         [fact] = troubles(lab.engine("a"))
-        assert fact.startswith("half of the mesh (1 of 2 replicas): dead or cut off: b; ")
+        assert fact.startswith("1 of 2 replicas is unreachable: b. ")
 
     run(scenario)
 
@@ -82,7 +82,7 @@ def test_the_dead_are_not_missed_once_others_have_taken_their_places() -> None:
             lab.kill(name)
             await sees()
         [fact] = troubles(engine)
-        assert fact.startswith("half of the mesh (1 of 2 replicas): dead or cut off: d; ")
+        assert fact.startswith("1 of 2 replicas is unreachable: d. ")
 
     run(scenario)
 
@@ -95,14 +95,14 @@ def test_a_clock_an_hour_off_is_named_by_those_whose_clock_is_behind(offset_s: f
         for name in "abc":
             await lab.outcome("noop", key=name, name=name)
         await lab.sure(lab.converged)
-        told = {name: [fact.partition(":")[0] for fact in troubles(lab.engine(name))] for name in "abc"}
+        told = {name: [fact.partition(".")[0] for fact in troubles(lab.engine(name))] for name in "abc"}
         if offset_s > 0:
-            fact = "stamps of b are 60 minutes ahead of our clock"
+            fact = "stamps of b are 60 minutes ahead of the local clock"
             assert told == {"a": [fact], "b": [], "c": [fact]}
             lab.skew("a", HOUR_S)
             assert list(troubles(lab.engine("a"))) == []
         else:
-            assert set(told["b"]) <= {f"stamps of {name} are 60 minutes ahead of our clock" for name in "ac"}
+            assert set(told["b"]) <= {f"stamps of {name} are 60 minutes ahead of the local clock" for name in "ac"}
             assert told["b"]
             assert not told["a"] + told["c"]
 
@@ -117,7 +117,7 @@ def test_a_clock_that_went_back_is_seen_at_the_start() -> None:
         lab.skew("a", -2 * HOUR_S)
         lab.start("a")
         [fact] = [fact for fact in troubles(lab.engine("a")) if "clock" in fact]
-        assert fact.startswith("our clock is 2 hours behind the stamps in our own journal")
+        assert fact.startswith("the local clock is 2 hours behind the stamps in this replica's journal")
 
     run(scenario)
 
@@ -128,7 +128,9 @@ def test_two_live_replicas_with_one_name_are_named_while_it_lasts() -> None:
         engine = lab.engine("a")
         engine.views.denied("10.0.0.7:7420", "name taken: another live replica is called 'a'")
         [fact] = troubles(engine)
-        assert fact.startswith("10.0.0.7:7420 refuses us: name taken: another live replica is called 'a'; stop one")
+        assert fact.startswith(
+            "10.0.0.7:7420 refuses this replica: name taken: another live replica is called 'a'. Only one"
+        )
         engine.views.denied("10.0.0.8:7420", "wrong secret")
         assert len(list(troubles(engine))) == 1
         await lab.until(lambda: False, DENIAL_S + 1)
@@ -154,7 +156,9 @@ def test_a_region_that_nobody_is_in() -> None:
         await lab.leave("b")
         await lab.sure(lambda: len(lab.engine("a").membership.view.members) == 1)
         [fact] = troubles(lab.engine("a"))
-        assert fact.startswith("no replica in region 'eu', home of 'report': others stand in after 20 s; start one")
+        assert fact.startswith(
+            "no replica is in region 'eu', the home of 'report'. Other replicas take its tasks after 20 s."
+        )
 
     run(scenario)
 
@@ -166,7 +170,7 @@ def test_a_kind_that_replicas_place_differently() -> None:
         assert peer.metadata is not None
         peer.metadata = replace(peer.metadata, kinds={"noop": "primary"})
         [fact] = troubles(lab.engine("a"))
-        assert fact.startswith("replicas place 'noop' as primary and spread: only tasks with one owner by both run")
+        assert fact.startswith("replicas disagree on the placement of 'noop': primary and spread. Only tasks that")
 
     run(scenario)
 
@@ -183,7 +187,7 @@ def test_a_placement_that_only_a_later_version_knows_stops_nobody() -> None:
             lab.put("noop", key=key)
         await lab.sure(lambda: not engine.claims.open)
         [fact] = troubles(engine)
-        assert fact.startswith("replicas place 'noop' as by moon and spread: ")
+        assert fact.startswith("replicas disagree on the placement of 'noop': by moon and spread. ")
 
     run(scenario)
 
@@ -195,7 +199,7 @@ def test_a_kind_that_nobody_has_a_handler_for_is_named_while_its_tasks_wait() ->
         engine.ledger.write(Task("new/k", engine.ledger.stamp(), "a", "new", pack_value(None)))
         await turns()
         [fact] = troubles(engine)
-        assert fact.startswith("1 tasks of kind 'new' wait: no replica in play has a handler")
+        assert fact.startswith("no live replica has a handler for kind 'new'. 1 tasks wait")
         engine.ledger.write(Done("new/k", engine.ledger.stamp(), "a", 1, True, pack_value(None), ""))
         await turns()
         assert not list(troubles(engine))
@@ -226,7 +230,7 @@ def test_a_document_that_is_nearly_too_large_to_be_handed_over() -> None:
         assert not list(troubles(lab.engine("a")))
         ledger.snapshot_bytes += 1
         [fact] = troubles(lab.engine("a"))
-        assert fact.startswith("the document has 128 MiB, and may have 256")
+        assert fact.startswith("the document uses 128 of at most 256 MiB")
 
     run(scenario)
 
@@ -240,7 +244,7 @@ def test_a_document_that_has_nearly_used_up_its_ids() -> None:
         assert not list(troubles(lab.engine("a")))
         document._apply((Delta(7, "z", 0, 1, 0, 1, (), b""),))
         [fact] = troubles(lab.engine("a"))
-        assert fact.startswith("the document holds the ids of 8 processes, and may hold 10; then a restarted replica")
+        assert fact.startswith("the document holds 8 of at most 10 process ids. At the limit, a restarted replica")
         assert "import --renew`" in fact
 
     run(scenario)
@@ -258,8 +262,10 @@ def test_memory_that_is_nearly_full_for_ever(monkeypatch: pytest.MonkeyPatch) ->
         assert not list(troubles(engine))
         engine.memory.write([Revision("notes", engine.memory.texts.read("notes"), ("x",), "x")], "")
         places, texts = troubles(engine)
-        assert places.startswith("memory has 8 of 10 places, and keeps those of what is taken away; then handlers")
-        assert texts.startswith("the history of texts in memory takes 100% of its room; then edits are refused: stop")
+        assert places.startswith(
+            "memory uses 8 of 10 places, including those of removed values. At the limit, handlers"
+        )
+        assert texts.startswith("the edit history of texts in memory is 100% full. At the limit, edits are refused.")
         assert "import --renew`" in places
         assert "import --renew`" in texts
 
@@ -271,7 +277,10 @@ def test_a_voter_in_whose_place_another_one_has_come_is_said_to_count_still() ->
 
     async def scenario() -> None:
         lab = await lab_of("abcd", "abcd")
-        said = "c votes, and is gone: if it does not come back, `actonce roster remove c`, and a majority is one less"
+        said = (
+            "voter c is gone. A majority needs one vote more than it would without it. If it will not return, "
+            "run `actonce roster remove c`."
+        )
         assert said not in reporting.degraded(lab.engine("a"))
         lab.kill("c")
         await lab.sure(lambda: said in reporting.degraded(lab.engine("a")))
@@ -279,7 +288,7 @@ def test_a_voter_in_whose_place_another_one_has_come_is_said_to_count_still() ->
         await lab.sure(lambda: said not in reporting.degraded(lab.engine("a")))
         lab.kill("d")
         await lab.lapse(2 * LAN.suspicion_s + LAN.grace_s)
-        assert not any("votes, and is gone" in fact for fact in reporting.degraded(lab.engine("a")))
+        assert not any(fact.startswith("voter ") for fact in reporting.degraded(lab.engine("a")))
 
     run(scenario)
 
@@ -293,6 +302,6 @@ def test_a_voter_that_left_the_view_and_has_a_link_is_not_said_to_be_gone() -> N
         await lab.sure(lambda: engine.electorate.has_majority)
         view = engine.membership.view
         engine.membership.view = replace(view, members=frozenset(one for one in view.members if one.name != "c"))
-        assert not any("votes, and is gone" in fact for fact in reporting.degraded(engine))
+        assert not any(fact.startswith("voter ") for fact in reporting.degraded(engine))
 
     run(scenario)

@@ -112,9 +112,12 @@ def test_an_unsettled_replica_says_what_it_waits_for() -> None:
         facts = reporting.status(engine)
         assert facts["settled"] is None
         assert not facts["acting"]
-        assert facts["degraded"][0].startswith("not settled: does not act until it has synced with its last view: a")
+        assert facts["degraded"][0].startswith("not settled: this replica has not synced with its last view: a")
         newcomer = Lab(Work().agent, "n").start("n")
-        assert reporting.degraded(newcomer)[0].endswith("any settled replica; the first of a mesh needs --new")
+        assert reporting.degraded(newcomer)[0].endswith(
+            "any settled replica. It does not act until it has. If this is the first replica of a mesh, start "
+            "it with --new."
+        )
 
     run(scenario)
 
@@ -136,9 +139,9 @@ def test_what_is_said_after_all_were_down() -> None:
 
         await lab.sure(acts)
         settled_s, began_s = LAN.start_alone_after_s, lab.loop.time()
-        assert "no link to a" not in said
-        own = "its own earlier process (incarnation 1)"
-        assert f"waits until {own} is given up as dead: it is in a view of before" in said
+        assert not any(fact.startswith("no link to a") for fact in said)
+        own = "this replica's earlier process (incarnation 1)"
+        assert any(fact.startswith(f"an earlier view lists {own}. This replica does not act until") for fact in said)
         assert settled_s < began_s < settled_s + 2 * (LAN.suspicion_s + LAN.grace_s)
         await lab.until(lambda: False, 5.0)
         for one in (a, b):
@@ -156,7 +159,10 @@ def test_who_acts_alone_says_so() -> None:
         lab.kill("a")
         lab.kill("b")
         a = lab.start("a")
-        alone = "acts alone since its start: the replicas of its last view did not come"
+        alone = (
+            "this replica has acted alone since its start: the replicas of its last view did not appear. If "
+            "they are still up, unguarded tasks may run twice. Restart them or restore the network."
+        )
         await lab.sure(lambda: alone in reporting.degraded(a))
         lab.start("b")
         await lab.sure(lambda: len(a.membership.view.members) == 2)
@@ -175,11 +181,12 @@ def test_a_cut_is_seen_step_by_step() -> None:
 
         lab.network.cut({"a"}, {"b"})
         await lab.sure(lambda: bool(engine.membership.announced.lingering) and acts())
-        assert reporting.degraded(engine) == ["b is silent and may be dead"]
+        [fact] = reporting.degraded(engine)
+        assert fact.startswith("b is silent and may be dead. ")
         assert reporting.status(engine)["replicas"][1]["state"] == "silent"
         await lab.sure(lambda: not engine.membership.view.lingering and acts())
         [fact] = reporting.degraded(engine)
-        assert fact.startswith("half of the mesh (1 of 2 replicas): dead or cut off: b; ")
+        assert fact.startswith("1 of 2 replicas is unreachable: b. ")
         assert reporting.status(engine)["replicas"][1]["state"] == "silent"
         assert lab.loop.time() < 10 * LAN.grace_s
 
@@ -191,11 +198,11 @@ def test_leaving_and_silence_are_reasons() -> None:
         lab, _ = await lab_of()
         engine = lab.engine("a")
         engine.drain(lambda: None)
-        assert "leaving: takes no new work" in reporting.degraded(engine)
+        assert any(fact.startswith("this replica is leaving. ") for fact in reporting.degraded(engine))
         lab.world("b").pause()
         await lab.until(lambda: False, LAN.contact_window_s - LAN.tick_s)
         engine.membership.peers["b"].contact -= LAN.contact_window_s
-        assert "does not act now: contact with the others is not fresh" in reporting.degraded(engine)
+        assert any("contact with the other members is not recent" in fact for fact in reporting.degraded(engine))
 
     run(scenario)
 
@@ -264,7 +271,7 @@ def test_the_story_of_a_task() -> None:
         assert story["rank"][0] == story["owner_now"]
         assert sorted(story["rank"]) == ["a", "b"]
         verbs = [" ".join(line.split()[3:5]) for line in story["story"]]
-        assert verbs == ["took it", "claimed it:", "was about", "has the", "finished it"]
+        assert verbs == ["accepted it", "claimed it:", "was about", "has the", "finished it"]
         assert reporting.explain(lab.engine("b"), "post/unknown") is None
         json.dumps(story)
 

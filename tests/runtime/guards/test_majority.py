@@ -124,12 +124,12 @@ def test_a_minority_says_so_and_waits() -> None:
         await lab.until(never, 1.0)
         c = lab.engine("c")
         assert any(
-            fact.startswith("minority side (1 of 3 voters in reach): 1 task waits") for fact in reporting.degraded(c)
+            fact.startswith("minority side (1 of 3 voters reachable): 1 task waits") for fact in reporting.degraded(c)
         )
         assert elections.minority(c)
         [row] = reporting.tasks(c, None, 9)
         assert row["state"] == "open"
-        assert row["waits"] == "minority side (1 of 3 voters in reach)"
+        assert row["waits"].startswith("minority side (1 of 3 voters reachable). It cannot start here.")
         assert not elections.minority(lab.engine("a"))
         lab.network.heal()
         await lab.sure(lambda: not c.claims.open)
@@ -141,7 +141,10 @@ def test_who_is_named_by_roster_and_was_removed_is_said_not_to_vote() -> None:
     async def scenario() -> None:
         lab = await lab_of("abc", "abc")
         assert await change(lab, "remove", "c") is None
-        said = "c does not vote, though --roster names it: it was removed; `actonce roster add c` brings it back"
+        said = (
+            "c is named by --roster but was removed from the roster. It does not vote. Run `actonce roster add "
+            "c` to bring it back."
+        )
         await lab.sure(lambda: all(said in reporting.degraded(engine) for engine in lab.live()))
         assert await change(lab, "add", "c") is None
         await lab.sure(lambda: all(said not in reporting.degraded(engine) for engine in lab.live()))
@@ -159,7 +162,10 @@ def test_a_declared_name_that_was_never_seen_is_named() -> None:
         lab.start("b")
         await lab.sure(lambda: names(lab, "b") == "ab")
         [said] = [fact for fact in reporting.degraded(a) if fact.startswith("never seen")]
-        assert said.startswith("never seen: c, typo, named by --roster: start them, or, if that is a mistake, start a")
+        assert said.startswith(
+            "never seen: c, typo, named by --roster. A replica cannot vote before it has joined. Start each, "
+            "or restart a"
+        )
         assert reporting.status(a)["roster"]["never_seen"] == ["c", "typo"]
         lab.start("c")
         await lab.sure(lambda: names(lab) == names(lab, "b") == "abc")
@@ -171,7 +177,7 @@ def test_a_declared_name_that_was_never_seen_is_named() -> None:
         await lab.sure(lambda: a.membership.settled is not None)
         assert "c" not in a.membership.peers or not a.membership.peers["c"].linked
         assert elections.never_seen(a) == ["typo"], "c is known by what it wrote"
-        assert any("never seen: typo, named by --roster: start it, or" in fact for fact in reporting.degraded(a))
+        assert any("never seen: typo, named by --roster. " in fact for fact in reporting.degraded(a))
         await lab.sure(lambda: a.electorate.has_majority)
         with pytest.raises(RosterRefused, match=r"typo does not vote; .* without it in --roster"):
             await change(lab, "remove", "typo")
@@ -244,7 +250,10 @@ def test_a_replica_that_lost_its_journal_does_not_vote() -> None:
         c = lab.engine("c")
         await lab.sure(lambda: c.membership.settled is not None and names(lab, "c") == "abc")
         assert not c.electorate.votes
-        said = "c lost the journal that it voted with: `actonce roster remove c`, then `actonce roster add c`"
+        said = (
+            "c lost the journal that it voted with. It cannot vote. Run `actonce roster remove c`, then "
+            "`actonce roster add c`."
+        )
         assert said in reporting.degraded(lab.engine("a"))
         with pytest.raises(RosterRefused, match="remove c first"):
             await change(lab, "add", "c")
@@ -263,7 +272,8 @@ def test_who_lost_its_journal_and_is_named_by_roster_votes_again_once_it_was_rem
         lab.wipe("c")
         c = lab.start("c")
         await lab.sure(lambda: c.membership.settled is not None and names(lab, "c") == "abc")
-        assert "c lost the journal that it voted with: `actonce roster remove c`" in reporting.degraded(lab.engine("a"))
+        warning = "c lost the journal that it voted with. It cannot vote. Run `actonce roster remove c`."
+        assert warning in reporting.degraded(lab.engine("a"))
         assert await change(lab, "remove", "c") is None
         await lab.sure(lambda: c.electorate.votes)
 

@@ -86,7 +86,7 @@ async def scenario(folder: Path) -> None:
 
         async def says_so() -> str | None:
             facts = (await c.get("/status"))["degraded"]
-            return next((fact for fact in facts if fact.startswith("minority side (1 of 3 voters in reach)")), None)
+            return next((fact for fact in facts if fact.startswith("minority side (1 of 3 voters reachable)")), None)
 
         await sure(says_so)
         assert "minority side" in str(await c.get("/healthz"))

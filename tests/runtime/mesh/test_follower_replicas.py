@@ -147,7 +147,7 @@ async def test_when_all_members_are_lost_a_mesh_begins_with_what_a_follower_hold
         async with replica(tmp_path, "f", follow=True, join=[member.address]) as follower:
             assert await follower.handle(handle.id).result(WAIT_S) == "hello"
     async with replica(tmp_path, "f", new=True) as one:
-        assert "if all members are lost, `actonce journal export`" in (await one.inspect(reporting.degraded))[0]
+        assert "If all members are lost, run `actonce journal export`" in (await one.inspect(reporting.degraded))[0]
     maintenance.export(tmp_path / "f", tmp_path / "state")
     maintenance.import_(tmp_path / "anew" / "f", tmp_path / "state", agent="kevin", replica="f")
     async with replica(tmp_path / "anew", "f", new=True) as one:

@@ -355,7 +355,8 @@ def test_replicas_with_a_new_secret_wait_until_all_have_it(monkeypatch: pytest.M
             await lab.until(lambda: False, lab.settings.start_alone_after_s + 5)
             assert [engine.me.name for engine in lab.live() if engine.membership.settled] == list(acting)
             told = " ".join(degraded(lab.engine(name)))
-            assert ("c refuses us: wrong secret does not begin alone" in told) == (name != "c")
+            kept_out = "c refuses this replica: wrong secret. " in told and "does not start alone" in told
+            assert kept_out == (name != "c")
         assert len(lab.engine("a").membership.view.members) == 3
 
     run(scenario)

@@ -160,7 +160,7 @@ async def test_a_wrong_secret_is_noted_and_joins_nothing(tmp_path: Path) -> None
     ):
         await sees(second, lambda engine: "secret" in engine.views.denials.get(first.address, ""))
         why = "; ".join((await second.status())["degraded"])
-        assert "refuses us: " in why
+        assert "refuses this replica: " in why
         assert "--new" not in why  # which would make a mesh of its own
         assert await second.inspect(lambda engine: not engine.gossip.sessions)
         assert await first.inspect(lambda engine: not engine.gossip.sessions)

@@ -70,8 +70,8 @@ def test_order_explain_resume_over_http() -> None:
         await lab.sure(lambda: "reply/k" in lab.engine("b").claims.open)
         _, story = await api.ask("GET", "/explain/reply/k")
         assert story["state"] == "held"
-        assert story["held"].startswith("does not begin: kind reply is paused by a since 20")
-        assert story["held"].endswith("(wrong prompt)")
+        assert story["held"].startswith("does not start: kind reply is paused by a since 20")
+        assert "(wrong prompt). Run `actonce resume`" in story["held"]
         _, rows = await api.ask("GET", "/tasks", query={"state": "held"})
         assert rows[0]["waits"] == story["held"]
         _, facts = await api.ask("GET", "/status")
@@ -161,7 +161,7 @@ def test_an_emergency_stop_that_somebody_ends_before_all_have_confirmed_is_no_su
         await api.ask("POST", "/control", {"mode": "run"}, headers=JSON)
         status, answer = await halt
         assert (status, answer["confirmed"], list(answer["missing"])) == (409, ["a", "b"], ["c"])
-        assert answer["error"] == "somebody ended the emergency stop before c had confirmed it"
+        assert answer["error"] == "the emergency stop was ended before c had confirmed it"
 
     run(scenario)
 

@@ -1,4 +1,4 @@
-"""Orders as `status`, `explain` and the control commands show them."""
+"""Control commands, as `status`, `explain` and the control commands of the CLI show them."""
 
 from __future__ import annotations
 
@@ -9,12 +9,20 @@ from actonce.tasks.control_state import ActiveControls, describe, target_of
 from actonce_crdt import Switch, TaskState, stamp_wall_s
 
 CONFIRM_S = 10.0
-"""How long an emergency stop is waited for, unless the caller says otherwise."""
+"""Default time to wait for the confirmations of an emergency stop."""
 CONFIRM_S_MAX = 60.0
+
+CONSEQUENCES = {
+    "drain": "It takes no new tasks.",
+    "pause": "No task starts there.",
+    "stop": "No task starts there, and running ones are cancelled.",
+    "halt": "No task runs there, and no effect is sent.",
+}
+RESUME = "Run `actonce resume` for the same target to continue."
 
 
 def in_force(controls: ActiveControls, control: Control) -> list[ControlRow]:
-    """All orders in force, as this replica has read them."""
+    """All control commands in force, as this replica has read them."""
     return [_row(control, switch) for switch in controls.all]
 
 
@@ -34,28 +42,29 @@ def _row(control: Control, switch: Switch) -> ControlRow:
 
 
 def degraded(controls: ActiveControls, control: Control) -> list[str]:
-    """Every order in force, as a sentence; of an emergency stop, who has not confirmed it."""
+    """A warning for each command in force. For an emergency stop, it names the replicas that have not confirmed."""
     found = []
     for switch in controls.all:
         progress = control.progress(switch, target_of(switch.key))
         missing = "; ".join(f"{name} {why}" for name, why in progress.missing)
-        found.append(describe(switch) + (f", not confirmed: {missing}" if missing else ""))
+        fact = describe(switch) + (f", not confirmed: {missing}" if missing else "")
+        found.append(f"{fact}. {CONSEQUENCES[switch.mode]} {RESUME}")
     return found
 
 
 def held(controls: ActiveControls, state: TaskState, owner: str) -> str | None:
-    """Why an open task does not begin, if that was ordered."""
+    """The wait reason of an open task that a control command holds back on the replica `owner`."""
     if state.task is None or state.done is not None:
         return None
     why = controls.hold_reason(state.task.kind, owner)
-    return f"does not begin: {why}" if why else None
+    return f"does not start: {why}. {RESUME}" if why else None
 
 
 def result(controls: ActiveControls, control: Control, ordered: Ordered) -> ControlResult:
-    """What became of an order."""
+    """The outcome of a control command."""
     target = target_of(ordered.switch.key)
-    ends = ordered.switch.mode == "run"  # only what its replica had read: what it had not, stands
-    standing = [switch for switch in controls.all if ends or switch.key != target.key]
+    is_resume = ordered.switch.mode == "run"  # a resume ends only the commands that its replica had read
+    others = [switch for switch in controls.all if is_resume or switch.key != target.key]
     return {
         "target": target.key,
         "mode": ordered.switch.mode,
@@ -63,21 +72,23 @@ def result(controls: ActiveControls, control: Control, ordered: Ordered) -> Cont
         "missing": dict(ordered.missing),
         "beyond": list(ordered.beyond),
         "open": control.open_tasks(target),
-        "also": [describe(switch) for switch in standing],
+        "also": [describe(switch) for switch in others],
     }
 
 
 def unconfirmed(ordered: Ordered, limit_s: float) -> NotConfirmed:
-    """For whoever ordered an emergency stop and waited in vain."""
+    """The error for an emergency stop that was not confirmed in time."""
     names = ", ".join(f"{name} ({why})" for name, why in ordered.missing) or "any live peer"
     return NotConfirmed(
-        f"ordered, and obeyed by whoever reads it; not confirmed within {limit_s:g} s by {names}: each shuts its gate "
-        "when it reads the order, before any further effect; see `actonce status`",
+        (
+            f"the emergency stop is in force, but not confirmed within {limit_s:g} s by {names}. Each replica "
+            "stops sending effects as soon as it reads the command. Check `actonce status`."
+        ),
         tuple(dict(ordered.missing)),
     )
 
 
 def undone(ordered: Ordered) -> NotConfirmed:
-    """For whoever waited until somebody else ended the emergency stop."""
+    """The error for an emergency stop that was ended while the caller waited for confirmations."""
     names = tuple(dict(ordered.missing))
-    return NotConfirmed(f"somebody ended the emergency stop before {', '.join(names)} had confirmed it", names)
+    return NotConfirmed(f"the emergency stop was ended before {', '.join(names)} had confirmed it", names)

@@ -1,7 +1,4 @@
-"""What is left of effects and tasks that went wrong, as JSON-like dictionaries: doubts, and dead letters.
-
-Reads the engine, changes nothing.
-"""
+"""In-doubt effects and dead letters, as JSON-like rows. Read-only."""
 
 from __future__ import annotations
 
@@ -12,14 +9,14 @@ from actonce.features.effects.doubts import Doubts
 from actonce_crdt import EffectState, State, stamp_wall_s, unpack_value
 
 HINTS = {
-    "person": "look whether it happened, and say so",
+    "person": "check at the sink, then run `actonce doubts resolve`",
     "sending": "is being sent again",
     "retry": "is sent again when its task is retried",
 }
 
 
 def doubts(tracker: Doubts, state: State, *, limit: int, resolved: bool) -> list[DoubtRow]:
-    """Doubts that are not settled; with `settled`, also how all others ended, newest first."""
+    """Open in-doubt effects; with `resolved`, followed by the resolved ones, newest first."""
     rows = [_row(one.key, one.effect, HINTS[one.waits]) for one in tracker.open()]
     if resolved:
         known = {row["effect"] for row in rows}
@@ -29,7 +26,8 @@ def doubts(tracker: Doubts, state: State, *, limit: int, resolved: bool) -> list
 
 
 def _row(key: str, effect: EffectState, waits: str) -> DoubtRow:
-    intent, doubt = effect.intent, effect.doubt
+    intent = effect.intent
+    doubt = effect.doubt
     return {
         "effect": key,
         "waits": waits or None,
@@ -43,8 +41,9 @@ def _row(key: str, effect: EffectState, waits: str) -> DoubtRow:
 
 
 def dead(engine: Engine, limit: int) -> list[DeadRow]:
-    """Tasks that failed, were set aside or called off, newest first, each with its effects that were not posted."""
-    state, rows = engine.ledger.state, list[DeadRow]()
+    """Tasks that failed, were quarantined, cancelled or late, newest first, each with its unposted effects."""
+    state = engine.ledger.state
+    rows = list[DeadRow]()
     for task, known in reversed(list(state.tasks.items())):
         name = task_state(engine, task, known)
         if len(rows) >= limit:
@@ -61,7 +60,9 @@ def dead(engine: Engine, limit: int) -> list[DeadRow]:
                 "retries": known.attempts,
                 "deaths": known.deaths,
                 "error": unpack_value(known.done.result),
-                "not_posted": {key: word for key, word in effects.items() if word != "posted"},
+                "not_posted": {
+                    key: effect_status for key, effect_status in effects.items() if effect_status != "posted"
+                },
             }
         )
     return rows

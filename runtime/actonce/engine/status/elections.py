@@ -1,4 +1,4 @@
-"""What a replica can tell of votes: the roster, whether it is on the side of the majority, what waits for grants."""
+"""Status of majority guards: the roster, whether a majority is reachable, and the tasks that wait for grants."""
 
 from __future__ import annotations
 
@@ -9,79 +9,92 @@ from actonce.guards import roster
 from actonce.guards.voting import holder, requests
 from actonce_crdt import Grant, TaskState
 
+RESTORE = "Restart the missing voters or restore the network."
+
 
 def minority(engine: Engine) -> list[str]:
-    """Whether this replica is cut off from the majority, as a sentence; empty when it is not, or nobody votes."""
+    """One line if this replica cannot reach a majority; empty if it can, or if there is no roster."""
     electorate = engine.electorate
     version = electorate.version
     if version is None or electorate.has_majority or engine.follow:
         return []
     here = len(electorate.in_reach())
-    return [f"minority side ({here} of {len(version.voters)} voters in reach)"]
+    return [f"minority side ({here} of {len(version.voters)} voters reachable)"]
 
 
 def degraded(engine: Engine) -> list[str]:
-    """What is wrong with votes and rosters, each a sentence that says what to do."""
-    electorate, facts = engine.electorate, minority(engine)
-    version, guarded = electorate.version, _guarded(engine)
-    if guarded:
-        waiting = _waiting(engine)
-        if facts and waiting:
+    """Health warnings about votes and the roster."""
+    electorate = engine.electorate
+    facts = minority(engine)
+    version = electorate.version
+    guarded = _guarded(engine)
+    if facts:
+        waiting = _waiting(engine) if guarded else 0
+        if waiting:
             facts[0] += f": {waiting} {'task waits' if waiting == 1 else 'tasks wait'} for a majority"
-        if version is None and engine.membership.settled is not None:  # else it may not have read it yet
-            kinds = ", ".join(guarded)
-            facts.append(f"no roster is known, so tasks of {kinds} wait: {electorate.founding}")
+        facts[0] += f". Tasks that need a majority cannot start here. {RESTORE}"
+    if guarded and version is None and engine.membership.settled is not None:  # before that, it may be unread
+        facts.append(f"no roster is known. Tasks of {', '.join(guarded)} wait. To get one: {electorate.founding}.")
     if absent := never_seen(engine):
         facts.append(
-            f"never seen: {', '.join(absent)}, named by --roster: start {'it' if len(absent) == 1 else 'them'}, or, if "
-            f"that is a mistake, start {engine.me.name} without {'it' if len(absent) == 1 else 'them'} in --roster"
+            f"never seen: {', '.join(absent)}, named by --roster. A replica cannot vote before it has "
+            f"joined. Start each, or restart {engine.me.name} without the wrong names in --roster."
         )
     if version is None:
         return facts
     facts += [
-        f"{name} does not vote, though --roster names it: it was removed; `actonce roster add {name}` brings it back"
+        (
+            f"{name} is named by --roster but was removed from the roster. It does not vote. Run `actonce "
+            f"roster add {name}` to bring it back."
+        )
         for name in removed(engine, version)
     ]
     others = sorted(member.name for member in engine.membership.view.members if member.name not in version.names)
     if guarded and len(version.voters) == 1 and others and not electorate.declared:
         facts.append(
-            f"only {version.names[0]} votes, so tasks of {', '.join(guarded)} wait while it is away: "
-            f"`actonce roster add {others[0]}`"
+            f"only {version.names[0]} votes. Tasks of {', '.join(guarded)} wait whenever it is down. Add "
+            f"voters with `actonce roster add {others[0]}`."
         )
     facts += superfluous(engine, version) if guarded else []
     for name, journal in version.voters:
         peer = engine.membership.peers.get(name)
         lost = peer is not None and peer.linked and peer.metadata is not None and peer.metadata.journal != journal
         if lost or (name == engine.me.name and journal != electorate.me[1]):
-            cure = f"`actonce roster remove {name}`"
+            action = f"`actonce roster remove {name}`"
             if name not in electorate.declared:
-                cure += f", then `actonce roster add {name}`"
-            facts.append(f"{name} lost the journal that it voted with: {cure}")
+                action += f", then `actonce roster add {name}`"
+            facts.append(f"{name} lost the journal that it voted with. It cannot vote. Run {action}.")
     founders = roster.founders(engine.ledger.state.rosters)
     if len(founders) > 1:
         facts.append(
-            f"{' and '.join(founders)} were both started with --new, each with a mesh of its own: the roster of "
-            f"{version.names[0]} counts; start the others on empty data, without --new"
+            f"{' and '.join(founders)} were each started with --new and founded separate meshes. Only the "
+            f"roster of {version.names[0]} counts. Restart the others on empty data folders, without --new."
         )
     return facts
 
 
 def superfluous(engine: Engine, version: roster.Version) -> list[str]:
-    """Of an even number of voters one that is gone only does harm: without it a majority is one less. So it is where
-    another replica took its place, under another name."""
+    """With an even number of voters, an absent one only does harm: without it a majority needs one vote less. This
+    happens when a replica is replaced under another name.
+    """
     membership = engine.membership
     here = {member.name for member in membership.view.members | membership.view.lingering}
-    here |= {name for name, peer in membership.peers.items() if peer.linked}  # it is slow, or has not settled yet
+    here |= {name for name, peer in membership.peers.items() if peer.linked}  # slow, or still catching up
     gone = sorted({*version.names} - here)
     if not gone or len(version.voters) % 2 or membership.settled is None or not engine.electorate.has_majority:
         return []
-    cure = f"`actonce roster remove {gone[0]}`, and a majority is one less"
-    return [f"{gone[0]} votes, and is gone: if it does not come back, {cure}"]
+    return [
+        (
+            f"voter {gone[0]} is gone. A majority needs one vote more than it would without it. If it will not "
+            f"return, run `actonce roster remove {gone[0]}`."
+        )
+    ]
 
 
 def never_seen(engine: Engine) -> list[str]:
-    """Names of `--roster` of which nobody has ever read anything, and that were never in any roster: typing errors, or
-    replicas that were never started. Empty until this replica has settled: it may not have read who was there."""
+    """Names in `--roster` that never wrote anything and were never in a roster: typos, or replicas that were never
+    started. Empty until this replica has caught up, because it may not have read about them yet.
+    """
     if engine.membership.settled is None:
         return []
     steps = (step for state in engine.ledger.state.rosters.values() for step in state.steps)
@@ -91,7 +104,7 @@ def never_seen(engine: Engine) -> list[str]:
 
 
 def removed(engine: Engine, version: roster.Version) -> list[str]:
-    """Names of `--roster` whose replicas are there, and vote no more, as somebody has removed them."""
+    """Names in `--roster` whose replicas are up but were removed from the roster."""
     electorate = engine.electorate
     left = roster.ever(engine.ledger.state.rosters) - set(version.voters)
     there = [voter for voter in left if voter == electorate.me or ((peer := electorate.peer(voter)) and peer.linked)]
@@ -104,7 +117,9 @@ def _guarded(engine: Engine) -> list[str]:
 
 def _waiting(engine: Engine) -> int:
     """Open tasks that need a majority and do not run here."""
-    tasks, running, guarded = engine.ledger.state.tasks, engine.executor.running, set(_guarded(engine))
+    tasks = engine.ledger.state.tasks
+    running = engine.executor.running
+    guarded = set(_guarded(engine))
     return sum(
         (state := tasks[task].task) is not None and state.kind in guarded and task not in running
         for task in engine.claims.open
@@ -112,7 +127,7 @@ def _waiting(engine: Engine) -> int:
 
 
 def roster_facts(engine: Engine) -> RosterStatus:
-    """The roster as `actonce roster` shows it. Who only follows cannot tell which voters are in reach: None."""
+    """The roster as `actonce roster` shows it. A follower cannot tell which voters are reachable, and reports None."""
     electorate = engine.electorate
     version = electorate.version
     if version is None:
@@ -125,11 +140,12 @@ def roster_facts(engine: Engine) -> RosterStatus:
             never_seen=never_seen(engine),
             founding=electorate.founding,
         )
-    reach, told = electorate.in_reach(), not engine.follow
+    reach = electorate.in_reach()
+    can_tell = not engine.follow
     rows: list[VoterRow] = [
         {
             "name": voter[0],
-            "in_reach": voter in reach if told else None,
+            "in_reach": voter in reach if can_tell else None,
             "journal": voter[1][:8],
             "self": voter == electorate.me,
         }
@@ -138,7 +154,7 @@ def roster_facts(engine: Engine) -> RosterStatus:
     return {
         "version": version.number,
         "voters": rows,
-        "in_reach": len(reach) if told else None,
+        "in_reach": len(reach) if can_tell else None,
         "majority": version.majority,
         "votes": electorate.votes,
         "never_seen": never_seen(engine),
@@ -146,23 +162,27 @@ def roster_facts(engine: Engine) -> RosterStatus:
 
 
 def undecided(engine: Engine, state: TaskState) -> bool:
-    """Whether this task is open, needs a majority, and nobody has one for it."""
+    """Whether the task is open, needs a majority, and no claim has one yet."""
     guarded = state.task is not None and state.task.kind in _guarded(engine)
     return state.done is None and guarded and engine.majority.decided(state) is None
 
 
 def waits(engine: Engine, state: TaskState) -> str | None:
-    """Why an open task that needs a majority does not run yet; None when it does, or needs none."""
+    """The wait reason of an open task that lacks a majority; None for any other task."""
     if not undecided(engine, state):
         return None
-    lacks = "grants of a majority" if engine.electorate.version is not None else "a roster, which is not known here yet"
+    lacks = "no majority has granted it yet. It starts once one has. See the votes in `actonce explain`."
+    if engine.electorate.version is None:
+        lacks = "no roster is known here yet. It cannot start without one. Check `actonce roster`."
     if engine.electorate.has_majority:
         return lacks
-    return next(iter(minority(engine) or degraded(engine)), lacks)  # all that wait are not counted for each of them
+    if side := minority(engine):  # not `degraded`, which would count all waiting tasks for each of them
+        return f"{side[0]}. It cannot start here. {RESTORE}"
+    return next(iter(degraded(engine)), lacks)
 
 
 def guard_facts(engine: Engine, task: str, state: TaskState) -> list[str]:
-    """For `explain`: who granted what, and who did not, and why."""
+    """Lines for `explain`: what each voter granted, or why it did not."""
     version = engine.electorate.version
     if state.task is None or state.task.kind not in _guarded(engine):
         return []
@@ -183,13 +203,13 @@ def guard_facts(engine: Engine, task: str, state: TaskState) -> list[str]:
 
 def _vote(engine: Engine, task: str, grant: Grant | None, voter: tuple[str, str], epoch: int, claimant: Member) -> str:
     """What this voter did about the claim of `epoch`."""
-    wish = f"epoch {epoch} to {claimant.name}"
+    request = f"epoch {epoch} to {claimant.name}"
     if grant is not None and (grant.epoch, holder(grant)) == (epoch, claimant):
-        return f"granted {wish}"
+        return f"granted {request}"
     if voter == engine.electorate.me and task in engine.voting.refused:
-        return f"has not granted {wish}: {engine.voting.refused[task]}"
+        return f"has not granted {request}: {engine.voting.refused[task]}"
     if grant is not None:
-        return f"has not granted {wish}: it granted epoch {grant.epoch} to {grant.claimant}"
+        return f"has not granted {request}: it granted epoch {grant.epoch} to {grant.claimant}"
     if not engine.follow and voter not in engine.electorate.in_reach():
-        return f"has not granted {wish}: it is out of reach"
-    return f"has not granted {wish} so far"
+        return f"has not granted {request}: it is unreachable"
+    return f"has not granted {request} so far"

@@ -1,4 +1,4 @@
-"""What a replica can tell about followers and, if it is one, about itself. Reads the engine, changes nothing."""
+"""Status of followers, as seen by a member or by a follower itself. Read-only."""
 
 from __future__ import annotations
 
@@ -8,18 +8,22 @@ from actonce.mesh.followers.dissemination import Dissemination
 from actonce_crdt import TaskState
 
 MESH_MAX = 12
-"""Members that a mesh is meant for. Each hears from each, and nobody acts without a fresh word of all."""
+"""The number of members that a mesh is designed for. All exchange heartbeats, and each needs recent contact with all
+to act.
+"""
 
 
 def degraded(engine: Engine) -> list[str]:
-    """Reasons why this replica does less than it should, as far as followers and large meshes are concerned."""
+    """Health warnings about a follower without contact, or a mesh with too many members."""
     if engine.follow:
         return _out_of_touch(engine.dissemination, engine.world.now())
     count = len(engine.membership.view.members)
     if count > MESH_MAX:
         return [
-            f"{count} members, more than the {MESH_MAX} that a mesh is meant for: all wait for each of them, and each "
-            "hears from each; let those that need not act run with --follow"
+            (
+                f"the mesh has {count} members, more than the {MESH_MAX} it is designed for. Every member waits "
+                "for every other, so traffic and stalls grow. Let replicas that need not act run with --follow."
+            )
         ]
     return []
 
@@ -29,29 +33,41 @@ def _out_of_touch(dissemination: Dissemination, now: float) -> list[str]:
         return []
     age_s = dissemination.views.age_s(now)
     if age_s == float("inf"):
-        return ["has not heard of any member yet: what it shows is what its journal holds"]
-    return [f"has not heard of any member for {age_s:.0f} s: what it shows may be older than that"]
+        return [
+            (
+                "this follower has not heard from any member yet. It shows only what its journal holds. Check "
+                "--join and the network."
+            )
+        ]
+    return [
+        (
+            f"this follower has not heard from any member for {age_s:.0f} s. Its data may be older than that. Check "
+            "the members and the network."
+        )
+    ]
 
 
 def begin(engine: Engine) -> str:
-    """How a mesh begins where nobody is left to sync with. Not by --new alone on a journal that holds what others did:
-    they may live on, out of reach, and one --new too many would have it done again."""
+    """How to start a mesh when there is no replica to sync with. --new alone is not enough on a journal with other
+    replicas' entries: those may be alive but unreachable, and a stray --new would repeat their work.
+    """
     if engine.begins:
-        return "the first of a mesh needs --new"
+        return "If this is the first replica of a mesh, start it with --new."
     return (
-        "if all members are lost, `actonce journal export` what this one holds, `actonce journal import` that into an "
-        "empty folder, and start there with --new"
+        "If all members are lost, run `actonce journal export` here and `actonce journal import` into an "
+        "empty folder, then start there with --new."
     )
 
 
 def waits(state: TaskState) -> str | None:
-    """As `obstacles.waits`, of a replica that does not know who is live."""
-    return "this replica only follows: ask a member what it waits for" if state.done is None else None
+    """The wait reason on a follower, which does not know who is live."""
+    return "this replica only follows. It cannot tell why a task waits. Ask a member." if state.done is None else None
 
 
 def facts(engine: Engine) -> OverlayStatus:
     """The links with a follower on at least one side. Ages in seconds."""
-    views, now = engine.dissemination.views, engine.world.now()
+    views = engine.dissemination.views
+    now = engine.world.now()
     age_s = views.age_s(now)
     return {
         "follows": engine.follow,
@@ -65,16 +81,16 @@ def facts(engine: Engine) -> OverlayStatus:
 
 
 def neighbours(dissemination: Dissemination, now: float) -> list[ReplicaRow]:
-    """As replicas of `reporting.status`."""
+    """The overlay neighbours, as rows of `Status.replicas`."""
     rows: list[ReplicaRow] = []
     for name, neighbour in sorted(dissemination.views.active.items()):
-        line = dissemination.lines.get(name)
+        session = dissemination.lines.get(name)
         rows.append(
             {
                 "name": name,
-                "incarnation": line.metadata.incarnation if line is not None else 0,
+                "incarnation": session.metadata.incarnation if session is not None else 0,
                 "state": "member" if neighbour.contact.member else "follower",
-                "linked": line is not None,
+                "linked": session is not None,
                 "contact_age_s": round(now - neighbour.heard, 3),
                 "view": None,
                 "address": neighbour.contact.address,

@@ -1,6 +1,7 @@
-"""Troubles that a person has to look into: a minority side, two replicas with one name, a clock that is far off.
+"""Health warnings that need an operator, such as a partition, a duplicate name or a wrong clock.
 
-Each is a sentence that names who, and says what to do. Reads the engine, changes nothing.
+Each warning gives the fact, the consequence and the action, and has an entry in docs/operations/runbook.md.
+Read-only.
 """
 
 from __future__ import annotations
@@ -22,21 +23,23 @@ from actonce.tasks.contenders import declared
 from actonce_crdt import State, stamp_wall_s
 
 NEARLY = 0.8
-"""Of what is never given back: client ids, places in memory, edits of texts. Of ids, years of restarts are left."""
+"""Warn at this share of a resource that is never freed: client ids, memory places, text edits. For client ids that
+leaves years of restarts.
+"""
 RENEW = (
-    "stop all replicas, `actonce journal export` on one, `actonce journal import --renew` into an empty folder, start "
-    "it with --new, and the others with --join on empty folders"
+    "stop all replicas, run `actonce journal export` on one and `actonce journal import --renew` into an empty "
+    "folder, start that one with --new, and start the others with --join on empty folders."
 )
 
 BYTES_SHARE = 0.5
-"""Of the largest document that can be handed over."""
+"""Warn at this share of the largest document that can be transferred."""
 
 DENIAL_S = 10.0
-"""A refusal counts for so long: well over the longest pause between two attempts to dial."""
+"""How long a refusal counts: well over the longest pause between two dial attempts."""
 
 
 def troubles(engine: Engine) -> Iterator[str]:
-    """All that is the case now."""
+    """All current warnings of this module, of sinks and of sources."""
     if engine.membership.settled is not None:
         yield from minority(engine.membership, engine.views)
     yield from journals(engine)
@@ -57,78 +60,92 @@ def troubles(engine: Engine) -> Iterator[str]:
 
 
 def minority(membership: Membership, views: Views) -> Iterator[str]:
-    """Half of the replicas that were ever live at once, or more, are gone. Not who left on purpose, who is silent for a
-    moment, or whose place another one has taken, under whatever name."""
+    """At least half of the replicas that were ever live together are gone. Replicas that left on purpose, are
+    briefly silent, or were replaced under any name do not count.
+    """
     live, silent = ({member.name for member in side} for side in (membership.view.members, membership.view.lingering))
-    away = [peer for name, peer in membership.peers.items() if name not in live | silent and not peer.leaving]
+    absent = [peer for name, peer in membership.peers.items() if name not in live | silent and not peer.leaving]
     missing = max(0, views.most - len(live | silent))
-    gone = sorted(peer.member.name for peer in sorted(away, key=lambda peer: -peer.gone_at)[:missing])
+    gone = sorted(peer.member.name for peer in sorted(absent, key=lambda peer: -peer.gone_at)[:missing])
     known = len(live | silent) + len(gone)
     if gone and 2 * len(live) <= known:
-        side = "minority side" if 2 * len(live) < known else "half of the mesh"
+        verb = "is" if len(gone) == 1 else "are"
         yield (
-            f"{side} ({len(live)} of {known} replicas): dead or cut off: {', '.join(gone)}; those of them that live do "
-            "the same tasks: start them or heal the network"
+            f"{len(gone)} of {known} replicas {verb} unreachable: {', '.join(gone)}. If they are still up, "
+            "unguarded tasks may run twice. Restart them or restore the network."
         )
 
 
 def journals(engine: Engine) -> Iterator[str]:
-    """Our journal was damaged, or is an older copy of itself, which only the others can show."""
+    """This replica's journal was damaged, or is an older copy of itself, which only peers can reveal."""
     if engine.damage:
-        yield engine.damage
+        yield (
+            f"{engine.damage}. This replica acts only once it has synced with a replica that has the lost "
+            "entries. Keep one reachable, and check the disk."
+        )
     elif engine.ledger.forgotten and not engine.begins:
         yield (
-            f"the others hold {engine.ledger.forgotten} entries of this replica that its journal had lost: its disk "
-            "was set back; let it rejoin as a new one: stop it, move its --data folder aside, start it with --join"
+            f"peers hold {engine.ledger.forgotten} entries of this replica that its journal had lost. Its "
+            "disk was rolled back, so it may have forgotten votes and permits. Stop it, move its --data "
+            "folder aside, and start it with --join."
         )
 
 
 def late(state: State) -> Iterator[str]:
-    """What a replica brought that was away for longer than outcomes are sure to be remembered: a person decides."""
+    """Tasks from a replica that was absent for longer than outcomes are retained. An operator decides whether they
+    run.
+    """
     tasks = state.late
     if tasks:
         by = ", ".join(sorted({task.author for task in tasks.values()}))
         yield (
-            f"{len(tasks)} tasks came to light too late to be sure that nobody has done them (submitted at {by}, such "
-            f"as {min(tasks)}): they do not run; `actonce dead retry` runs one, `actonce dead drop` lets it go"
+            f"{len(tasks)} tasks arrived after their outcomes may have been forgotten (submitted at {by}, "
+            f"such as {min(tasks)}). They may have run already, so they do not start. Run one with `actonce "
+            "dead retry`, or discard it with `actonce dead drop`."
         )
 
 
 def ids(ledger: Ledger) -> Iterator[str]:
-    """Every process that ever wrote is an id in the document, which no compaction takes away."""
+    """Every process that ever wrote keeps a client id in the document, and compaction removes none."""
     document = ledger.document
-    known, most = document.client_count, document.limits.known_clients_max
+    known = document.client_count
+    most = document.limits.known_clients_max
     if known >= NEARLY * most:
-        many = f"the ids of {known:,} processes, and may hold {most:,}"
-        yield f"the document holds {many}; then a restarted replica is refused: {RENEW}"
+        yield (
+            f"the document holds {known:,} of at most {most:,} process ids. At the limit, a restarted replica "
+            f"is refused. To free them, {RENEW}"
+        )
 
 
 def memory(state: State, service: Memory) -> Iterator[str]:
-    """What `ctx.memory` uses up for ever: when it is full, taking something away does not help."""
+    """Resources that `ctx.memory` uses up for good: removing values does not free them."""
     texts = service.texts.document
     places = len(state.cells) + len(state.tallies)
     if places >= NEARLY * PLACES_MAX:
         yield (
-            f"memory has {places:,} of {PLACES_MAX:,} places, and keeps those of what is taken away; then handlers "
-            f"that need another one fail: let them take away what is old, {RENEW}"
+            f"memory uses {places:,} of {PLACES_MAX:,} places, including those of removed values. At the "
+            f"limit, handlers that need a new place fail. Remove old values, then {RENEW}"
         )
     if texts.used >= NEARLY:
-        yield f"the history of texts in memory takes {texts.used:.0%} of its room; then edits are refused: {RENEW}"
+        yield (
+            f"the edit history of texts in memory is {texts.used:.0%} full. At the limit, edits are refused. To "
+            f"free it, {RENEW}"
+        )
 
 
 def size(ledger: Ledger) -> Iterator[str]:
-    """A document that is too large for one update could neither be given to a replica that joins, nor read back."""
+    """A document too large for one update could neither be sent to a joining replica nor be read back."""
     most = ledger.document.limits.update_bytes_max
     if ledger.snapshot_bytes >= BYTES_SHARE * most:
         yield (
-            f"the document has {ledger.snapshot_bytes >> 20} MiB, and may have {most >> 20}: finish or cancel "
-            "open tasks, shorten `retention=` of kinds with many or large outcomes, and --forget-after, or keep large "
-            "values elsewhere"
+            f"the document uses {ledger.snapshot_bytes >> 20} of at most {most >> 20} MiB. Beyond the limit "
+            "it cannot be sent to a joining replica or read back. Finish or cancel open tasks, shorten "
+            "`retention=` and --forget-after, or store large values elsewhere."
         )
 
 
 def denials(views: Views, now: float) -> list[tuple[str, str]]:
-    """Who refused us lately, and why."""
+    """The addresses that refused this replica recently, each with its reason."""
     return [
         (address, reason)
         for address, reason in sorted(views.denials.items())
@@ -137,88 +154,112 @@ def denials(views: Views, now: float) -> list[tuple[str, str]]:
 
 
 def refusals(engine: Engine) -> list[str]:
-    """Why a replica that has not settled is kept out, and does not begin alone either."""
-    facts = [f"{address} refuses us: {reason}" for address, reason in denials(engine.views, engine.world.now())]
+    """Why a replica that has not caught up is kept out, and does not start alone either."""
+    facts = [_refusal(address, reason) for address, reason in denials(engine.views, engine.world.now())]
     if engine.membership.view.members and engine.world.now() - engine.membership.denied_at < DENIAL_S:
         facts.append(
-            "does not begin alone while somebody refuses it, who may be acting; if another mesh is at that address by "
-            "now, let one of the two listen elsewhere"
+            "this replica does not start alone while a peer refuses it. That peer may be acting, and tasks "
+            "would run twice. If another mesh now uses that address, move one of the two to another "
+            "address."
         )
     return facts
 
 
+def _refusal(address: str, reason: str) -> str:
+    return f"{address} refuses this replica: {reason}. They cannot sync. Fix that cause, or correct the --join address."
+
+
 def names(views: Views, now: float) -> Iterator[str]:
-    """Another live replica has our name, or somebody's whom we are linked with."""
+    """Another live replica has this replica's name, or the name of one of its peers."""
     for address, reason in denials(views, now):
         if reason.startswith("name taken"):
-            yield f"{address} refuses us: {reason}; stop one of the two, or give it another --name and --data"
+            yield (
+                f"{address} refuses this replica: {reason}. Only one replica of a name can be a member. Stop "
+                "one of the two, or give it another --name and --data."
+            )
 
 
 def doubts(tracker: Doubts) -> Iterator[str]:
-    """Effects that only a person can tell about."""
-    asked = [doubt.key for doubt in tracker.open() if doubt.waits == "person"]
-    if asked:
-        more = f" and {len(asked) - 1} more" if len(asked) > 1 else ""
-        yield f"nobody knows whether {asked[0]} was posted{more}: look, and say so (actonce doubts list)"
+    """In-doubt effects that only a person can resolve."""
+    undecided = [doubt.key for doubt in tracker.open() if doubt.waits == "person"]
+    if undecided:
+        more = f", and {len(undecided) - 1} more" if len(undecided) > 1 else ""
+        yield (
+            f"effect {undecided[0]} is in doubt{more}. Its task waits for a decision. Check at the sink whether "
+            "it happened, then run `actonce doubts resolve`."
+        )
 
 
 def clocks(ledger: Ledger, *, me: str, wall: float) -> Iterator[str]:
-    """Stamps from a future that has not come yet: one of two clocks is wrong. Safety does not depend on clocks."""
+    """Stamps from the future: one of two clocks is wrong. Safety does not depend on clocks."""
     for author, stamp in sorted(ledger.drifted.items()):
         ahead_s = stamp_wall_s(stamp) - wall
         if ahead_s * 1000 <= ledger.clock.drift_max_ms:
             continue  # time has caught up with it
         if author == me:
-            behind = f"our clock is {about(ahead_s)} behind the stamps in our own journal"
-            yield f"{behind}: set it right (NTP), unless it was ahead when they were made"
+            yield (
+                f"the local clock is {about(ahead_s)} behind the stamps in this replica's journal. Delays, "
+                "schedules and report times may be off. Correct the clock (NTP), unless it was ahead when they "
+                "were written."
+            )
         else:
             yield (
-                f"stamps of {author} are {about(ahead_s)} ahead of our clock: set the clock that is wrong (NTP), and "
-                "restart the replica on that host"
+                f"stamps of {author} are {about(ahead_s)} ahead of the local clock. Delays, schedules and "
+                "report times may be off. Correct the wrong clock (NTP) and restart the replica on that "
+                "host."
             )
 
 
 def schedules(engine: Engine) -> Iterator[str]:
-    """What is settled stays so, also slots that have yet to come, if a clock was ahead when they were settled. (If it
-    could be undone, a clock that is behind would begin slots again that were done, and forgotten.)"""
+    """A schedule whose mark is in the future, because a clock was ahead. The mark cannot be moved back: otherwise a
+    slow clock would restart occurrences that were done and forgotten.
+    """
     wall = mesh_wall(engine.world, engine.membership)
     for name in sorted(engine.agent.schedules) if not engine.follow else ():
         mark = engine.ledger.state.marks.get(name)
         if mark is not None and mark.slot > wall + MISSED_AFTER_S:
             yield (
-                f"schedule {name!r} stands still until {slot_text(mark.slot)}: a clock was ahead when it came that "
-                "far, or ours are behind: set the wrong one (NTP), and wait; under another name it begins anew"
+                f"schedule {name!r} is stalled until {slot_text(mark.slot)}. A clock was ahead when it "
+                "advanced, or the clocks are behind now, so no occurrence starts before then. Correct the "
+                "clock (NTP) and wait, or rename the schedule to restart it."
             )
 
 
 def placements(agent: Agent, membership: Membership) -> Iterator[str]:
-    """A region that nobody is in; a kind that replicas place differently."""
+    """A region without a replica, or a kind whose placement differs between replicas."""
     members = membership.in_play()
     for kind, spec in sorted(agent.tasks.items()):
         found = declared(membership, kind)
         if len(found) > 1:
-            ways = " and ".join(found)
-            yield f"replicas place {kind!r} as {ways}: only tasks with one owner by both run; upgrade all of them"
+            placements_text = " and ".join(found)
+            yield (
+                f"replicas disagree on the placement of {kind!r}: {placements_text}. Only tasks that have the "
+                "same owner under each placement run. Deploy the same version to all replicas."
+            )
         region = spec.placement.region
         if region and all(member.traits.region != region for member in members):
             yield (
-                f"no replica in region {region!r}, home of {kind!r}: others stand in after "
-                f"{spec.stand_in_after_s:g} s; start one with --region {region}"
+                f"no replica is in region {region!r}, the home of {kind!r}. Other replicas take its tasks "
+                f"after {spec.stand_in_after_s:g} s. Start a replica with --region {region}."
             )
 
 
 def handlers(engine: Engine) -> Iterator[str]:
-    """Open tasks of a kind that no replica in play has a handler for: after a version was rolled back, say."""
+    """Open tasks of a kind that no live replica handles, for example after a rollback."""
     if engine.follow:
         return
-    tasks, members = engine.ledger.state.tasks, engine.membership.in_play()
+    tasks = engine.ledger.state.tasks
+    members = engine.membership.in_play()
     kinds = Counter(state.task.kind for state in map(tasks.__getitem__, engine.claims.open) if state.task is not None)
     for kind, count in sorted(kinds.items()):
         if not kind.startswith(POLLER) and not any(map(engine.membership.able(kind), members)):
-            yield f"{count} tasks of kind {kind!r} wait: no replica in play has a handler for it; start one that has"
+            yield (
+                f"no live replica has a handler for kind {kind!r}. {count} tasks wait for one. Start a replica "
+                "that has it, or cancel them."
+            )
 
 
 def about(seconds: float) -> str:
-    """A duration of at least a minute, as people say it."""
+    """A duration of at least a minute, rounded for reading."""
     minutes = round(seconds / 60)
     return f"{minutes} minutes" if minutes < 120 else f"{round(minutes / 60)} hours"

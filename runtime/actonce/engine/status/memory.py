@@ -1,4 +1,4 @@
-"""What the agent remembers, for people and programs: JSON-like facts of one replica's state."""
+"""The agent's memory as JSON-like rows, from one replica's state."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ NO_TEXTS: Mapping[str, str] = {}
 def names(
     state: State, prefix: str, now_ms: int, limit: int, texts: Mapping[str, str] = NO_TEXTS
 ) -> list[dict[str, Any]]:
-    """Names that begin with `prefix` and hold something, sorted: name, shape, number of values, and of conflicts."""
+    """The names that start with `prefix` and hold a value, sorted, with shape and numbers of values and conflicts."""
     rows: list[dict[str, Any]] = []
     for name in state.remembered:
         if not name.startswith(prefix) or len(rows) >= limit:
@@ -30,9 +30,10 @@ def names(
 
 
 def recall(state: State, name: str, now_ms: int, texts: Mapping[str, str] = NO_TEXTS) -> dict[str, Any] | None:
-    """What is under a name: its value as JSON, where it comes from, and what conflicts. None when there is nothing.
+    """The value under a name as JSON, with its authors and conflicts; None if there is none.
 
-    Of a name that was used in two shapes on two sides of a partition: the first by letter.
+    If the two sides of a partition used the name with different shapes, the first shape in alphabetical order is
+    shown.
     """
     for shape, keys in _by_shape(state, name).items():
         if shape == "c":
@@ -48,14 +49,14 @@ def recall(state: State, name: str, now_ms: int, texts: Mapping[str, str] = NO_T
         read = {_member(key): unpack_value(values[0].value) for key, values in found.items()}
         value = {"r": read.get(""), "s": list(read), "m": read, "l": list(read.values())}[shape]
         sources = {_member(key): _source(values[0]) for key, values in found.items()}
-        clashes = [_clash(key, values) for key, values in found.items() if len(values) > 1]
+        conflicts = [_conflict(key, values) for key, values in found.items() if len(values) > 1]
         source = {"source": sources[""]} if shape == "r" else {"sources": sources}
-        return {"name": name, "shape": SHAPES[shape], "value": value, **source, "conflicts": clashes}
+        return {"name": name, "shape": SHAPES[shape], "value": value, **source, "conflicts": conflicts}
     return None
 
 
 def history(state: State, name: str) -> list[dict[str, Any]]:
-    """Every write to a name that is not compacted away, the oldest first, and whether it still counts."""
+    """Every retained write to a name, oldest first, and whether it still counts."""
     return [_write(state, record) for record in state.writes(name)]
 
 
@@ -81,7 +82,7 @@ def _source(record: Cell | Tally) -> dict[str, Any]:
     return {"replica": record.author, "task": record.task, "at": stamp_wall_s(record.stamp)}
 
 
-def _clash(key: str, values: list[Cell]) -> dict[str, Any]:
+def _conflict(key: str, values: list[Cell]) -> dict[str, Any]:
     return {"member": _member(key), "values": [{"value": unpack_value(one.value), **_source(one)} for one in values]}
 
 

@@ -1,21 +1,21 @@
-"""The heal report: what was done on both sides of a partition, by the evidence in the document. Pure.
+"""The partition report: what was done on both sides of a partition, from the evidence in the document.
 
-Nothing is measured and nothing is remembered beside the document: the report is a function of its entries, so after a
-partition every replica that has synced writes the same bytes. It lists
+The report is a pure function of the document's entries, so every replica that has synced produces the same bytes. It
+has these sections:
 
-- `ran_twice`: tasks on which two processes worked, neither knowing of the other: two outcomes, one effect sent by two,
-  or work written down under a claim after a higher one had been made;
-- `doubled`: effects that two processes sent, each with the receipt that it got. A sink that refuses repeated keys has
-  carried one of them out once, and has said so to both;
-- `doubts`: effects of which it is not known whether, or how often, they were sent, with the rule that was followed. One
-  that was under way when its process was told that it had lost the task is one of them: `unknown` names who.
-- `memory`: places that hold concurrent values, with who wrote which; null is a removal.
+- `ran_twice`: tasks on which two processes worked without knowing of each other. The evidence is two outcomes, one
+effect sent by both, or work recorded under a claim after a higher claim was made.
+- `doubled`: effects that two processes sent, each with its receipt. A sink that refuses repeated keys has carried
+out one of them, and confirmed it to both.
+- `doubts`: effects for which it is unknown whether, or how often, they were sent, with the rule that was applied.
+This includes an effect in flight when its process learned that it had lost the task: `unknown` names that process.
+- `memory`: places that hold concurrent values, with their authors; null is a removal.
 
-So for each effect: the sink saw at least `sends` requests, and at most those of `unknown` more.
+So for each effect, the sink saw at least `sends` requests, and at most `unknown` more.
 
-Not guaranteed: anything about entries that compaction has removed. "After" compares stamps; it may be wrong, both ways,
-where clocks differ by more than what the stamps correct (a minute), which `status` names. Outcomes and receipts are
-compared without any clock.
+Not promised: anything about entries that compaction has removed. "After" compares stamps, and may be wrong either
+way if clocks differ by more than stamps correct (a minute), which `status` warns of. Outcomes and receipts are
+compared without a clock.
 """
 
 from __future__ import annotations
@@ -46,14 +46,14 @@ from actonce_crdt import (
 
 Row = dict[str, Any]
 Process = tuple[str, int]
-"""Who said something about a task: the author, and the epoch of the claim under which it did."""
+"""The author of an entry about a task, and the epoch of its claim."""
 
 LOOK_MAX = 5_000
-"""Disputed tasks and effects that are looked at: the last ones. The report says how many are left out."""
+"""Only the newest disputed tasks and effects are examined. The report says how many are left out."""
 
 
 def ran_twice(state: State, keys: list[str]) -> Iterator[Row]:
-    """Tasks of these that two processes worked on, neither knowing of the other."""
+    """The tasks among `keys` on which two processes worked without knowing of each other."""
     for key in keys:
         task = state.tasks.get(key)
         if task is not None:
@@ -71,21 +71,24 @@ def ran_twice(state: State, keys: list[str]) -> Iterator[Row]:
 
 
 def doubled(state: State, keys: list[str]) -> Iterator[Row]:
-    """Effects of these that two processes sent."""
+    """The effects among `keys` that two processes sent."""
     return (row for row in _effects(state, keys) if len(row["sends"]) > 1)
 
 
 def doubts(state: State, keys: list[str]) -> Iterator[Row]:
-    """Effects of these that may have been sent, or sent once more, for all that is known."""
+    """The effects among `keys` that may have been sent, or sent once more."""
     return (row for row in _effects(state, keys) if row["unknown"] or any(map(_leaves_doubt, row["doubts"])))
 
 
-def _leaves_doubt(word: Row) -> bool:
-    return word["settled"] not in ("refused", "sending")  # what was sent after a refusal is unknown, or has a receipt
+def _leaves_doubt(resolution: Row) -> bool:
+    return resolution["settled"] not in (
+        "refused",
+        "sending",
+    )  # what was sent after a refusal is unknown, or has a receipt
 
 
 def memory(state: State, keys: list[str]) -> Iterator[Row]:
-    """Places in memory with values that were written at once, on two sides or not, and that nobody has replaced."""
+    """Places in memory with concurrent values that no later write has replaced, whether from a partition or not."""
     for key in sorted(key for key, cell in state.cells.items() if len(cell.live) > 1):
         found = parse_place(key)
         live = state.cells[key].live
@@ -100,8 +103,9 @@ SECTIONS: Mapping[str, Callable[[State, list[str]], Iterator[Row]]] = {
     "doubts": doubts,
     "memory": memory,
 }
-"""Each section of the report, as a function of the state and of the keys to look at. What has conflicts of its own kind
-adds a section here."""
+"""Each section, as a function of the state and the keys to examine. A feature with its own kind of conflict adds one
+here.
+"""
 
 
 def report(state: State) -> dict[str, Any]:
@@ -137,7 +141,8 @@ def summary(found: dict[str, Any]) -> str | None:
 
 
 def _why_twice(state: State, task: str, history: list[Record]) -> list[str]:
-    reopened, ended = [one.epoch for one in history if isinstance(one, Reopen)], dict[int, set[Process]]()
+    reopened = [one.epoch for one in history if isinstance(one, Reopen)]
+    ended = dict[int, set[Process]]()
     for one in history:
         if isinstance(one, Done) and not one.how:  # one that somebody had tried again is no second one
             ended.setdefault(sum(one.epoch > epoch for epoch in reopened), set()).add(_process(one))
@@ -151,7 +156,7 @@ def _why_twice(state: State, task: str, history: list[Record]) -> list[str]:
 
 
 def _late_work(history: list[Record]) -> list[str]:
-    """Work under a claim after a higher one of another process: whoever worked on had not heard of it."""
+    """Work under a claim after another process made a higher one, which the worker had not yet read."""
     claims = [one for one in history if isinstance(one, Claim)]
     late: dict[Process, Process] = {}
     for record in history:
@@ -182,7 +187,7 @@ def _effect(state: State, key: str) -> Row:
     looked_up = {_process(one) for one in settled if one.settled == "found"}
     answered = {_process(one) for one in receipts}
     last = {_process(one): one.settled for one in settled}
-    answered |= {process for process, word in last.items() if word not in ("sending", "open")}
+    answered |= {process for process, resolution in last.items() if resolution not in ("sending", "open")}
     intent = state.effects[key].intent
     return {
         "effect": key,
@@ -196,7 +201,7 @@ def _effect(state: State, key: str) -> Row:
 
 
 def _is_unknown(intent: Intent, answered: set[Process], settled: list[Doubt], state: State) -> bool:
-    """Whether nobody knows what became of this intent: it has no receipt, and nobody who came later settled it."""
+    """Whether the fate of this intent is unknown: it has no receipt, and no later claimant resolved it."""
     if _process(intent) in answered or any(doubt.epoch > intent.epoch for doubt in settled):
         return False
     task = state.tasks.get(intent.task)
@@ -233,8 +238,9 @@ def _receipt(receipt: Receipt) -> Row:
 
 
 def _last_stamp(state: State, key: str) -> int:
-    """Of what is known of a task or an effect; 0 for nothing."""
-    task, effect = state.tasks.get(key), state.effects.get(key)
+    """The newest stamp of a task or an effect; 0 if there is none."""
+    task = state.tasks.get(key)
+    effect = state.effects.get(key)
     records = [task.claim, task.done] if task is not None else []
     found = [one.stamp for one in records if one is not None]
     if effect is not None:

@@ -1,4 +1,4 @@
-"""What a replica can tell about its quotas, as JSON-like dictionaries and sentences. It changes nothing."""
+"""Status and health warnings of quotas. Read-only."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ from actonce.model.quotas import ALARMS
 
 
 def quotas(engine: Engine) -> QuotaReport:
-    """Rights, use, waiting, transfers and cool-downs. Durations in seconds."""
-    found, now = engine.quotas, engine.world.now()
+    """Permits, usage, waiting calls, transfers and cool-downs. Durations are in seconds."""
+    service = engine.quotas
+    now = engine.world.now()
     pools: dict[str, PoolStatus] = {
         name: {
             "waiting": pool.waiting,
@@ -23,26 +24,31 @@ def quotas(engine: Engine) -> QuotaReport:
             "adaptive_factor": round(pool.factor(now), 3),
             "cooling_s": {scope or "all": round(at - now, 1) for scope, at in sorted(pool.cool.items()) if at > now},
         }
-        for name, pool in sorted(found.pools.items())
+        for name, pool in sorted(service.pools.items())
     }
     return {
         "replica": engine.me.name,
-        "founders": [holder.partition("/")[0] for holder in found.founders],
+        "founders": [holder.partition("/")[0] for holder in service.founders],
         "quotas": pools,
-        "limits": [_limit(engine, slot) for _, slot in sorted(found.slots.items())],
+        "limits": [_limit(engine, resource_state) for _, resource_state in sorted(service.slots.items())],
         "warnings": list(warnings(engine)),
     }
 
 
-def _limit(engine: Engine, slot: ResourceState) -> LimitRow:
-    account, permits, resource = slot.account, slot.permits, slot.account.resource
-    state, present = account.state(), engine.quotas.needs.present()
+def _limit(engine: Engine, resource_state: ResourceState) -> LimitRow:
+    account = resource_state.account
+    permits = resource_state.permits
+    resource = resource_state.account.resource
+    state = account.state()
+    present = engine.quotas.needs.present()
     needs = {name: engine.quotas.needs.of(name, resource.key) for name in sorted(present.values())}
-    needs[engine.me.name] = slot.needs
+    needs[engine.me.name] = resource_state.needs
     holders = {name: state.held(holder) for holder, name in sorted(present.items())}
-    gone = {holder.partition("/")[0]: count for holder, count in engine.quotas.gone(slot).items()}
+    gone = {holder.partition("/")[0]: count for holder, count in engine.quotas.gone(resource_state).items()}
     if engine.follow:  # it cannot tell who is gone
-        holders, needs, gone = gone, {}, {}
+        holders = gone
+        needs = {}
+        gone = {}
     return {
         "limit": resource.key,
         "units": resource.limit,
@@ -54,7 +60,7 @@ def _limit(engine: Engine, slot: ResourceState) -> LimitRow:
         "transfers": account.transfers,
         "rights_given": account.given,
         "overshoot": permits.overshoot,
-        "spent": slot.spent if resource.calendar else None,
+        "spent": resource_state.spent if resource.calendar else None,
         "holders": holders,
         "needs": {name: need.demand for name, need in needs.items()},
         "gone": gone,
@@ -62,50 +68,71 @@ def _limit(engine: Engine, slot: ResourceState) -> LimitRow:
 
 
 def warnings(engine: Engine) -> Iterator[str]:
-    """Why a quota gives less than it could, each a sentence."""
-    found = engine.quotas
-    for name, pool in sorted(found.pools.items()):
+    """Health warnings: why a quota allows less than it could."""
+    service = engine.quotas
+    for name, pool in sorted(service.pools.items()):
         if pool.until <= engine.world.now() and not engine.follow:
-            why = "out of touch with a majority of the roster, which may take its rights"
-            yield f"quota {name}: not used here, {why}"
-    for key, slot in sorted(found.slots.items()):
-        state, resource = slot.account.state(), slot.account.resource
+            yield (
+                f"quota {name}: this replica has lost contact with a majority of the roster. It uses none of "
+                "its permits, which the majority may reclaim. Restart the missing voters or restore the "
+                "network."
+            )
+    for key, resource_state in sorted(service.slots.items()):
+        state = resource_state.account.state()
+        resource = resource_state.account.resource
         if not state.founded:
-            if found.founders and (engine.follow or engine.membership.settled is not None):  # else it may yet read them
-                yield f"{key}: no rights exist yet; {_maker(engine)}"
-        elif state.founded - state.destroyed != resource.limit and found.founders:
+            if service.founders and (engine.follow or engine.membership.settled is not None):  # else they may be unread
+                yield f"{key}: no permits exist yet. Calls wait. {_founder_action(engine)}"
+        elif state.founded - state.destroyed != resource.limit and service.founders:
             made = state.founded - state.destroyed
-            yield f"{key}: {made} rights exist for a limit of {resource.limit}; {_maker(engine)}"
-        for holder, count in found.gone(slot).items() if not engine.follow else ():
+            yield (
+                f"{key}: {made} permits exist for a limit of {resource.limit}. The new limit is not fully in "
+                f"effect. {_founder_action(engine)}"
+            )
+        for holder, count in service.gone(resource_state).items() if not engine.follow else ():
             name = holder.partition("/")[0]
-            lease_s = found.lease_s(slot.pool.spec.name)
-            ends = f"they come back with {name}, on its data folder; if that is lost, give the quota another name"
+            lease_s = service.lease_s(resource_state.pool.spec.name)
+            action = f"Restart {name} on its data folder. If that is lost, rename the quota."
             if lease_s and takeable(state, holder) > 0:
-                ends = f"a majority of the roster takes them {lease_s:g} s after it last heard of {name}"
-            yield f"{count} of {resource.limit} rights of {key} are held by {name}, which is gone: {ends}"
-        reached, wall = slot.reached, found.calm_wall.read()
+                action = f"Wait: a majority of the roster reclaims them {lease_s:g} s after it last heard from {name}."
+            yield (
+                f"{count} of {resource.limit} permits of {key} are held by {name}, which is gone. No other "
+                f"replica can use them. {action}"
+            )
+        reached = resource_state.reached
+        wall = service.calm_wall.read()
         if reached:
             ends = datetime.fromtimestamp(resource.period_ends(wall), UTC).strftime("%Y-%m-%d %H:%M")
-            then = f"; calls that need more wait until {ends} UTC" if reached >= ALARMS[-1] else ""
-            yield slot.alarm_text(reached) + then
-        if slot.permits.overshoot:
-            yield f"{key}: {slot.permits.overshoot} more were used here than estimated"
-    if found.calm_wall.jumped_s:
-        yield f"the wall clock is off by {found.calm_wall.jumped_s:.0f} s: calendar budgets go on by the old one"
+            consequence = "Calls will wait once it is spent."
+            if reached >= ALARMS[-1]:
+                consequence = f"Calls that need more wait until {ends} UTC."
+            yield f"{resource_state.alarm_text(reached)}. {consequence} Reduce usage or raise the budget."
+        if resource_state.permits.overshoot:
+            yield (
+                f"{key}: {resource_state.permits.overshoot} more units were used here than estimated. The "
+                "provider's limit may be exceeded. Raise the estimates."
+            )
+    if service.calm_wall.jumped_s:
+        yield (
+            f"the wall clock is off by {service.calm_wall.jumped_s:.0f} s after a jump. Calendar budgets keep "
+            "following the time before the jump. Check the clock (NTP)."
+        )
 
 
-def _maker(engine: Engine) -> str:
-    """Who makes rights, and takes them away."""
+def _founder_action(engine: Engine) -> str:
+    """The action for a wrong number of permits: only the founder creates and destroys them."""
     founders = engine.quotas.founders
     who = ", ".join(holder.partition("/")[0] for holder in founders[:1])
     if engine.follow or not engine.quotas.has_lost_founder:
-        return f"{who} changes that when it can"
-    how = "if that is lost, run `actonce quota --found` on one replica"
-    return f"only {who} can change that, on a data folder that is not in use: {how}"
+        return f"Keep {who} running and connected: it adjusts the permits."
+    return (
+        f"Only {who} can adjust the permits, and its data folder is not in use. Start it there, or if that is "
+        "lost, run `actonce quota --found` on one replica."
+    )
 
 
 def waits(engine: Engine, task: str) -> list[tuple[float, str]]:
-    """(unix time, sentence) of each call of this task that had to wait for a quota, or waits, as far as it ran here."""
+    """(unix time, note) for each call of the task on this replica that waits or waited for a quota."""
     now = engine.world.wall()
     waiting = [
         (wait.wall, f"{task} has waited {now - wait.wall:.2f} s for quota {wait.quota}: {why()}")

@@ -1,4 +1,4 @@
-"""What a replica can tell about itself and the mesh, as JSON-like dictionaries. Reads the engine, changes nothing."""
+"""Status of a replica, its tasks and its effects, as JSON-like dictionaries. Read-only."""
 
 from __future__ import annotations
 
@@ -48,46 +48,73 @@ from actonce_crdt import (
 HOWS = {how: how for how in ("cancelled", "dropped", "late", "skipped")} | {"": "failed", "aside": "set aside"}
 DEAD = ("failed", "set aside", "cancelled", "late")
 TASK_STATES = ("open", "held", "running", "waiting", "done", "skipped", *DEAD, "dropped")
-"""Open: claimed by nobody. Held: for a time or other tasks. Waiting: for another attempt. The rest have an outcome."""
+"""Open: unclaimed. Held: until a time, for other tasks, or by a control command. Waiting: for another attempt. The
+states after that have an outcome.
+"""
 
 EFFECT_WORDS = {"open": "in doubt", "skipped": "skipped", "posted": "posted", "refused": "refused"}
-DOUBT_WORDS = {"sending": "was about to send again", "open": "cannot tell about", "refused": "could not post"}
+DOUBT_WORDS = {"sending": "was about to send again", "open": "is in doubt about", "refused": "could not post"}
 EFFECT_STATES = ("posted", "under way", "skipped", "in doubt", "refused")
-"""Skipped: a doubt given up, by rule or by a person. Refused: surely not done; tried again while its task goes on."""
+"""Skipped: in doubt and given up, by rule or by a person. Refused: certainly not carried out; retried while its task
+continues.
+"""
 
 
 def degraded(engine: Engine) -> list[str]:
-    """Reasons why this replica does less than it should, each a sentence; empty when all is well."""
-    membership, facts = engine.membership, followers.degraded(engine)
+    """All health warnings; empty when the replica is healthy."""
+    membership = engine.membership
+    facts = followers.degraded(engine)
     peers = membership.peers
     if engine.follow:
         return [*facts, *troubles(engine)]
     if membership.settled is None:
         last = sorted(m.name for m in membership.view.members | membership.view.lingering if m.name != engine.me.name)
-        whom = f"its last view: {', '.join(last)}" if last else "any settled replica"
+        peers_text = f"its last view: {', '.join(last)}" if last else "any settled replica"
         refused = refusals(engine)
         unanswered = engine.link_router.unanswered()
         found = bool(refused) or 0 < len(engine.link_router.joins) == len(unanswered)
-        first = "" if last or found else f"; {followers.begin(engine)}"
-        facts += [f"not settled: does not act until it has synced with {whom}{first}", *refused, *unanswered]
+        action = "Check that they are up and reachable." if last or found else followers.begin(engine)
+        facts.append(
+            f"not settled: this replica has not synced with {peers_text}. It does not act until it has. {action}"
+        )
+        facts += [*refused, *unanswered]
     elif membership.settled.name == "ALONE" and not any(p.view and engine.me in p.view.members for p in peers.values()):
-        facts.append("acts alone since its start: the replicas of its last view did not come")
+        facts.append(
+            "this replica has acted alone since its start: the replicas of its last view did not appear. If "
+            "they are still up, unguarded tasks may run twice. Restart them or restore the network."
+        )
     for member in sorted(membership.required()) if membership.settled is not None else []:
         peer = peers.get(member.name)
         if member.name == engine.me.name:
-            facts.append(f"waits until {_whom(engine, member)} is given up as dead: it is in a view of before")
+            facts.append(
+                f"an earlier view lists {_whom(engine, member)}. This replica does not act until that process "
+                "is declared dead. Wait a few seconds."
+            )
         elif peer is None or not peer.linked:
-            facts.append(f"no link to {member.name}")
+            facts.append(
+                f"no link to {member.name}. This replica cannot act until the link is back or {member.name} is "
+                "declared dead. If this lasts, check the network."
+            )
         elif not peer.promises(engine.me):
-            facts.append(f"{member.name} does not hold us to be live")
-    facts += [f"{_whom(engine, member)} is silent and may be dead" for member in sorted(membership.view.lingering)]
+            facts.append(
+                f"{member.name} does not list this replica as live. This replica cannot act until it does. If "
+                f"this lasts, check the status of {member.name}."
+            )
+    for member in sorted(membership.view.lingering):
+        facts.append(
+            f"{_whom(engine, member)} is silent and may be dead. Its tasks wait until the grace period ends. If "
+            "this recurs, check its host and the network."
+        )
     if membership.settled is not None and engine.world.now() >= membership.act_until():
-        facts.append("does not act now: contact with the others is not fresh")
+        facts.append(
+            "contact with the other members is not recent. This replica claims no tasks and sends no effects "
+            "for now. If this lasts, check the network and the load of the hosts."
+        )
     facts += elections.degraded(engine)
     if membership.leaving:
-        facts.append("leaving: takes no new work")
-    if trouble := engine.fenced.warning():
-        facts.append(trouble)
+        facts.append("this replica is leaving. It takes no new work. Wait for its running tasks to finish.")
+    if warning := engine.fenced.warning():
+        facts.append(warning)
     return [
         *facts,
         *control.degraded(engine.controls, engine.control),
@@ -98,7 +125,7 @@ def degraded(engine: Engine) -> list[str]:
 
 def _whom(engine: Engine, member: Member) -> str:
     own = member.name == engine.me.name
-    return f"its own earlier process (incarnation {member.incarnation})" if own else member.name
+    return f"this replica's earlier process (incarnation {member.incarnation})" if own else member.name
 
 
 def may_act(engine: Engine) -> bool:
@@ -107,8 +134,10 @@ def may_act(engine: Engine) -> bool:
 
 
 def status(engine: Engine) -> Status:
-    """Everything on one page. Durations in seconds, ages relative to now."""
-    membership, ledger, known = engine.membership, engine.ledger, engine.ledger.state
+    """The overview. Durations are in seconds, and ages are relative to now."""
+    membership = engine.membership
+    ledger = engine.ledger
+    known = engine.ledger.state
     tasks = counts.tasks(known.tasks, lambda task, state: task_state(engine, task, state))
     effects = counts.effects(known, effect_state)
     return {
@@ -157,7 +186,8 @@ def _self_facts(engine: Engine) -> ReplicaRow:
 
 
 def _peer_facts(engine: Engine, peer: Peer) -> ReplicaRow:
-    membership, age = engine.membership, engine.world.now() - peer.contact
+    membership = engine.membership
+    age = engine.world.now() - peer.contact
     state = "gone"
     if peer.member in membership.view.members:
         state = "member"
@@ -190,11 +220,11 @@ def task_state(engine: Engine, task: str, state: TaskState) -> str:
     if state.done is not None:
         return "done" if state.done.ok and not state.done.how else HOWS[state.done.how]
     claim = state.standing
-    here = engine.follow or engine.claims.holders(state) & engine.membership.in_play()  # who follows cannot tell
+    here = engine.follow or engine.claims.holders(state) & engine.membership.in_play()  # a follower cannot tell
     if claim is None or not here:
-        ordered = state.task is not None and engine.controls.held(state.task.kind)  # a short way: there may be many
+        ordered = state.task is not None and engine.controls.held(state.task.kind)  # fast path for large backlogs
         return "held" if ordered or _held(engine, state) is not None else "open"
-    if _ordered(engine, state) is not None:
+    if _held_by_control(engine, state) is not None:
         return "held"
     if task not in engine.executor.running and engine.fenced.waiting(task):
         return "waiting"
@@ -206,12 +236,12 @@ def task_state(engine: Engine, task: str, state: TaskState) -> str:
 
 def effect_state(effect: EffectState) -> str:
     """One of `EFFECT_STATES`."""
-    word = effect.doubt.settled if effect.doubt is not None else ""
-    return "posted" if effect.receipt is not None else EFFECT_WORDS.get(word, "under way")
+    resolution = effect.doubt.settled if effect.doubt is not None else ""
+    return "posted" if effect.receipt is not None else EFFECT_WORDS.get(resolution, "under way")
 
 
 def was_doubt(effect: EffectState) -> bool:
-    """Whether it was ever in doubt. To be tried again after a refusal is no doubt."""
+    """Whether the effect was ever in doubt. A retry after a refusal does not count."""
     return effect.doubt is not None and effect.doubt.settled not in ("refused", "sending")
 
 
@@ -264,12 +294,13 @@ def posts(engine: Engine, limit: int) -> list[PostRow]:
 
 
 def schedules(engine: Engine) -> list[ScheduleRow]:
-    """Schedules by name: rules, next slot, and the mark up to which all slots are settled."""
+    """Schedules by name: their rules, the next occurrence, and the mark up to which all occurrences are handled."""
     rows: list[ScheduleRow] = []
     wall = mesh_wall(engine.world, engine.membership)
     for name, schedule in sorted(engine.agent.schedules.items()):
         mark = engine.ledger.state.marks.get(name)
-        members, able = engine.membership.in_play(), engine.membership.able(schedule.kind)
+        members = engine.membership.in_play()
+        able = engine.membership.able(schedule.kind)
         keeper = owner(schedule.kind, members, able)
         rows.append(
             {
@@ -286,7 +317,7 @@ def schedules(engine: Engine) -> list[ScheduleRow]:
 
 
 def explain(engine: Engine, task: str) -> Explanation | None:
-    """The story of a task: who claimed what, when, why. None for a task that is not known here."""
+    """The history of a task: who claimed it, when, and why. None if the task is unknown here."""
     state = engine.ledger.state.tasks.get(task)
     if state is None or state.task is None:
         return None
@@ -308,34 +339,42 @@ def explain(engine: Engine, task: str) -> Explanation | None:
         "held": (held := _held(engine, state)),
         "waits": wait_reasons.waits(engine, task, state, first) if held is None else None,
         "views": wait_reasons.views(engine) if state.done is None and not engine.follow else [],
-        "story": [_sentence(record) for record in records],
+        "story": [_story_line(record) for record in records],
         "notes": [f"{moment(at)} {text}" for at, text in sorted([*notes, *quota_report.waits(engine, task)])],
     }
 
 
 def _wait(engine: Engine, state: TaskState) -> Wait | None:
-    """What an open task waits for, before anybody may take it."""
+    """What an open task waits for before any replica may claim it."""
     if state.done is not None or state.task is None or state.standing is not None:
         return None
     return waits(state, engine.ledger.state.tasks, engine.world.wall() * 1000)
 
 
 def _held(engine: Engine, state: TaskState) -> str | None:
-    """What an open task waits for, or why it may not begin by order, as a sentence."""
-    tasks, wait = engine.ledger.state.tasks, _wait(engine, state)
+    """The wait reason of an open task that is held by a time, another task or a control command."""
+    tasks = engine.ledger.state.tasks
+    wait = _wait(engine, state)
     if wait is None:
-        return _ordered(engine, state)
+        return _held_by_control(engine, state)
     if wait.on:
         known = wait.on in tasks and tasks[wait.on].task is not None
-        return f"waits for {wait.on}" + ("" if known else ", which is not known here")
+        if known:
+            return f"waits for {wait.on}"
+        return (
+            f"waits for {wait.on}, which is not known here. It cannot start without it. Submit that task, or "
+            "cancel this one."
+        )
     return f"waits until {moment(wait.until_ms / 1000)}"
 
 
-def _ordered(engine: Engine, state: TaskState) -> str | None:
-    """Why an open task does not go on by order, as far as this replica can tell."""
+def _held_by_control(engine: Engine, state: TaskState) -> str | None:
+    """The wait reason of an open task that a control command holds back, as far as this replica can tell."""
     if state.task is None or not engine.controls.concerns(state.task.kind):
         return None
-    task, kind, members = state.task.key, state.task.kind, engine.membership.in_play()
+    task = state.task.key
+    kind = state.task.kind
+    members = engine.membership.in_play()
     holders = engine.claims.holders(state) & members
     if task in engine.executor.running:
         return None
@@ -348,7 +387,8 @@ def _ordered(engine: Engine, state: TaskState) -> str | None:
 
 
 def _ranking(task: str, members: frozenset[Member], placement: Placement) -> list[Member]:
-    left, ranked = set(members), []
+    left = set(members)
+    ranked = []
     while left:
         first = owner(task, left, lambda member: True, placement)
         assert first is not None
@@ -357,14 +397,14 @@ def _ranking(task: str, members: frozenset[Member], placement: Placement) -> lis
     return ranked
 
 
-def _sentence(record: Record) -> str:
+def _story_line(record: Record) -> str:
     return f"{moment(stamp_wall_s(record.stamp))} {record.author} {' '.join(_words(record))}"
 
 
 def _words(record: Record) -> Iterator[str]:
     match record:
         case Task():
-            yield "took it in"
+            yield "accepted it"
         case Claim():
             name, incarnation = record.claimant
             what = f"delegated it to {name}" if record.holder else "claimed it"
@@ -372,39 +412,40 @@ def _words(record: Record) -> Iterator[str]:
         case Try():
             yield f"failed attempt {record.attempt} (epoch {record.epoch}): {record.error}"
         case Done():
-            yield f"{'finished it' if record.ok else 'gave it up'} (epoch {record.epoch}) {record.how}".rstrip()
+            verb = "finished it" if record.ok else "ended it without a result"
+            yield f"{verb} (epoch {record.epoch}) {record.how}".rstrip()
         case Intent():
             yield f"was about to post {record.key} to {record.sink} (epoch {record.epoch})"
         case Receipt():
             yield f"has the receipt of {record.key} (epoch {record.epoch})"
         case Doubt():
-            yield f"{DOUBT_WORDS.get(record.settled, 'settled the doubt about')} {record.key}: {record.settled}"
+            yield f"{DOUBT_WORDS.get(record.settled, 'resolved the in-doubt effect')} {record.key}: {record.settled}"
             yield f"(epoch {record.epoch})"
         case Step():
             yield f"finished step {record.name!r} (epoch {record.epoch})" if record.name else "forgot all steps"
         case Passed():
             yield f"counted the processes that died with it, up to epoch {record.epoch}: {record.deaths}"
         case Cancel():
-            yield "called it off"
+            yield "cancelled it"
         case Reopen():
-            yield "asked for it to be tried again"
+            yield "requested a retry"
         case Mark():
-            yield f"settled all slots up to {slot_text(record.slot)}"
+            yield f"handled all occurrences up to {slot_text(record.slot)}"
         case Cursor():
             yield f"read source {record.key} up to cursor {record.number} (epoch {record.epoch})"
         case Grant():
             yield f"granted epoch {record.epoch} to {record.claimant}, incarnation {record.incarnation}"
             yield f"(roster {record.roster}{f', over epoch {record.over}' if record.over else ''})"
         case Release():
-            yield f"gave up its claims up to epoch {record.epoch}"
+            yield f"released its claims up to epoch {record.epoch}"
         case Gift() | Share() | Cool():
-            yield "moved rights of a quota"
+            yield "moved permits of a quota"
         case Switch() | Shut():
-            yield "gave or confirmed an order"
+            yield "issued or confirmed a control command"
         case Unknown():
             yield f"wrote an entry that this version does not know: {record.code}"
 
 
 def moment(unix_s: float) -> str:
-    """UTC with milliseconds, as people read it."""
+    """A unix time as UTC text with milliseconds."""
     return datetime.fromtimestamp(min(unix_s, LATEST_S), UTC).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3] + "Z"

@@ -20,6 +20,10 @@ from actonce_crdt import Claim, Doubt, Intent, pack_value
 TASK = "post/k"
 TIMEOUT_S = 5.0
 
+WAITS_FOR_A_PERSON = (
+    f"waits for a person: an effect is in doubt. Check at the sink, then run `actonce doubts resolve {EFFECT}`."
+)
+
 
 async def asking(room: Room, names: str = "ab", parts: Any = ("x",), **options: Any) -> Lab:
     """A mesh in which `post/k` waits for a person."""
@@ -76,9 +80,9 @@ def test_nothing_is_sent_and_no_slot_is_taken_while_nobody_answers() -> None:
         assert not await lab.until(lambda: not engine.executor.running, 3 * TIMEOUT_S), "its timeout ran"
         assert len(room.sent) == 1
         [row] = tasks(engine, None, 10)
-        assert row["waits"] == f"waits for a person: actonce doubts resolve {EFFECT}"
+        assert row["waits"] == WAITS_FOR_A_PERSON
         assert posts(engine, 10)[0]["state"] == "in doubt"
-        assert any(f"nobody knows whether {EFFECT} was posted: look" in line for line in status(engine)["degraded"])
+        assert any(f"effect {EFFECT} is in doubt. Its task waits" in line for line in status(engine)["degraded"])
 
     run(scenario)
 
@@ -87,7 +91,7 @@ def test_every_replica_tells_that_the_task_waits_for_a_person() -> None:
     async def scenario() -> None:
         lab = await asking(Room(SinkUnknown("lost")))
         for engine in lab.live():
-            told = f"waits for a person: actonce doubts resolve {EFFECT}"
+            told = WAITS_FOR_A_PERSON
             story = explain(engine, TASK)
             assert story is not None
             assert (story["waits"], tasks(engine, None, 10)[0]["waits"]) == (told, told)
