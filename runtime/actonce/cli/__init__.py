@@ -1,4 +1,4 @@
-"""The command line. A face only: what it knows of a replica it asks over the replica's port, as any program could."""
+"""The command line. Apart from `run`, commands reach a replica through its HTTP API, as any program can."""
 
 from actonce.cli.main import main
 

@@ -22,21 +22,37 @@ DIARIES_KEPT = "journals, logs and the handlers' diary are in"
 
 @click.group(cls=Commands, epilog="Example: actonce bench failover --kills 20")
 def bench() -> None:
-    """Measure this version on this machine."""
+    """Run benchmarks on this machine."""
 
 
 @bench.command(epilog="Example, about four minutes: actonce bench failover --kills 100 --stops 10 --vanishes 10 --json")
-@click.option("--kills", type=click.IntRange(0, 10_000), default=10, show_default=True, metavar="N", help="By SIGKILL.")
-@click.option("--stops", type=click.IntRange(0, 1_000), default=3, show_default=True, metavar="N", help="By SIGSTOP.")
+@click.option(
+    "--kills",
+    type=click.IntRange(0, 10_000),
+    default=10,
+    show_default=True,
+    metavar="N",
+    help="Number of kills by SIGKILL.",
+)
+@click.option(
+    "--stops",
+    type=click.IntRange(0, 1_000),
+    default=3,
+    show_default=True,
+    metavar="N",
+    help="Number of stops by SIGSTOP.",
+)
 @click.option(
     "--vanishes",
     type=click.IntRange(0, 1_000),
     default=3,
     show_default=True,
     metavar="N",
-    help="By a black hole in the network and SIGKILL at once, as when a machine loses its power.",
+    help="Number of kills behind a network black hole, as in a power loss.",
 )
-@click.option("--rate", default="20/s", show_default=True, metavar="N/s", help="Messages a second, each to all.")
+@click.option(
+    "--rate", default="20/s", show_default=True, metavar="N/s", help="Messages a second, each sent to all replicas."
+)
 @click.option(
     "--work",
     "work_s",
@@ -46,24 +62,31 @@ def bench() -> None:
     metavar="SECONDS",
     help="How long a task takes before it posts.",
 )
-@click.option("--seed", type=int, metavar="N", help="Repeat the choices of a run: who is hit, and when.")
-@click.option("--keep", is_flag=True, help="Keep journals and logs, and say where. They are kept, too, when it fails.")
-@click.option("--json", "as_json", is_flag=True, help="End with one line of JSON on stdout; the story goes to stderr.")
+@click.option("--seed", type=int, metavar="N", help="Seed that decides which replica is hit, and when.")
+@click.option(
+    "--keep", is_flag=True, help="Keep journals and logs, and print their folder. A failed run always keeps them."
+)
+@click.option(
+    "--json", "as_json", is_flag=True, help="Print the result as one line of JSON on stdout; progress goes to stderr."
+)
 def failover(
     kills: int, stops: int, vanishes: int, rate: str, work_s: float, seed: int | None, keep: bool, as_json: bool
 ) -> None:
-    """Let replicas die at work, and measure how long their tasks wait.
+    """Measure how long tasks wait when a replica dies.
 
-    Three replicas work under steady load. One that runs tasks is killed (death is certain), stopped, or made to
-    vanish (death by silence), again and again; the time runs from the fault until a survivor's handler begins the
-    task, and until its effect arrives. The feed keeps duplicates. As it stands this takes about forty
-    seconds; each further kill adds 1.5, each further silent fault 4.
+    Three replicas work under steady load. Repeatedly, one that runs tasks is killed (its death is certain), or is
+    stopped or made to vanish (it only falls silent). The time runs from the fault until a survivor's handler starts
+    the task, and until its effect arrives. The feed keeps duplicates. The defaults take about 40 s; each further
+    kill adds 1.5 s, and each further silent fault 4 s.
 
-    Exit status 1 if a message was lost or answered twice, a task never taken over, or the replicas do not agree.
+    Exit status 1 if a message was lost or answered twice, a task was never taken over, or the replicas disagree.
     """
-    per_s, seed = read_rate(rate), fresh_seed() if seed is None else seed
+    per_s = read_rate(rate)
+    seed = fresh_seed() if seed is None else seed
     folder = Path(tempfile.mkdtemp(prefix="actonce-bench-"))
-    faults, figures, before = Faults(kills, stops, vanishes), None, machine()
+    faults = Faults(kills, stops, vanishes)
+    figures = None
+    before = machine()
 
     async def main() -> Figures:
         with make_narrator(as_json, "faults") as narrator:

@@ -37,34 +37,51 @@ SIMULATED_ONLY = ("shape", "delay", "loss", "deliver", "first", "target", "paylo
 @click.option(
     "--replicas", default="3", show_default=True, metavar="N[,N...]", help="From 2 to 100; several to compare."
 )
-@click.option("--partition", default="8s", show_default=True, metavar="DURATION", help="How long the mesh is cut.")
+@click.option("--partition", default="8s", show_default=True, metavar="DURATION", help="Duration of the partition.")
 @click.option(
     "--shape",
     type=click.Choice(SHAPES),
     default="halves",
     show_default=True,
-    help="Halves; one replica off; everybody alone; nothing arrives from the second half at the first; halves with one "
-    "replica that reaches both.",
+    help="Shape of the partition: two halves; one replica cut off; all isolated; one-way loss from the second half "
+    "to the first; or two halves with one replica that reaches both.",
 )
 @click.option(
-    "--delay", default="2ms", show_default=True, metavar="DURATION", help="One way at most; drawn from half of it up."
+    "--delay",
+    default="2ms",
+    show_default=True,
+    metavar="DURATION",
+    help="Maximum one-way delay; delays are drawn from half of it up.",
 )
-@click.option("--loss", type=NumberRange(0, 0.5), default=0.0, help="Share of packets lost, which come late.")
-@click.option("--load", default="20/s", show_default=True, metavar="N/s", help="Tasks a second, whole and cut.")
+@click.option("--loss", type=NumberRange(0, 0.5), default=0.0, help="Share of packets that are lost and retransmitted.")
 @click.option(
-    "--deliver", type=click.Choice(["all", "one"]), default="all", show_default=True, help="Each task to whom."
+    "--load", default="20/s", show_default=True, metavar="N/s", help="Tasks a second, before and during the partition."
 )
 @click.option(
-    "--entries", type=click.IntRange(0, 1_000_000), default=0, help="More entries that each side writes while cut."
+    "--deliver",
+    type=click.Choice(["all", "one"]),
+    default="all",
+    show_default=True,
+    help="Submit each task to all replicas or to one.",
+)
+@click.option(
+    "--entries",
+    type=click.IntRange(0, 1_000_000),
+    default=0,
+    help="Extra entries that each side writes during the partition.",
 )
 @click.option(
     "--seeds", type=click.IntRange(1, 10_000), default=12, show_default=True, help="Heals for each number of replicas."
 )
 @click.option("--first", type=int, default=1, show_default=True, help="The first seed.")
-@click.option("--agent", "target", metavar="MODULE:AGENT", help="Your own handlers; their sinks only record.")
-@click.option("--payload", "payloads", multiple=True, metavar="KIND=JSON", help="What to submit for a kind of it.")
+@click.option("--agent", "target", metavar="MODULE:AGENT", help="Use your own handlers; their sinks only record.")
+@click.option(
+    "--payload", "payloads", multiple=True, metavar="KIND=JSON", help="Payload to submit for a kind of --agent."
+)
 @click.option("--real", is_flag=True, help="Real processes; the last one is cut off. --seeds is how many heals.")
-@click.option("--plot", type=click.Path(path_type=Path), metavar="FILE.png", help="Draw it; needs actonce[bench].")
+@click.option(
+    "--plot", type=click.Path(path_type=Path), metavar="FILE.png", help="Write a chart; needs actonce[bench]."
+)
 @click.option("--json", "as_json", is_flag=True, help="End with one line of JSON on stdout.")
 @click.pass_context
 def convergence(
@@ -80,20 +97,21 @@ def convergence(
     first: int,
     **options: Any,
 ) -> None:
-    """Cut a mesh, let its parts work alone, heal it, and measure until all replicas hold the same document.
+    """Measure how fast replicas agree after a partition.
 
-    The unchanged runtime runs in virtual time, on simulated links; the CPU seconds of the busiest replica, measured
-    here, are added. The limit beside it is the least that it could take: one and a half round trips, the missing bytes
-    on the wire (1 Gbit/s), and pycrdt's bare apply of them. A task's bytes are those beyond the idle traffic.
+    It partitions a mesh, lets the sides work alone, heals it, and measures the time until all replicas hold the same
+    document. The unchanged runtime runs in virtual time on simulated links, and the measured CPU time of the busiest
+    replica is added. The limit shown beside it is the least it could take: one and a half round trips, the missing
+    bytes at 1 Gbit/s, and pycrdt's bare apply of them. A task's bytes are those beyond the idle traffic.
 
-    A cut that outlasts the takeover grace (1.6 s, less what is needed to be sure: 1.36 s) lets each side act once,
-    unless a guard forbids it: "doubled" counts the posts beyond the first, and the bound says how many that allows.
+    A partition longer than the takeover grace (1.6 s, or 1.36 s after the safety margin) lets each side act once,
+    unless a guard forbids it. "doubled" counts the posts beyond the first, and the bound is how many that allows.
 
-    With --real: processes with journals on this host, the last one behind proxies that hold all bytes while it is cut.
-    Then the heal is real time, the round trip one through a proxy, and the transfer counts as nothing. A heal takes
-    about 20 s.
+    With --real, replicas are processes with journals on this host, and the last one is behind proxies that hold all
+    bytes during the partition. The heal is then in real time, the round trip is one through a proxy, and the
+    transfer counts as zero. One heal takes about 20 s.
 
-    Exit status 1 if something was lost, doubled beyond the bound, or never healed.
+    Exit status 1 if something was lost, duplicated beyond the bound, or never healed.
     """
     sizes = parse_sizes(replicas)
     setup, make_agent = make_setup(target, payloads, options)
@@ -109,7 +127,8 @@ def convergence(
             return run_trial(seed, replace(setup, replicas=size), make_agent)
         return anyio.run(run_real, seed, Real(size, setup.partition_s, setup.rate, setup.entries))
 
-    before, trials = machine(), {size: list[Healed]() for size in sizes}
+    before = machine()
+    trials = {size: list[Healed]() for size in sizes}
     with make_narrator(as_json, "heals") as narrator:
         for done, (size, seed) in enumerate((size, seed) for size in sizes for seed in range(first, first + seeds)):
             narrator.progress(done, len(sizes) * seeds)
@@ -155,7 +174,8 @@ def make_setup(target: str | None, payloads: tuple[str, ...], options: dict[str,
     Raises:
         ConfigError: one of them makes no sense; the message says which.
     """
-    delay_s, partition_s = parse_duration_s(options["delay"]), parse_duration_s(options["partition"])
+    delay_s = parse_duration_s(options["delay"])
+    partition_s = parse_duration_s(options["partition"])
     if not 0 < delay_s <= 1 or not 0 < partition_s <= 3_600:
         raise ConfigError("--delay is above 0 and at most 1s, --partition above 0 and at most 1h")
     setup = Setup(

@@ -1,4 +1,4 @@
-"""`actonce bench growth`: what years of work leave behind."""
+"""`actonce bench growth`: how storage and memory grow over many tasks."""
 
 from __future__ import annotations
 
@@ -17,8 +17,9 @@ from actonce.lab.bench.lasting import Checked, run_lasting
 from actonce.lab.bench.plot import check_plot, plot_growth
 
 SHOWN = 10
-"""Rows, of those that are measured."""
-TASKS_SIMULATED, TASKS_REAL = 3_000, 5_000
+"""How many of the samples are printed."""
+TASKS_SIMULATED = 3_000
+TASKS_REAL = 5_000
 
 
 @click.command(epilog="Example, more than an hour: actonce bench growth --tasks 1000000 --plot growth.png --json")
@@ -26,28 +27,32 @@ TASKS_SIMULATED, TASKS_REAL = 3_000, 5_000
     "--tasks",
     type=click.IntRange(120, 10_000_000),
     metavar="N",
-    help=f"How many.  [default: {TASKS_SIMULATED}; with --real {TASKS_REAL}]",
+    help=f"Number of tasks.  [default: {TASKS_SIMULATED}; with --real {TASKS_REAL}]",
 )
 @click.option("--real", is_flag=True, help="Three processes, with journals on this disk, in real time.")
 @click.option("--rate", metavar="N/s", help="Tasks a second, with --real.  [default: 300/s]")
-@click.option("--plot", type=click.Path(path_type=Path), metavar="FILE.png", help="Draw it; needs actonce[bench].")
+@click.option(
+    "--plot", type=click.Path(path_type=Path), metavar="FILE.png", help="Write a chart; needs actonce[bench]."
+)
 @click.option("--json", "as_json", is_flag=True, help="End with one line of JSON on stdout.")
 def growth(tasks: int | None, real: bool, rate: str | None, plot: Path | None, as_json: bool) -> None:
-    """Do many tasks, and see that a mesh does not grow with them.
+    """Measure how storage and memory grow with tasks.
 
-    Three replicas, which soon forget an outcome, do the tasks, each with one effect: simulated, some hundred tasks a
-    second of a core, or with --real as three processes with journals. Measured on the way: the document, the journal,
-    the resident memory and the CPU; and, in a process of its own, a shared map with one key for each task, as it is
-    usually laid out, which grows for ever. Memory levels off after some ten thousand tasks, once all that lives for a
-    while has been made: read its slope from a long run.
+    Three replicas with a short retention run the tasks, each with one effect. They are simulated, at some hundred
+    tasks a second a core, or with --real are three processes with journals. It samples the document, the journal,
+    resident memory and CPU. For comparison, a separate process fills a shared map with one key for each task, the
+    usual layout, which grows without bound. Memory levels off after some ten thousand tasks, so read its slope from
+    a long run.
 
-    With --real exit status 1 if a task was lost or posted twice, or the replicas do not agree at the end.
+    With --real, exit status 1 if a task was lost or posted twice, or the replicas disagree at the end.
     """
     if rate is not None and not real:
-        raise click.UsageError("--rate is of real processes: add --real")
+        raise click.UsageError("--rate applies to real processes: add --real")
     if plot is not None:
         check_plot(plot)
-    before, checked, per_s = machine(), None, read_rate(rate or "300/s")
+    before = machine()
+    checked = None
+    per_s = read_rate(rate or "300/s")
     if real:
         found, checked = anyio.run(_measure_real, tasks or TASKS_REAL, per_s, as_json)
     else:
@@ -73,20 +78,27 @@ def title(found: Growth, real: bool) -> str:
 
 
 def show(found: Growth, checked: Checked | None) -> None:
-    """For people."""
+    """Print the samples and the summary."""
     headings = ("tasks", "document", "entries", "remembered", "journal", "memory", "one key a task", "its memory")
     shown = found.rows[:: -max(1, len(found.rows) // SHOWN)][::-1]
     rows = [
         tuple(
             f"{count:,}"
             for count in (
-                *(row.tasks, row.document_bytes, row.entries, row.remembered),
-                *(row.journal_bytes, row.rss_bytes, row.naive_bytes, row.naive_rss_bytes),
+                row.tasks,
+                row.document_bytes,
+                row.entries,
+                row.remembered,
+                row.journal_bytes,
+                row.rss_bytes,
+                row.naive_bytes,
+                row.naive_rss_bytes,
             )
         )
         for row in shown
     ]
-    slope, noise = found.rss_slope_bytes_per_task, found.rss_noise_bytes_per_task
+    slope = found.rss_slope_bytes_per_task
+    noise = found.rss_noise_bytes_per_task
     facts = [
         f"second half: {slope:,.1f} bytes of memory a task (two standard errors: {noise:,.1f}); "
         f"one key a task: {found.naive_rss_slope_bytes_per_task:,.1f}",

@@ -17,46 +17,62 @@ from actonce.lab.demo.driver import Narrator
 REPLICAS_MAX = 16
 
 runs_option = click.option(
-    "--runs", type=click.IntRange(1, 1_000), default=1, show_default=True, metavar="N", help="Medians over so many."
+    "--runs",
+    type=click.IntRange(1, 1_000),
+    default=1,
+    show_default=True,
+    metavar="N",
+    help="Report medians over N runs.",
 )
 replicas_option = click.option(
-    "--replicas", type=click.IntRange(1, REPLICAS_MAX), default=3, show_default=True, metavar="N", help="Processes."
+    "--replicas",
+    type=click.IntRange(1, REPLICAS_MAX),
+    default=3,
+    show_default=True,
+    metavar="N",
+    help="Number of replica processes.",
 )
 json_option = click.option("--json", "as_json", is_flag=True, help="End with one line of JSON on stdout.")
 
 
 @click.command(epilog="Example: actonce bench throughput --tasks 30000 --runs 3")
 @click.option(
-    "--tasks", type=click.IntRange(16, 10_000_000), default=6_000, show_default=True, metavar="N", help="How many."
+    "--tasks",
+    type=click.IntRange(16, 10_000_000),
+    default=6_000,
+    show_default=True,
+    metavar="N",
+    help="Number of tasks.",
 )
 @replicas_option
 @runs_option
 @json_option
 def throughput(tasks: int, replicas: int, runs: int, as_json: bool) -> None:
-    """Tasks a second, enqueued while they are drained, and the CPU that they cost.
+    """Measure tasks a second and their CPU cost.
 
-    Real processes with journals that fsync. Each submits an equal share of the tasks, 64 at once, and waits until each
-    submission is on its disk and read by another replica; the handler does nothing. The clock stops when every
-    process has seen every outcome. CPU: user and system seconds of all processes. Compare medians of several runs.
+    Replicas are real processes with journals that fsync. Each submits an equal share of the tasks while they are
+    being run, 64 at a time, and waits until each submission is on its disk and read by another replica. The handler
+    does nothing. The clock stops when every process has seen every outcome. CPU is the user and system time of all
+    processes. Compare medians of several runs.
     """
     _measure(lambda narrator: run_throughput(tasks, replicas, runs, narrator), throughput_rows, as_json)
 
 
 @click.command(epilog="Example: actonce bench latency --rate 50/s --tasks 1000 --runs 3")
 @click.option(
-    "--tasks", type=click.IntRange(10, 1_000_000), default=250, show_default=True, metavar="N", help="How many."
+    "--tasks", type=click.IntRange(10, 1_000_000), default=250, show_default=True, metavar="N", help="Number of tasks."
 )
 @click.option("--rate", default="50/s", show_default=True, metavar="N/s", help="Tasks a second, at one replica.")
 @replicas_option
 @runs_option
 @json_option
 def latency(tasks: int, rate: str, replicas: int, runs: int, as_json: bool) -> None:
-    """The time from before `submit` to the first line of the handler, whichever replica runs it.
+    """Measure the time from submit to handler start.
 
-    Real processes with journals that fsync. First tasks that one replica is given; and how long `submit` takes to
-    return, by when the task is on its disk and read by another replica. Then tasks that every replica hears of by
-    itself, as a bot that is connected in each of them: the one that is to act begins at once, and only what it posts
-    waits for disks.
+    Replicas are real processes with journals that fsync, and any of them may run the handler. The first part submits
+    tasks to one replica. It also measures how long `submit` takes to return, by when the task is on disk and read by
+    another replica. In the second part every replica receives each task itself, like a bot connected in each of
+    them: the owner starts at once, and only its posts wait for disks.
     """
     per_s = read_rate(rate)
     _measure(lambda narrator: run_latency(tasks, per_s, replicas, runs, narrator), latency_rows, as_json)
@@ -78,7 +94,7 @@ def _measure(
 
 
 def throughput_rows(found: dict[str, Any]) -> list[tuple[str, str]]:
-    """For people."""
+    """The result as table rows."""
     return [
         ("tasks/s", _with_spread(found, "tasks_per_s", 0)),
         ("CPU s per 1,000 tasks, all processes", _with_spread(found, "cpu_s_per_1000", 3)),
@@ -87,7 +103,7 @@ def throughput_rows(found: dict[str, Any]) -> list[tuple[str, str]]:
 
 
 def latency_rows(found: dict[str, Any]) -> list[tuple[str, str]]:
-    """For people."""
+    """The result as table rows."""
     sorts = [("submit to start", "started"), ("submit returns", "returned"), ("heard by all, to start", "heard")]
     parts = [(what, name, part) for what, name in sorts for part in ("p50", "p99")]
     return [

@@ -1,4 +1,4 @@
-"""Asks a running replica over its port. Blocking; one connection for each question."""
+"""A blocking HTTP client for a running replica, with one connection for each request."""
 
 from __future__ import annotations
 
@@ -16,18 +16,19 @@ from actonce_transports import HTTP_BODY_BYTES_MAX, TransportError
 from actonce_transports.address import parse_address
 
 ANSWER_TIMEOUT_S = 15.0
-"""For one answer; more than a replica's own limit for a submission (`Settings.submit_timeout_s`)."""
+"""Time limit of one request; longer than the replica's own `Settings.submit_timeout_s`."""
 
 
 def part(name: str) -> str:
-    """A name as one part of a path. Its dots are quoted, too: clients shorten a path with `..` in it."""
+    """Quote a name as one path segment. Dots are quoted too, because HTTP clients normalise `..` away."""
     return quote(name, safe="").replace(".", "%2E")
 
 
 def check_at(at: str) -> None:
-    """
+    """Check the value of --at.
+
     Raises:
-        ConfigError: it is no address.
+        ConfigError: it is not an address.
     """
     try:
         parse_address(at)
@@ -36,15 +37,15 @@ def check_at(at: str) -> None:
 
 
 class NoAnswer(ActonceError):
-    """The replica could not be asked."""
+    """The replica could not be reached."""
 
 
 class BrokenOff(NoAnswer):
-    """The replica was asked, and may have done it."""
+    """The request was sent but not answered, so it may have been carried out."""
 
 
 class Refused(ActonceError):
-    """The replica answered that it cannot do what it was asked."""
+    """The replica answered with an error."""
 
     def __init__(self, reason: str, status: int, answer: dict[str, Any] | None = None) -> None:
         super().__init__(reason)
@@ -53,7 +54,7 @@ class Refused(ActonceError):
 
 
 class Client:
-    """A replica as seen from outside."""
+    """The HTTP API of one replica."""
 
     def __init__(self, at: str, secret_file: Path | None) -> None:
         """
@@ -68,27 +69,27 @@ class Client:
             self._headers["Authorization"] = f"Bearer {http_token(secret)}"
 
     def get(self, path: str, query: dict[str, str] | None = None, *, wait_s: float = 0.0) -> Any:
-        """The JSON that the replica answers.
+        """Return the JSON body of the response.
 
         Raises:
-            NoAnswer: nobody is there, or somebody else.
-            Refused: the replica said no, and why.
+            NoAnswer: nothing answers at the address, or it is not a replica.
+            Refused: the replica answered with an error.
         """
         return self._answer("GET", path, ANSWER_TIMEOUT_S + wait_s, params=query)[1]
 
     def post(self, path: str, body: object, *, wait_s: float = 0.0) -> Any:
-        """As `get`, for what changes something.
+        """Like `get`, for requests that change something.
 
         Raises:
-            PayloadTooLarge: no replica would read it.
+            PayloadTooLarge: the body is larger than a replica accepts.
         """
-        packed = json.dumps(body)  # not by httpx: what cannot be stored, the replica refuses, and says why
+        packed = json.dumps(body)  # not httpx's encoder: the replica itself explains a value it cannot store
         if len(packed) > HTTP_BODY_BYTES_MAX:
             raise PayloadTooLarge(f"{len(packed):,} bytes to send; a replica reads at most {HTTP_BODY_BYTES_MAX:,}")
         return self._answer("POST", path, ANSWER_TIMEOUT_S + wait_s, content=packed)[1]
 
     def outcome(self, task: str, wait_s: float) -> Any:
-        """How a task ended, or None when it has not within `wait_s`, which is at most 60."""
+        """The outcome of a task, or None if it has none within `wait_s`, which is at most 60."""
         try:
             return self.get(f"/result/{part(task)}", {"wait": str(wait_s)}, wait_s=wait_s)
         except Refused as refused:
@@ -97,7 +98,7 @@ class Client:
             raise
 
     def ready(self) -> tuple[bool, list[str] | None]:
-        """Whether the replica acts, and what is wrong with it; None: it does not tell who does not know its secret."""
+        """Whether the replica is ready, and its warnings. These are None without the mesh's secret."""
         status, answer = self._answer("GET", "/readyz", ANSWER_TIMEOUT_S, allowed=(503,))
         return status == httpx.codes.OK, answer.get("degraded")
 
@@ -106,19 +107,19 @@ class Client:
     ) -> tuple[int, Any]:
         url = f"http://{self.at}{path}"
         try:
-            # No proxy from the environment: the replica is asked itself.
+            # No proxy from the environment: talk to the replica directly.
             with httpx.Client(trust_env=False, timeout=timeout_s, headers=self._headers) as client:
                 response = client.request(method, url, **arguments)
                 answer = response.json()
         except (httpx.ConnectError, httpx.ConnectTimeout):
             raise NoAnswer(
-                f"nobody answers at {self.at}: is a replica running there? Another address goes to --at"
+                f"nobody answers at {self.at}: start a replica there, or give another address with --at"
             ) from None
         except httpx.TimeoutException:
             raise BrokenOff(f"{self.at} took the connection and did not answer within {timeout_s:g} s") from None
         except (httpx.HTTPError, httpx.InvalidURL, ValueError) as error:
             if isinstance(error, httpx.NetworkError) or "disconnected" in str(error):
-                raise BrokenOff(f"{self.at} broke off before it answered: ask another replica") from None
+                raise BrokenOff(f"{self.at} closed the connection before it answered: ask another replica") from None
             raise NoAnswer(f"what answers at {self.at} is not a replica of Actonce") from None
         if response.is_success or response.status_code in allowed:
             return response.status_code, answer
@@ -126,5 +127,5 @@ class Client:
         if not isinstance(reason, str):
             raise NoAnswer(f"what answers at {self.at} is not a replica of Actonce")
         if response.status_code == httpx.codes.UNAUTHORIZED and "Authorization" in self._headers:
-            reason = f"the replica at {self.at} has another secret than the one in --secret-file"
+            reason = f"the replica at {self.at} has a different secret from the one in --secret-file"
         raise Refused(reason, response.status_code, answer)

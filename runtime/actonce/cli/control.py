@@ -1,4 +1,4 @@
-"""`actonce pause`, `resume`, `drain`, `stop`: orders for the whole agent, one kind of task, or one replica."""
+"""`actonce pause`, `resume`, `drain` and `stop`: control commands for the agent, one task kind, or one replica."""
 
 from __future__ import annotations
 
@@ -11,68 +11,79 @@ import click
 
 from actonce.cli.client import Client, Refused
 from actonce.cli.failure import Failure
-from actonce.cli.options import NumberRange, asking
+from actonce.cli.options import NumberRange, client_options
 from actonce.cli.show import print_json, print_lines
 from actonce.engine.status.control import CONFIRM_S, CONFIRM_S_MAX
 from actonce.tasks.control_state import Target
 
-WORDS = {"run": "goes on", "drain": "drains", "pause": "is paused", "stop": "stops", "halt": "has stopped"}
+WORDS = {
+    "run": "is resumed",
+    "drain": "is draining",
+    "pause": "is paused",
+    "stop": "is stopping",
+    "halt": "has stopped",
+}
 
 
-def ordering(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The options that all orders have."""
+def control_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that all control commands share."""
     options = (
-        click.option("--kind", metavar="KIND", help="Only tasks of this kind."),
-        click.option("--replica", metavar="NAME", help="Only this replica; the others do what it would do."),
-        click.option("--reason", default="", metavar="TEXT", help="Shown to whoever asks why."),
-        asking,
+        click.option("--kind", metavar="KIND", help="Apply only to tasks of this kind."),
+        click.option("--replica", metavar="NAME", help="Apply only to this replica; the others take over its work."),
+        click.option("--reason", default="", metavar="TEXT", help="A note that status and explain show."),
+        client_options,
     )
     return reduce(lambda made, option: option(made), reversed(options), command)
 
 
 @click.command(epilog='Example: actonce pause --kind reply --reason "wrong prompt"')
-@ordering
+@control_options
 def pause(kind: str | None, replica: str | None, reason: str, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Begin no task; what runs goes on to its end.
+    """Start no new tasks; let running ones finish.
 
-    New tasks are accepted and wait, also for another attempt; slots of schedules count as missed. The order goes to
-    every replica, on whichever of them it is given, and to those that come back later. `actonce resume` ends it.
+    New tasks are accepted and wait, as do retries. Schedule occurrences count as missed. The command reaches every
+    replica, including those that return later. `actonce resume` ends it.
     """
-    _order("pause", kind, replica, reason, at, secret_file, as_json)
+    _issue("pause", kind=kind, replica=replica, reason=reason, at=at, secret_file=secret_file, as_json=as_json)
 
 
 @click.command(epilog="Example: actonce resume --kind reply")
-@ordering
+@control_options
 def resume(
     kind: str | None, replica: str | None, reason: str, at: str, secret_file: Path | None, as_json: bool
 ) -> None:
-    """End a pause, a drain or a stop of the same target: what waited begins, what was stopped goes on where it was.
+    """End a pause, drain or stop.
 
-    It ends the orders that the asked replica knows of. One that was given at the same time on the other side of a cut
-    stands, and is shown; ask again once the mesh is whole.
+    Give the same target as before. Waiting tasks start, and stopped tasks continue where they were.
+
+    Only the commands that the contacted replica knows of are ended. One issued on the other side of a partition
+    stays in force and is shown: resume again once the partition has healed.
     """
-    _order("run", kind, replica, reason, at, secret_file, as_json)
+    _issue("run", kind=kind, replica=replica, reason=reason, at=at, secret_file=secret_file, as_json=as_json)
 
 
 @click.command(epilog="Example: actonce drain --replica b")
-@ordering
+@control_options
 def drain(kind: str | None, replica: str | None, reason: str, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Take nothing new, and finish what there is.
+    """Accept no new tasks; finish the existing ones.
 
-    Of the agent or a kind: new tasks are refused, schedules begin no slot, all tasks that were accepted are done. Of a
-    replica: it begins nothing, others do its tasks, and what runs there goes on to its end. "open" in the answer is
-    what is left to do; `actonce tasks` shows it.
+    For the agent or a kind, new tasks are refused, schedules start no occurrence, and all accepted tasks run. A
+    drained replica starts nothing and finishes what it is running; the others take its tasks. "open" in the output
+    counts the remaining tasks, which `actonce tasks` lists.
 
-    What is paused or stopped is not drained, as that would do what is held back: `actonce resume` comes first.
+    A paused or stopped target cannot be drained, because that would run the tasks being held back. Run `actonce
+    resume` first.
     """
     if replica is None:
         _refuse_held(Target(kind), Client(at, secret_file))
-    _order("drain", kind, replica, reason, at, secret_file, as_json)
+    _issue("drain", kind=kind, replica=replica, reason=reason, at=at, secret_file=secret_file, as_json=as_json)
 
 
 @click.command(epilog='Example: actonce stop --now --reason "posts nonsense"')
 @click.option(
-    "--now", is_flag=True, help="The emergency stop: cancel at once, let no effect out, and wait until all confirm."
+    "--now",
+    is_flag=True,
+    help="Emergency stop: cancel immediately, block all effects, and wait for every replica to confirm.",
 )
 @click.option(
     "--timeout",
@@ -83,7 +94,7 @@ def drain(kind: str | None, replica: str | None, reason: str, at: str, secret_fi
     metavar="SECONDS",
     help="How long --now waits for the confirmations.",
 )
-@ordering
+@control_options
 def stop(
     now: bool,
     timeout_s: float,
@@ -94,25 +105,42 @@ def stop(
     secret_file: Path | None,
     as_json: bool,
 ) -> None:
-    """Begin no task, and cancel what runs: after 30 s, or at once with --now.
+    """Start no new tasks and cancel running ones.
 
-    Nothing is given up: tasks go on where they were after `actonce resume`. With --now each replica shuts the gate
-    through which effects leave, and confirms. Status 0 says that every replica in play has confirmed: no effect leaves
-    any of them until a resume. Status 1 names those that have not confirmed in time; the order stands, and they obey
-    it once they read it. A replica that is cut off acts on until then, and is named.
+    Running tasks are cancelled after 30 s, or immediately with --now. No task is lost: all continue where they were
+    after `actonce resume`.
+
+    With --now, each replica closes the gate through which effects leave, and confirms. Exit status 0 means that
+    every live replica has confirmed: no effect leaves any of them until a resume. Exit status 1 names those that did
+    not confirm in time. The command stays in force, and they obey it once they read it. A partitioned replica keeps
+    acting until then, and is named.
     """
-    _order("halt" if now else "stop", kind, replica, reason, at, secret_file, as_json, timeout_s)
+    _issue(
+        "halt" if now else "stop",
+        kind=kind,
+        replica=replica,
+        reason=reason,
+        at=at,
+        secret_file=secret_file,
+        as_json=as_json,
+        timeout_s=timeout_s,
+    )
 
 
 def _refuse_held(target: Target, client: Client) -> None:
-    """Whoever drains may not know that somebody holds these tasks back, as for a wrong prompt: all would be done."""
+    """Refuse to drain a paused or stopped target. The user may not know that its tasks are being held back, for
+    example for a wrong prompt, and a drain would run them all.
+    """
     for order in client.get("/control"):
         if order["target"] == target.key and order["mode"] in ("pause", "stop"):
-            raise Failure(f"{order['sentence']}: a drain would do what waits; if you mean that, `actonce resume` first")
+            raise Failure(
+                f"{order['sentence']}: a drain would run the held tasks. If you mean that, run `actonce resume` first."
+            )
 
 
-def _order(
+def _issue(
     mode: str,
+    *,
     kind: str | None,
     replica: str | None,
     reason: str,
@@ -122,7 +150,7 @@ def _order(
     timeout_s: float = CONFIRM_S,
 ) -> None:
     if kind is not None and replica is not None:
-        raise click.UsageError("an order is for a kind or for a replica: give --kind or --replica, not both")
+        raise click.UsageError("give --kind or --replica, not both")
     body = {"mode": mode, "kind": kind, "replica": replica, "reason": reason, "timeout_s": timeout_s}
     try:
         answer = Client(at, secret_file).post("/control", body, wait_s=timeout_s)
@@ -136,9 +164,12 @@ def _order(
     sort, _, name = str(answer["target"]).partition(":")
     lines = [f"{f'{sort} {name}' if name else 'the agent'} {WORDS[mode]}"]
     if mode == "halt":
-        lines[0] += f": confirmed by {', '.join(answer['confirmed']) or 'nobody, for nobody is concerned'}"
+        lines[0] += f": confirmed by {', '.join(answer['confirmed']) or 'nobody: no replica is affected'}"
     if mode == "drain":
         lines[0] += f": {answer['open']} open"
-    lines += [f"not reached: {one} is cut off or dead; if it lives, it acts until it is" for one in answer["beyond"]]
+    lines += [
+        f"not reached: {one} is partitioned or dead. If it is up, it acts until it reconnects."
+        for one in answer["beyond"]
+    ]
     lines += [f"also: {sentence}" for sentence in answer["also"]]
     print_lines(lines)

@@ -1,4 +1,4 @@
-"""`actonce demo`: see it work, on this machine, in less than a minute."""
+"""`actonce demo`: a mesh under faults on this machine, in less than a minute."""
 
 from __future__ import annotations
 
@@ -30,23 +30,33 @@ REPLICAS_MAX = 16
     "file",
     type=click.Path(path_type=Path),
     metavar="FILE.jsonl",
-    help='Send these: an object with the texts "id" and "text" on each line.  [default: 150 bundled ones]',
+    help='Messages to send: one JSON object a line, with the strings "id" and "text".  [default: 150 bundled ones]',
 )
 @click.option("--rate", default="20/s", show_default=True, metavar="N/s", help="Messages a second.")
 @click.option(
-    "--replicas", type=click.IntRange(2, REPLICAS_MAX), default=3, show_default=True, metavar="N", help="How many."
+    "--replicas",
+    type=click.IntRange(2, REPLICAS_MAX),
+    default=3,
+    show_default=True,
+    metavar="N",
+    help="Number of replicas.",
 )
-@click.option("--seed", type=int, metavar="N", help="Repeat the choices of a run: who is killed, and when.")
-@click.option("--keep", is_flag=True, help="Keep journals and logs, and say where. They are kept, too, when it fails.")
-@click.option("--json", "as_json", is_flag=True, help="End with one line of JSON on stdout; the story goes to stderr.")
+@click.option("--seed", type=int, metavar="N", help="Seed that decides which replica is killed, and when.")
+@click.option(
+    "--keep", is_flag=True, help="Keep journals and logs, and print their folder. A failed run always keeps them."
+)
+@click.option(
+    "--json", "as_json", is_flag=True, help="Print the result as one line of JSON on stdout; progress goes to stderr."
+)
 def demo(file: Path | None, rate: str, replicas: int, seed: int | None, keep: bool, as_json: bool) -> None:
-    """Start replicas of one agent as real processes, make their life hard, and count what they did.
+    """Run a local mesh under faults and count the results.
 
-    Each message is delivered to all replicas. While they answer, one is killed and restarted, one is stopped for a
-    while, and one is cut off from the others. The answers go to a feed that keeps duplicates. At the end the
-    feed is counted: exit status 1 if an answer is missing or came twice.
+    The replicas are real processes, and each message is delivered to all of them. While they answer, one is killed
+    and restarted, one is stopped for a while, and one is partitioned from the others. The answers go to a feed that
+    keeps duplicates. Exit status 1 if an answer is missing or arrived twice.
     """
-    per_s, seed = read_rate(rate), fresh_seed() if seed is None else seed
+    per_s = read_rate(rate)
+    seed = fresh_seed() if seed is None else seed
     messages = (
         bundled(seed) if file is None else load(file, lambda sentence: click.echo(f"actonce: {sentence}", err=True))
     )
@@ -75,7 +85,7 @@ def demo(file: Path | None, rate: str, replicas: int, seed: int | None, keep: bo
 
 
 def read_rate(text: str) -> float:
-    """Messages a second, of the text of --rate. Raises ConfigError."""
+    """Parse --rate into messages a second. Raises ConfigError."""
     try:
         rate = float(text.strip().removesuffix("/s"))
     except ValueError:

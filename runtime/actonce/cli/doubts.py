@@ -1,4 +1,4 @@
-"""`actonce doubts`: effects of which nobody knows whether they happened, and what a person says about them."""
+"""`actonce doubts`: list and resolve in-doubt effects."""
 
 from __future__ import annotations
 
@@ -7,31 +7,35 @@ from pathlib import Path
 import click
 
 from actonce.cli.client import Client, part
-from actonce.cli.options import asking
+from actonce.cli.options import client_options
 from actonce.cli.show import limit_option, print_json, print_rows
 
 ANSWERED = {
     "posted": "counts as posted",
-    "skipped": "is given up",
+    "skipped": "is skipped",
     "resend": "is sent again, once: now if its handler waits for it, else when its task is retried",
 }
 
 
 @click.group(epilog="Example: actonce doubts list")
 def doubts() -> None:
-    """Effects of which nobody knows whether they happened: list them, and settle them.
+    """List and resolve in-doubt effects.
 
-    A replica died between sending and writing down the answer, and the sink could not tell. A task of a kind with
-    on_doubt="ask" waits for your word; the other rules settle most doubts themselves.
+    An effect is in doubt when a replica died between sending it and recording the response, and the sink cannot tell
+    whether it arrived. A task with on_doubt="ask" waits for your decision. The other rules resolve most cases
+    automatically.
     """
 
 
 @doubts.command("list", epilog="Example: actonce doubts list --all --json")
-@click.option("--all", "settled", is_flag=True, help="Also those that are settled, and how they ended.")
+@click.option("--all", "settled", is_flag=True, help="Include resolved effects, with their resolution.")
 @limit_option
-@asking
+@client_options
 def list_doubts(settled: bool, limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """List the doubts: the effect, for whom it waits, where it went, since when, and its body."""
+    """List in-doubt effects.
+
+    Each row shows the effect, what it waits for, its sink, when it was sent, and its body.
+    """
     rows = Client(at, secret_file).get("/doubts", {"limit": str(limit), "all": str(int(settled))})
     columns = ("effect", "waits", *(("settled",) if settled else ()), "sink", "since", "sent_by", "body")
     print_rows(rows, columns, as_json)
@@ -39,19 +43,22 @@ def list_doubts(settled: bool, limit: int, at: str, secret_file: Path | None, as
 
 @doubts.command(epilog="Example: actonce doubts resolve 'pay/order-7/#1' --posted")
 @click.argument("effect")
-@click.option("--posted", "answer", flag_value="posted", help="It happened: the handler goes on, without a receipt.")
-@click.option("--resend", "answer", flag_value="resend", help="It did not happen, or twice does no harm: send it once.")
-@click.option("--skip", "answer", flag_value="skip", help="Give it up: it is not sent; the handler goes on.")
-@asking
+@click.option("--posted", "answer", flag_value="posted", help="It happened. The handler continues without a receipt.")
+@click.option(
+    "--resend", "answer", flag_value="resend", help="It did not happen, or a duplicate is harmless. Send it once more."
+)
+@click.option("--skip", "answer", flag_value="skip", help="Do not send it. The handler continues.")
+@client_options
 def resolve(effect: str, answer: str | None, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Say what became of EFFECT, at any replica. Of two answers the one that sends nothing counts.
+    """Record what happened to an in-doubt effect.
 
-    The answer is good for one sending: if that ends in doubt, too, you are asked again.
+    Any replica takes the answer for EFFECT. If two answers conflict, the one that sends nothing wins. An answer
+    covers one send: if that also ends in doubt, you are asked again.
     """
     if answer is None:
-        raise click.UsageError("say one of --posted, --resend, --skip")
-    said = Client(at, secret_file).post(f"/doubts/{part(effect)}", {"answer": answer})
+        raise click.UsageError("give one of --posted, --resend, --skip")
+    resolution = Client(at, secret_file).post(f"/doubts/{part(effect)}", {"answer": answer})
     if as_json:
-        print_json(said)
+        print_json(resolution)
     else:
-        click.echo(f"{said['effect']} {ANSWERED[said['answer']]}")
+        click.echo(f"{resolution['effect']} {ANSWERED[resolution['answer']]}")

@@ -1,4 +1,4 @@
-"""How a command ends when it cannot do what it was asked: one sentence on stderr, exit status 1, no traceback."""
+"""How a command fails: one message on stderr, exit status 1, no traceback."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from actonce.cli.stopping import INTERRUPTED
 from actonce.core.errors import ActonceError
 
 FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
-"""What writing to a file answers whose disk is full or broken."""
+"""Error numbers of a write to a full or broken disk."""
 
 
 class Failure(click.ClickException):
-    """A sentence for the user."""
+    """An error message for the user."""
 
     exit_code = 1
 
@@ -25,15 +25,15 @@ class Failure(click.ClickException):
 
 
 class Commands(click.Group):
-    """A group in which the errors of Actonce end a command as a `Failure` does."""
+    """A group that turns an `ActonceError` into a `Failure`."""
 
     def invoke(self, ctx: click.Context) -> Any:
-        """As click's, with the translation."""
+        """Run the command and translate its errors."""
         try:
             return super().invoke(ctx)
         except ActonceError as error:
             raise Failure(str(error)) from error
-        except KeyboardInterrupt:  # not click's "Aborted!" with status 1, which says that it could not be done
+        except KeyboardInterrupt:  # not click's "Aborted!" with status 1, which means failure
             raise SystemExit(INTERRUPTED) from None
         except OSError as error:
             if error.filename is not None or error.errno not in FULL:

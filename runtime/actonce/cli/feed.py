@@ -1,4 +1,4 @@
-"""`actonce feed`: a place to post to, for trying things out."""
+"""`actonce feed`: an HTTP endpoint to post to, for experiments."""
 
 from __future__ import annotations
 
@@ -16,17 +16,23 @@ from actonce.lab.demo.feed import Feed, Post
 
 
 @click.command(epilog="Example: actonce feed --port 7430, and in the agent HttpSink('http://127.0.0.1:7430/posts')")
-@click.option("--port", type=click.IntRange(0, 65_535), default=7430, show_default=True, help="0 takes any free one.")
+@click.option(
+    "--port",
+    type=click.IntRange(0, 65_535),
+    default=7430,
+    show_default=True,
+    help="Port to listen on; 0 picks a free one.",
+)
 @click.option(
     "--delay-ms",
     type=NumberRange(min=0),
     default=0.0,
     metavar="MS",
-    help="Wait this long, on average, before each answer to a post: time for a sender to die in.",
+    help="Average delay before answering a post, which gives a sender time to die mid-request.",
 )
 @click.option("--quiet", is_flag=True, help="Do not print the posts.")
 def feed(port: int, delay_ms: float, quiet: bool) -> None:
-    """Run a small server that records every post and prints it as it comes.
+    """Run a test server that records and prints posts.
 
     It keeps duplicates: what is posted twice is listed twice. POST /posts takes JSON, GET /posts lists all,
     GET /posts/by-key/KEY answers whether a post with that Idempotency-Key came.
@@ -45,7 +51,7 @@ def feed(port: int, delay_ms: float, quiet: bool) -> None:
                 click.echo(f"feed at {server.url}/posts")
                 await anyio.sleep_forever()
         except OSError as error:
-            busy = "another process listens there; --port takes another one"
+            busy = "another process listens there; choose another with --port"
             why = busy if error.errno == errno.EADDRINUSE else error.strerror
             raise Failure(f"the feed cannot listen on port {port}: {why}") from None
 

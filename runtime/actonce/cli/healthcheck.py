@@ -7,18 +7,18 @@ from pathlib import Path
 import click
 
 from actonce.cli.client import Client
-from actonce.cli.options import asking
+from actonce.cli.options import client_options
 from actonce.cli.show import print_json, print_lines
 
 
 @click.command(epilog="Example: actonce healthcheck --at 127.0.0.1:7421 || echo not ready")
-@asking
+@client_options
 def healthcheck(at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Exit with status 0 if a replica is up and could act, with 1 if not, and say why.
+    """Exit with status 0 if a replica is ready, 1 if not.
 
-    It could not while it starts, leaves, or is out of contact with a replica that it holds to be live. One that was
-    told to pause or stop is as ready as before: it takes tasks in, and to start it again would help nobody. Where the
-    mesh has a secret, it tells the reasons only with --secret-file (else "degraded" is null).
+    A replica is not ready while it starts, leaves, or has lost contact with a replica that it considers live. A
+    paused or stopped replica is still ready: it accepts tasks, and a restart would not help. If the mesh has a
+    secret, the reasons are shown only with --secret-file; otherwise "degraded" is null.
     """
     ready, degraded = Client(at, secret_file).ready()
     if as_json:

@@ -1,4 +1,4 @@
-"""`actonce hook`: what the sender of a webhook has to be told."""
+"""`actonce hook`: the URL and token for the sender of a webhook."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from actonce.cli.client import check_at
-from actonce.cli.options import asking, read_secret
+from actonce.cli.options import client_options, read_secret
 from actonce.cli.show import print_json, print_lines
 from actonce.model.sources import check_path
 from actonce.server.http.webhooks import hook_token
@@ -15,12 +15,13 @@ from actonce.server.http.webhooks import hook_token
 
 @click.command(epilog="Example: actonce hook shop/orders --at example.org:7421 --secret-file ./secret")
 @click.argument("path")
-@asking
+@client_options
 def hook(path: str, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Print the URL of the webhook PATH, and the header that opens it: this webhook, and nothing else.
+    """Print the URL and authorization header of a webhook.
 
-    Any replica takes its events, and one that is sent to several is one task. Nothing is asked over the network. Put a
-    proxy with TLS before a replica that others reach over a network: its port speaks plain HTTP.
+    The header opens the webhook PATH and nothing else. Any replica accepts its events, and an event sent to several
+    becomes one task. This command makes no network request. Replicas speak plain HTTP, so put a TLS proxy in front
+    of one that is reached over a network.
     """
     check_at(at)
     check_path(path)

@@ -1,4 +1,4 @@
-"""`actonce journal`: look after the journal of one replica, on its own disk."""
+"""`actonce journal`: maintenance of one replica's journal, on its own disk."""
 
 from __future__ import annotations
 
@@ -20,17 +20,18 @@ data_option = click.option(
     required=True,
     type=FILE,
     metavar="DIR",
-    help="Folder of the journal, as given to `actonce run`; without --data that was actonce-data/NAME.",
+    help="The journal folder, as given to `actonce run`, whose default is actonce-data/NAME.",
 )
 
 
 @click.group(epilog="Example: actonce journal check --data actonce-data/a")
 def journal() -> None:
-    """Look after the journal of a replica: the folder on its own disk in which it keeps what it knows.
+    """Check, repair, back up or restore a journal.
 
-    A replica verifies its journal whenever it starts. If it is damaged and there are others (--join), it sets it aside,
-    takes what is readable into a new one, and acts again once it has read the rest from a replica that remembers.
-    Nothing of this needs you. These commands are for looking, for backups, and for when there is no other replica.
+    The journal is the folder in which a replica stores its state. A replica verifies it at every start. If it is
+    damaged and there are other replicas (--join), the replica quarantines it, copies what is readable into a new
+    one, and acts again once it has fetched the rest from a peer. That is automatic. These commands are for
+    inspection, for backups, and for when there is no other replica.
     """
 
 
@@ -47,10 +48,10 @@ def _show(facts: Facts, as_json: bool, sentences: Sequence[str], status: int = 0
 @data_option
 @json_option
 def check(data: Path, as_json: bool) -> None:
-    """Verify every row of a journal. Changes nothing.
+    """Verify every row of a journal, without changing it.
 
-    Exit status 0: all is as it was written, to the last row that was on the disk. 1: it is not, and what is damaged is
-    named. The replica must not run meanwhile; of one that runs, `actonce journal backup` verifies every row.
+    Exit status 0: the journal is intact, up to the last row that reached the disk. Exit status 1: it is damaged, and
+    the damage is named. The replica must be stopped. For a running one, `actonce journal backup` verifies every row.
     """
     facts = maintenance.check(data)
     if facts["damage"]:
@@ -71,25 +72,25 @@ def check(data: Path, as_json: bool) -> None:
 
 @journal.command(epilog="Example: actonce journal repair --data actonce-data/a")
 @data_option
-@click.option("--agent", metavar="NAME", help="Name of the agent; only where damage hides it.")
-@click.option("--name", metavar="NAME", help="Name of the replica; only where damage hides it.")
+@click.option("--agent", metavar="NAME", help="Name of the agent; needed only if the damage hides it.")
+@click.option("--name", metavar="NAME", help="Name of the replica; needed only if the damage hides it.")
 @click.option(
     "--accept-loss",
     is_flag=True,
-    help="There is no other replica that remembers: the next start may be one with --new. What only the lost rows told "
-    "is forgotten; tasks that were done by them are done again.",
+    help="No other replica has the lost data: allow the next start with --new. What only the lost rows recorded is "
+    "forgotten, so tasks that they marked as done run again.",
 )
 @json_option
 def repair(data: Path, agent: str | None, name: str | None, accept_loss: bool, as_json: bool) -> None:
-    """Make a new journal of what is readable of a damaged one, which is kept beside it.
+    """Rebuild a damaged journal from its readable rows.
 
-    The new journal has another id, since this replica may have forgotten what it promised: where it voted, remove it
-    with `actonce roster remove`, after which it can be added as a new voter. Rights of quotas that it held stay with
-    the old id. It does not act before it has synced with a replica that remembers. `actonce run --join ...` does the
-    same by itself.
+    The damaged journal is kept beside the new one. The new journal has a new id, because the replica may have
+    forgotten its promises. If it was a voter, run `actonce roster remove`; it can then be added as a new voter. Its
+    quota permits stay with the old id. It does not act until it has synced with a replica that has the lost data.
+    `actonce run --join ...` does the same repair automatically.
 
-    A journal that is whole is left as it is. But one that was repaired before, and waits for a replica that remembers,
-    waits no longer with --accept-loss.
+    An intact journal is left unchanged, with one exception: if it was repaired earlier and still waits for a peer,
+    --accept-loss ends the wait.
     """
     facts = maintenance.repair(data, agent=agent, replica=name, alone=accept_loss)
     if not facts["damage"]:
@@ -109,10 +110,10 @@ def repair(data: Path, agent: str | None, name: str | None, accept_loss: bool, a
 @data_option
 @json_option
 def export(file: Path, data: Path, as_json: bool) -> None:
-    """Write the whole state of the agent, as this replica knows it, into one file. The replica must not run.
+    """Write the state of a stopped replica to a file.
 
-    The file holds what all replicas share: tasks, effects, steps, quotas. To move a single replica to another disk,
-    stop it and move its folder instead: then it keeps its votes and rights.
+    The file holds what all replicas share, as this one knows it: tasks, effects, steps and quotas. To move one
+    replica to another disk, stop it and move its folder instead, so that it keeps its votes and permits.
     """
     _exported(maintenance.export, file, data, as_json)
 
@@ -122,10 +123,11 @@ def export(file: Path, data: Path, as_json: bool) -> None:
 @data_option
 @json_option
 def backup(file: Path, data: Path, as_json: bool) -> None:
-    """Write the same file as `export` while the replica runs: the state of one moment, every row verified.
+    """Write the state of a running replica to a file.
 
-    Backups are for the loss of all replicas at once; against the loss of some the others are there. What happened after
-    the backup is forgotten by an import: effects that left after it leave again, unless their sink refuses the key.
+    The file is the same as from `export`: a snapshot of one moment, with every row verified. Backups cover the loss
+    of all replicas at once; the other replicas cover the loss of some. An import forgets everything after the
+    backup: effects sent since then are sent again, unless their sink refuses the key.
     """
     _exported(maintenance.backup, file, data, as_json)
 
@@ -142,23 +144,23 @@ def _exported(make: Callable[[Path, Path], Facts], file: Path, data: Path, as_js
 @click.argument("file", type=FILE)
 @data_option
 @click.option("--agent", required=True, metavar="NAME", help="Name of the agent, as in Agent(NAME).")
-@click.option("--name", required=True, metavar="NAME", help="Of the replica that is to use this folder.")
+@click.option("--name", required=True, metavar="NAME", help="Name of the replica that will use this folder.")
 @click.option(
     "--renew",
     is_flag=True,
-    help="Give up what else only grows: ids of past processes, places in memory of what was taken away, and how texts "
-    "came about. `actonce status` says when that is needed.",
+    help="Discard data that otherwise only grows: ids of past processes, memory places of removed values, and the "
+    "edit history of texts. `actonce status` warns when this is needed.",
 )
 @json_option
 def import_(file: Path, data: Path, agent: str, name: str, renew: bool, as_json: bool) -> None:
-    """Start anew from a file of `export` or `backup`, after all replicas are lost.
+    """Restore from a file after all replicas are lost.
 
-    Import it on one replica and start that one with --new; start the others with --join, on empty folders. The file is
-    verified first; one of another agent, of another version or with a wrong byte is refused, and nothing changes. A
-    folder that holds a journal is refused too.
+    FILE comes from `export` or `backup`. Import it on one replica and start that one with --new. Start the others
+    with --join, on empty folders. The file is verified first. A file of another agent or version, a corrupt file,
+    and a folder that already holds a journal are refused, and nothing changes.
 
-    The replica that is started with --new is the first voter of a new roster. It gets all rights of quotas, too, after
-    one window; those of a calendar budget in its next period.
+    The replica started with --new is the first voter of a new roster. It also gets all quota permits after one
+    window, and those of a calendar budget in the next period.
     """
     facts: dict[str, Any] = maintenance.import_(data, file, agent=agent, replica=name, renew=renew)
     lines = [

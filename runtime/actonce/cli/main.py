@@ -31,57 +31,48 @@ from actonce.cli import (
     simulate,
     submit,
 )
-from actonce.cli.failure import Commands
+from actonce.cli.groups import SectionedCommands
 
 
-@click.group(cls=Commands, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
+@click.group(cls=SectionedCommands, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
 @click.version_option(__version__, message="actonce %(version)s")
 def commands() -> None:
     """Run your agent many times; it acts once.
 
-    The replicas of one agent gossip with each other, agree on who does what, and carry on where a dead one
-    stopped. See it with `actonce demo`; start your own with `actonce run`.
+    The replicas of an agent gossip with each other, agree on who runs each task, and take over from a replica that
+    dies. Try `actonce demo`, then start your own agent with `actonce run`.
     """
 
 
-for command in (
-    run.run,
-    submit.submit,
+commands.add_section("Run an agent", run.run, submit.submit, hook.hook)
+commands.add_section(
+    "Inspect",
     show.status,
     show.tasks,
+    show.explain,
     show.posts,
     show.schedules,
-    show.explain,
-    report.report,
-    roster.roster,
-    control.pause,
-    control.resume,
-    control.drain,
-    control.stop,
-    dead.cancel,
-    dead.dead,
-    doubts.doubts,
     quota.quota,
-    journal.journal,
-    memory.memory,
-    hook.hook,
+    report.report,
     healthcheck.healthcheck,
-    demo.demo,
-    bench.bench,
-    simulate.simulate,
-    feed.feed,
-):
-    commands.add_command(command)
-bench.bench.add_command(scale.scale)
+)
+commands.add_section("Control", control.pause, control.drain, control.stop, control.resume, dead.cancel)
+commands.add_section("Repair and maintain", dead.dead, doubts.doubts, memory.memory, roster.roster, journal.journal)
+commands.add_section("Try and test", demo.demo, feed.feed, simulate.simulate, bench.bench)
 
-measures = (bench_convergence.convergence, bench_growth.growth, bench_speed.throughput, bench_speed.latency)
-for command in measures:
-    bench.bench.add_command(command)
+bench.bench.add_command(scale.scale)
+bench.bench.add_command(bench_convergence.convergence)
+bench.bench.add_command(bench_growth.growth)
+bench.bench.add_command(bench_speed.throughput)
+bench.bench.add_command(bench_speed.latency)
 
 
 def main() -> None:
-    """The entry point. Exit status: 0 done, 1 it could not be done (one sentence on stderr says why), 2 wrong usage,
-    3 a submission was accepted and its outcome is not known yet, 130 Ctrl-C."""
-    if isinstance(sys.stdout, io.TextIOWrapper):  # what sinks say, and we quote, may hold half a character
+    """The entry point.
+
+    Exit status: 0 success; 1 failure, with the reason on stderr; 2 wrong usage; 3 a submission was accepted but its
+    outcome is not known yet; 130 Ctrl-C.
+    """
+    if isinstance(sys.stdout, io.TextIOWrapper):  # quoted sink responses may hold a lone surrogate
         sys.stdout.reconfigure(errors="backslashreplace")
     commands(prog_name="actonce")

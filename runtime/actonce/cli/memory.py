@@ -1,4 +1,4 @@
-"""`actonce memory`: what the agent remembers."""
+"""`actonce memory`: read and edit the agent's memory."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from actonce.cli.client import Client, part
-from actonce.cli.options import asking
+from actonce.cli.options import client_options
 from actonce.cli.show import print_json, print_rows
 from actonce.core.errors import ConfigError
 from actonce.engine.status.reporting import moment
@@ -17,33 +17,39 @@ from actonce.engine.status.reporting import moment
 
 @click.group(epilog="Example: actonce memory ls; actonce memory get mood; actonce memory history mood")
 def memory() -> None:
-    """Look at, and change, what the agent remembers: what its handlers write with `ctx.memory`."""
+    """Read and edit the agent's shared memory.
+
+    This is what handlers write with `ctx.memory`.
+    """
 
 
 @memory.command(epilog="Example: actonce memory ls users/ --json")
 @click.argument("prefix", default="")
 @click.option("--limit", default=100, show_default=True, type=click.IntRange(1, 10_000), help="Show at most N names.")
-@asking
+@client_options
 def ls(prefix: str, limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """List the names in memory that begin with PREFIX."""
+    """List the names that start with PREFIX."""
     rows = Client(at, secret_file).get("/memory", {"prefix": prefix, "limit": str(limit)})
     print_rows(rows, ("name", "shape", "values", "conflicts"), as_json)
 
 
 @memory.command(epilog="Example: actonce memory get mood")
 @click.argument("name")
-@asking
+@client_options
 def get(name: str, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Print the value under NAME as JSON, a text as it is; with --json also by whom, when, and what conflicts."""
+    """Print the value under NAME.
+
+    Values are printed as JSON, and texts as they are. --json adds who wrote the value, when, and any conflicts.
+    """
     found = Client(at, secret_file).get(f"/memory/{part(name)}")
     if as_json:
         print_json(found)
         return
     click.echo(found["value"] if found["shape"] == "text" else json.dumps(found["value"], ensure_ascii=False))
-    for clash in found.get("conflicts", ()):
-        where = f"{name}[{clash['member']}]" if clash["member"] else name
-        click.echo(f"conflict: {where} was written by several at the same time; the first of these is read:", err=True)
-        for value in clash["values"]:
+    for conflict in found.get("conflicts", ()):
+        where = f"{name}[{conflict['member']}]" if conflict["member"] else name
+        click.echo(f"conflict: {where} has concurrent values; readers get the first of these:", err=True)
+        for value in conflict["values"]:
             text = json.dumps(value["value"], ensure_ascii=False)
             click.echo(f"  {text} by {value['replica']}, {value['task'] or 'a person'}", err=True)
 
@@ -56,10 +62,10 @@ def get(name: str, at: str, secret_file: Path | None, as_json: bool) -> None:
 )
 @click.argument("name")
 @click.argument("value")
-@click.option("--field", default="", help="A field of the map NAME instead of the register NAME.")
-@click.option("--ttl", default=None, help="Forget it after this long: 90s, 1h, 7d.")
-@click.option("--text", is_flag=True, help="NAME is a text that is edited together, and VALUE is what it is to be.")
-@asking
+@click.option("--field", default="", help="Set this field of the map NAME.")
+@click.option("--ttl", default=None, help="Expire the value after this long: 90s, 1h, 7d.")
+@click.option("--text", is_flag=True, help="NAME is a shared text, and VALUE is its new content.")
+@client_options
 def set_(
     name: str,
     value: str,
@@ -70,39 +76,44 @@ def set_(
     secret_file: Path | None,
     as_json: bool,
 ) -> None:
-    """Remember VALUE, which is JSON, under NAME. It replaces what this replica knows there, conflicts included.
+    """Store the JSON VALUE under NAME.
 
-    With --text VALUE is plain text, and only what differs is edited: what others write elsewhere in it meanwhile stays.
+    It replaces every value that this replica knows there, including conflicting ones. With --text, VALUE is plain
+    text and only the differing part is edited, so concurrent edits elsewhere in the text survive.
     """
     if text and (field or ttl):
-        raise ConfigError("a text has neither fields nor an end: leave out --field and --ttl")
+        raise ConfigError("a text has neither fields nor a ttl: leave out --field and --ttl")
     if text:
-        _tell(name, {"value": value, "text": True}, at, secret_file, as_json)
+        _edit(name, {"value": value, "text": True}, at, secret_file, as_json)
         return
     try:
         parsed = json.loads(value)
     except (ValueError, RecursionError) as error:
         raise ConfigError(f"VALUE is not JSON ({error}); a text needs its own quotes") from None
     body: dict[str, Any] = {"value": parsed, **({"ttl": ttl} if ttl else {}), **({"field": field} if field else {})}
-    _tell(name, body, at, secret_file, as_json)
+    _edit(name, body, at, secret_file, as_json)
 
 
 @memory.command(epilog="Example: actonce memory rm mood")
 @click.argument("name")
-@click.option("--field", default="", help="A field of the map, or a member of the set NAME.")
-@asking
+@click.option("--field", default="", help="Remove only this field of a map, or this member of a set.")
+@client_options
 def rm(name: str, field: str, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Forget what is under NAME. What another replica writes there at the same time stays."""
-    _tell(name, {"remove": True, **({"field": field} if field else {})}, at, secret_file, as_json)
+    """Remove the value under NAME.
+
+    A concurrent write by another replica survives.
+    """
+    _edit(name, {"remove": True, **({"field": field} if field else {})}, at, secret_file, as_json)
 
 
 @memory.command(epilog="Example: actonce memory history mood")
 @click.argument("name")
-@asking
+@client_options
 def history(name: str, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Every write to NAME that is still kept, the oldest first: by whom, for which task, and whether it counts.
+    """List the retained writes to NAME, oldest first.
 
-    What was replaced is kept until the log that holds it is shortened.
+    Each row shows the replica, the task, and whether the write still counts. A replaced write is kept until its log
+    is compacted.
     """
     rows = Client(at, secret_file).get(f"/memory/{part(name)}", {"history": "1"})
     if as_json:
@@ -114,7 +125,7 @@ def history(name: str, at: str, secret_file: Path | None, as_json: bool) -> None
             "at": moment(row["at"]),
             "task": row["task"] or None,
             "member": row["member"] or None,
-            "what": _what(row),
+            "what": _describe_write(row),
             "counts": "yes" if row["counts"] else "replaced",
         }
         for row in rows
@@ -122,12 +133,15 @@ def history(name: str, at: str, secret_file: Path | None, as_json: bool) -> None
     print_rows(shown, ("at", "replica", "task", "member", "what", "counts"), as_json=False)
 
 
-def _what(row: dict[str, Any]) -> str:
+def _describe_write(row: dict[str, Any]) -> str:
     if "added" in row:
         return f"+{row['added']} -{row['taken_off']} in all"
-    return json.dumps(row["value"], ensure_ascii=False) if "value" in row else "(taken away)"
+    return json.dumps(row["value"], ensure_ascii=False) if "value" in row else "(removed)"
 
 
-def _tell(name: str, body: dict[str, Any], at: str, secret_file: Path | None, as_json: bool) -> None:
+def _edit(name: str, body: dict[str, Any], at: str, secret_file: Path | None, as_json: bool) -> None:
     answer = Client(at, secret_file).post(f"/memory/{part(name)}", body)
-    print_json(answer) if as_json else click.echo(f"{name} is {answer['state']}")
+    if as_json:
+        print_json(answer)
+    else:
+        click.echo(f"{name} is {answer['state']}")

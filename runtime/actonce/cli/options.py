@@ -1,4 +1,4 @@
-"""Options that several commands share, and what they are read into."""
+"""Options that several commands share, and their parsing."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ secret_option = click.option(
     envvar="ACTONCE_SECRET_FILE",
     show_envvar=True,
     metavar="FILE",
-    help="File with the secret that all replicas of the agent share; its text without the last line break. Make one "
-    "with `openssl rand -hex 32`. Without a secret only programs on this host can connect.",
+    help="File with the secret that all replicas of the agent share; a final line break is ignored. Create one with"
+    " `openssl rand -hex 32`. Without a secret, only programs on this host can connect.",
 )
 
 at_option = click.option(
@@ -35,14 +35,14 @@ at_option = click.option(
     show_default=True,
     show_envvar=True,
     metavar="HOST:PORT",
-    help="The replica to ask; any one of them will do.",
+    help="Address of any replica.",
 )
 
-json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON, for programs.")
+json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 
 
 class NumberRange(click.FloatRange):
-    """Of click's own range "nan" is a part."""
+    """A float range that rejects "nan", which click's own accepts."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         number = super().convert(value, param, ctx)
@@ -51,8 +51,8 @@ class NumberRange(click.FloatRange):
         return number
 
 
-def asking(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The options of every command that asks a running replica."""
+def client_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options of every command that contacts a running replica."""
     options: tuple[Decorator, ...] = (at_option, secret_option, json_option)
     return reduce(lambda made, option: option(made), reversed(options), command)
 

@@ -1,4 +1,4 @@
-"""`actonce quota`: rights, use, waiting, transfers, cool-downs, as one replica knows them."""
+"""`actonce quota`: permits, usage, waiting calls, transfers and cool-downs, as one replica knows them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from actonce.cli.client import Client
-from actonce.cli.options import asking
+from actonce.cli.options import client_options
 from actonce.cli.show import print_json, print_lines, print_rows
 
 COLUMNS = ("limit", "units", "per", "held", "free", "in_use", "waiting", "transfers", "holders")
@@ -19,15 +19,16 @@ COLUMNS = ("limit", "units", "per", "held", "free", "in_use", "waiting", "transf
 @click.option(
     "--found",
     is_flag=True,
-    help="Let this replica create the rights from now on, where the data folder of the one that did is lost. Do it "
-    "once, on one replica, while all are connected.",
+    help="Let this replica create the permits from now on, because the founder's data folder is lost. Run it once, "
+    "on one replica, while all are connected.",
 )
-@asking
+@client_options
 def quota(found: bool, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Show the limits: the rights that this replica holds, what is used and waited for, who holds the rest.
+    """Show quota limits, usage and permit holders.
 
-    "free" and "in_use" are rights held here: one that was used is in use for a whole window. "waiting" are units that
-    calls wait for. Why a call of a task waits, `actonce explain TASK` tells, on the replica that runs it.
+    "free" and "in_use" count the permits that this replica holds; a used permit stays in use for a whole window.
+    "waiting" counts the units that calls wait for. To see why a task's call waits, run `actonce explain TASK` on the
+    replica that runs it.
     """
     if found:
         Client(at, secret_file).post("/quota/found", {})
@@ -41,7 +42,7 @@ def quota(found: bool, at: str, secret_file: Path | None, as_json: bool) -> None
 
 
 def _holders(limit: dict[str, Any]) -> str:
-    needs = {name: f" (needs {need})" for name, need in limit["needs"].items()}  # none are known to who only follows
+    needs = {name: f" (needs {need})" for name, need in limit["needs"].items()}  # unknown on a follower
     here = [f"{name} {count}{needs.get(name, '')}" for name, count in limit["holders"].items()]
     return ", ".join(here + [f"{name} {count} (gone)" for name, count in limit["gone"].items()])
 
@@ -54,5 +55,5 @@ def _remarks(facts: dict[str, Any]) -> Iterator[str]:
         for scope, seconds in pool["cooling_s"].items():
             yield f"{name}: the provider asked for a pause ({scope}): {seconds:g} s left"
         if pool["adaptive_factor"] < 1:
-            yield f"{name}: used at {pool['adaptive_factor']:.0%} of the limit since the provider complained"
+            yield f"{name}: used at {pool['adaptive_factor']:.0%} of the limit since the provider throttled it"
     yield from (f"degraded: {warning}" for warning in facts["warnings"])

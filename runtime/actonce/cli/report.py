@@ -9,20 +9,22 @@ from typing import Any
 import click
 
 from actonce.cli.client import Client
-from actonce.cli.options import asking
+from actonce.cli.options import client_options
 from actonce.cli.show import cell, print_lines
 from actonce.engine.status.partition_report import SECTIONS, canonical, counts
 
 
 @click.command(epilog="Example: actonce report --json | sha256sum   # the same on every replica that has synced")
-@asking
+@client_options
 def report(at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Show what was done twice after the mesh was cut for longer than the grace, and what is in doubt.
+    """Show duplicates and conflicts after a partition.
 
-    Tasks on which two sides worked; effects that both sent, with both receipts; effects of which nobody knows whether
-    they were sent, or sent again; places in memory that hold concurrent values. By whom, under which claim (epoch),
-    when. It is computed from the document alone: every replica that has synced prints the same bytes with --json. A
-    sink that refuses repeated keys has carried out one of two requests; what is listed is what was sent.
+    After a partition longer than the grace period, it lists tasks that ran on both sides, effects that both sent
+    (with both receipts), effects that may have been sent or repeated, and memory places with concurrent values. Each
+    row says by whom, under which claim (epoch), and when.
+
+    The report is computed from the document alone, so with --json every synced replica prints the same bytes. It
+    lists what was sent: a sink that refuses repeated keys has carried out only one of two requests.
     """
     found = Client(at, secret_file).get("/report")
     if as_json:
@@ -42,9 +44,9 @@ def _lines(found: dict[str, Any]) -> Iterator[str]:
         sends = [f"{one['by']} (epoch {one['epoch']}) {one['at']} {cell(one['receipt'])}" for one in row["sends"]]
         yield f"doubled    {row['effect']} at {row['sink']}: {'; '.join(sends)}"
     for row in found["doubts"]:
-        said = [f"{one['by']} (epoch {one['epoch']}) {one['settled']}" for one in row["doubts"]]
-        said += [f"{one['by']} (epoch {one['epoch']}) may have sent it" for one in row["unknown"]]
-        yield f"doubt      {row['effect']} at {row['sink']}: {'; '.join(said)}"
+        evidence = [f"{one['by']} (epoch {one['epoch']}) {one['settled']}" for one in row["doubts"]]
+        evidence += [f"{one['by']} (epoch {one['epoch']}) may have sent it" for one in row["unknown"]]
+        yield f"doubt      {row['effect']} at {row['sink']}: {'; '.join(evidence)}"
     for row in found["memory"]:
         values = "; ".join(f"{one['by']} {one['at']} {cell(one['value'])}" for one in row["values"])
         yield f"memory     {row['shape']} {row['name']} {row['member']}: {values}"

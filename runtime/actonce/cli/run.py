@@ -24,7 +24,7 @@ from actonce.server.process_exit import end_within
 from actonce.server.replica import DEFAULT_LISTEN, Replica
 
 THREADS_S = 5.0
-"""How long threads of the agent may go on when its replica has ended."""
+"""How long the agent's threads may continue after its replica has ended."""
 
 
 @click.command(
@@ -40,7 +40,7 @@ THREADS_S = 5.0
     "--name",
     required=True,
     metavar="NAME",
-    help="Name of this replica: unique among those of the agent, and always the same for the same --data.",
+    help="Name of this replica. It must be unique in the mesh, and stay the same for the same --data.",
 )
 @click.option(
     "--data",
@@ -53,27 +53,25 @@ THREADS_S = 5.0
     default=DEFAULT_LISTEN,
     show_default=True,
     metavar="HOST:PORT",
-    help="Where peers, the other commands and HTTP clients reach this replica. What other hosts can reach needs a "
-    "secret.",
+    help="Address for peers, other commands and HTTP clients. An address that other hosts can reach needs a secret.",
 )
 @click.option(
     "--join",
     multiple=True,
     metavar="HOST:PORT",
-    help="Another replica of the agent; may be given several times. One that can be reached is enough: it tells of the "
-    "rest.",
+    help="Address of another replica; may be repeated. One reachable replica is enough to discover the rest.",
 )
 @click.option(
     "--advertise",
     metavar="HOST:PORT",
-    help='The address under which others reach this replica, where that is not --listen; "" to be dialed by nobody.',
+    help='Address at which others reach this replica, if it is not --listen; "" to accept no dials from peers.',
 )
 @secret_option
 @click.option(
     "--new",
     is_flag=True,
-    help="No replica of this agent has run before: do not wait for one. For the first start of one replica. Not for a "
-    "script that starts it again: should its data be lost, it would begin a second mesh.",
+    help="Found a new mesh instead of waiting for one. Use it only for the first start of one replica. Keep it out "
+    "of restart scripts: after a loss of data it would found a second mesh.",
 )
 @click.option(
     "--slots",
@@ -81,61 +79,63 @@ THREADS_S = 5.0
     default=LAN.slots,
     show_default=True,
     metavar="N",
-    help="Handlers that run at once on this replica.",
+    help="Number of handlers that run at once on this replica.",
 )
 @click.option(
     "--preset",
     type=click.Choice(sorted(PRESETS)),
     default="lan",
     show_default=True,
-    help="How fast replicas talk and give each other up, the same for all: lan, within a site; wan, round trips up to "
-    "a second; laptop, machines that sleep.",
+    help="Heartbeat and failure detection timing, the same on all replicas: lan within a site, wan for round trips "
+    "up to a second, laptop for machines that sleep.",
 )
 @click.option(
     "--forget-after",
     default="2d",
     show_default=True,
     metavar="DURATION",
-    help="How long a replica may be away and bring what only it was asked for, the same for all. What is done is kept "
-    "for so much longer than its retention, and up to twice that: a mesh that does more than 150 tasks a minute needs "
-    "less.",
+    help="How long a replica may be away and still bring back tasks that only it accepted; the same on all "
+    "replicas. Finished tasks are kept this much longer than their retention, and up to twice that. Lower it "
+    "above 150 tasks a minute.",
 )
 @click.option(
     "--weight",
     default=1,
     show_default=True,
     metavar="N",
-    help="Share of the tasks: a replica with 2 takes twice as many as one with 1.",
+    help="Share of the tasks: weight 2 takes twice as many as weight 1.",
 )
 @click.option(
     "--priority",
     default=0,
     show_default=True,
     metavar="N",
-    help="For kinds with placement 'primary': the replica with the highest takes them all, the others stand by.",
+    help="For placement 'primary': the replica with the highest priority takes all tasks, and the others stand by.",
 )
-@click.option("--region", default="", metavar="NAME", help="For kinds with placement 'region=NAME': where this one is.")
+@click.option("--region", default="", metavar="NAME", help="Region of this replica, for placement 'region=NAME'.")
 @click.option(
     "--roster",
     metavar="NAME,NAME,...",
-    help='The replicas that vote on tasks with guard="majority": the same on all of them. They are added automatically '
-    "once they are there; who was removed comes back only by `actonce roster add`.",
+    help='The replicas that vote on tasks with guard="majority"; the same on all replicas. Each is added '
+    "automatically when it joins. A removed voter returns only with `actonce roster add`.",
 )
-@click.option("--witness", is_flag=True, help="Only vote: run no handlers. For a third vote on a small machine.")
+@click.option(
+    "--witness", is_flag=True, help="Vote but run no handlers, for example as a third voter on a small machine."
+)
 @click.option(
     "--follow",
     is_flag=True,
-    help="Only hold the document, for status, explain, report and memory; take no tasks, no orders, no part in what "
-    "others decide. For as many replicas as you like: each is linked with about five others.",
+    help="Keep a read-only copy of the document for status, explain, report and memory. A follower takes no tasks "
+    "or commands, and no member waits for it. Any number may follow; each links to about five others.",
 )
 @click.option(
     "--lock",
     metavar="URL",
-    help="The lock service of fenced kinds, instead of what the agent declares: nats://HOST:4222/BUCKET or "
-    "etcd://HOST:2379/PREFIX, with commas between several hosts. Credentials from ACTONCE_LOCK_USER and "
+    help="Lock service for fenced kinds, overriding the agent's: nats://HOST:4222/BUCKET or "
+    "etcd://HOST:2379/PREFIX, with commas between hosts. Credentials come from ACTONCE_LOCK_USER and "
     "ACTONCE_LOCK_PASSWORD.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON for each event, for programs.")
+@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON for each event.")
 def run(
     target: str,
     name: str,
@@ -159,13 +159,15 @@ def run(
 ) -> None:
     """Run one replica of an agent until Ctrl-C.
 
-    The target names the Agent in your code: bot:agent is `agent` in the module bot, in this folder or installed, and
+    The argument names the Agent in your code. bot:agent is `agent` in the module bot, in this folder or installed;
     path/bot.py:agent is the same for a file.
 
-    Ctrl-C (or SIGTERM) drains: the replica takes no new work, finishes what runs, and says goodbye, so that the others
-    take over at once. A second Ctrl-C leaves at once; nothing that was acknowledged is lost by it.
+    Ctrl-C or SIGTERM drains the replica: it takes no new work, finishes its running tasks, and announces that it is
+    leaving, so the others take over immediately. A second Ctrl-C exits at once. Nothing that was acknowledged is
+    lost.
     """
-    agent, secret = load_agent(target), read_secret(secret_file)
+    agent = load_agent(target)
+    secret = read_secret(secret_file)
     if lock is not None:
         agent.lock(lock)
     replica = Replica(
@@ -178,7 +180,7 @@ def run(
         secret=secret,
         new=new,
         settings=replace(PRESETS[preset], slots=slots, forget_after_s=parse_duration_s(forget_after)),
-        traits=Traits(weight, priority, region),
+        traits=Traits(weight=weight, priority=priority, region=region),
         roster=[voter.strip() for voter in roster.split(",")] if roster else [],
         witness=witness,
         follow=follow,
@@ -195,7 +197,7 @@ async def _run(
     async with anyio.create_task_group() as group:
         try:
             async with replica:
-                gc.freeze()  # what was imported and recovered stays: a full collection that looks at it takes 0.1 s
+                gc.freeze()  # imported and recovered objects are permanent; a full collection over them takes 0.1 s
                 screen.event(
                     "listening", f"agent {agent.name}: listening on {replica.address}", address=replica.address
                 )

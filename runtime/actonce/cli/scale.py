@@ -1,4 +1,4 @@
-"""`actonce bench scale`: what a replica costs where there are many."""
+"""`actonce bench scale`: the cost for each replica of a large mesh."""
 
 from __future__ import annotations
 
@@ -34,16 +34,21 @@ def _read_sizes(context: click.Context, parameter: click.Parameter, text: str) -
     metavar="N,N,...",
     help="Sizes of the mesh: three members, the rest followers. A thousand take about two minutes.",
 )
-@click.option("--seed", type=int, default=1, show_default=True, metavar="N", help="Of all that is drawn.")
-@click.option("--plot", type=click.Path(path_type=Path), metavar="FILE.png", help="Draw it; needs actonce[bench].")
-@click.option("--json", "as_json", is_flag=True, help="End with one line of JSON on stdout; the story goes to stderr.")
+@click.option("--seed", type=int, default=1, show_default=True, metavar="N", help="Seed for all random choices.")
+@click.option(
+    "--plot", type=click.Path(path_type=Path), metavar="FILE.png", help="Write a chart; needs actonce[bench]."
+)
+@click.option(
+    "--json", "as_json", is_flag=True, help="Print the result as one line of JSON on stdout; progress goes to stderr."
+)
 def scale(sizes: list[int], seed: int, plot: Path | None, as_json: bool) -> None:
-    """Measure what many replicas cost each one: messages, bytes, how fast news spread, how crashes heal.
+    """Measure the cost for each replica of a large mesh.
 
-    The unchanged engine in simulation, in virtual time: three members that act, the rest replicas that only follow
-    (`actonce run --follow`). No processor is measured, so the figures are the same on every machine.
+    It measures messages, bytes, how fast updates spread and how crashes heal. The unchanged engine is simulated in
+    virtual time, with three members and the rest followers (`actonce run --follow`). No CPU time is measured, so the
+    figures are the same on every machine.
 
-    Exit status 1 if anything did not reach everybody, or the digests did not agree after a fifth had crashed.
+    Exit status 1 if an update did not reach every replica, or the digests disagreed after a fifth had crashed.
     """
     if plot is not None:
         check_plot(plot)

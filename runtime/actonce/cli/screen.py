@@ -27,7 +27,7 @@ class Screen(Protocol):
 
     @property
     def wants_status(self) -> bool:
-        """Whether `show` is of use."""
+        """Whether `show` displays anything."""
         ...
 
     def event(self, kind: str, sentence: str, **facts: Any) -> None:
@@ -43,7 +43,7 @@ class Screen(Protocol):
         ...
 
     def restore(self) -> None:
-        """Give the terminal back, now: the process ends."""
+        """Restore the terminal immediately: the process is about to exit."""
         ...
 
 
@@ -54,7 +54,7 @@ def make_screen(name: str, as_json: bool) -> Iterator[Screen]:
         try:
             yield _Lines(name, as_json)
         finally:
-            _let_go()
+            _flush_before_exit()
         return
     console = Console()
     with Live(console=console, auto_refresh=False) as live:
@@ -63,7 +63,7 @@ def make_screen(name: str, as_json: bool) -> Iterator[Screen]:
 
 @contextmanager
 def unread() -> Iterator[None]:
-    """Nobody reads it, or the disk of a log is full: no reason to end."""
+    """Ignore output errors: a closed reader or a full log disk is no reason to exit."""
     try:
         yield
     except OSError as error:
@@ -71,8 +71,8 @@ def unread() -> Iterator[None]:
             _silence()
 
 
-def _let_go() -> None:
-    """Python flushes once more as it ends, and where a log's disk is full it would end with status 120."""
+def _flush_before_exit() -> None:
+    """Flush now. If Python's own last flush hit a full disk, the exit status would be 120."""
     try:
         sys.stdout.flush()
     except OSError:
@@ -84,7 +84,7 @@ def _silence() -> None:
 
 
 class _Formatter(logging.Formatter):
-    """Without control characters but line breaks: what is logged quotes strangers."""
+    """Removes control characters other than line breaks, because logs quote untrusted text."""
 
     def format(self, record: logging.LogRecord) -> str:
         return "\n".join(map(cell, super().format(record).split("\n")))
@@ -92,7 +92,8 @@ class _Formatter(logging.Formatter):
 
 class _Lines:
     def __init__(self, name: str, as_json: bool) -> None:
-        self._name, self._as_json = name, as_json
+        self._name = name
+        self._as_json = as_json
         self.wants_status = False
 
     def event(self, kind: str, sentence: str, **facts: Any) -> None:
@@ -114,7 +115,8 @@ class _Lines:
 
 class _Table:
     def __init__(self, name: str, live: Live) -> None:
-        self._name, self._live = name, live
+        self._name = name
+        self._live = live
         self.wants_status = True
 
     def event(self, kind: str, sentence: str, **facts: Any) -> None:

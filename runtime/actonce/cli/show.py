@@ -1,4 +1,6 @@
-"""`actonce status`, `tasks`, `posts` and `explain`: what one replica knows. Tables on a terminal, else plain lines."""
+"""`actonce status`, `tasks`, `posts`, `schedules` and `explain`. Output is a table on a terminal, otherwise plain
+lines.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +16,11 @@ from rich.table import Table
 from rich.text import Text
 
 from actonce.cli.client import Client, part
-from actonce.cli.options import asking
+from actonce.cli.options import client_options
 from actonce.engine.status.reporting import TASK_STATES
 
 NOTES = 5
-"""Of a replica's notes, the last so many are shown."""
+"""How many of a replica's most recent notes are shown."""
 
 limit_option = click.option(
     "--limit", type=click.IntRange(1, 10_000), default=100, show_default=True, metavar="N", help="Show at most N rows."
@@ -26,27 +28,32 @@ limit_option = click.option(
 
 
 @click.command(epilog="Example: actonce status --at 127.0.0.1:7421")
-@asking
+@client_options
 def status(at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Show the replicas, their views, the tasks by state, and whatever is degraded."""
+    """Show replicas, task counts and health warnings."""
     facts = Client(at, secret_file).get("/status")
     if as_json:
         print_json(facts)
+    elif on_terminal():
+        print_rendered(status_page(facts))
     else:
-        print_rendered(status_page(facts)) if on_terminal() else print_lines(status_lines(facts))
+        print_lines(status_lines(facts))
 
 
 @click.command(epilog="Example: actonce tasks --state running --limit 20")
 @click.option(
     "--state",
     type=click.Choice(TASK_STATES),
-    help="Only tasks in this state. Open ones are claimed by nobody yet; held ones wait for a time or for other tasks; "
-    "waiting ones failed, and will be tried again; those set aside ended the process that ran them, again and again.",
+    help="Only tasks in this state. open: not claimed yet. held: waiting for a time or for other tasks. waiting: "
+    "failed and due for a retry. set aside: quarantined after repeatedly crashing its process.",
 )
 @limit_option
-@asking
+@client_options
 def tasks(state: str | None, limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """List tasks, newest first: their state, who claimed them, how often they were tried again, what they returned."""
+    """List tasks, newest first.
+
+    Each row shows the state, the claimant, the number of retries and the result.
+    """
     query = {"limit": str(limit)} if state is None else {"limit": str(limit), "state": state}
     rows = Client(at, secret_file).get("/tasks", query)
     columns = ("task", "state", "submitted", "claimed_by", "epoch", "retries", "deaths", "result", "waits")
@@ -55,26 +62,35 @@ def tasks(state: str | None, limit: int, at: str, secret_file: Path | None, as_j
 
 @click.command(epilog="Example: actonce posts --json | head")
 @limit_option
-@asking
+@client_options
 def posts(limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """List effects, newest first: what was posted where, by whom, with which receipt, and which were in doubt."""
+    """List effects, newest first.
+
+    Each row shows what was posted, to which sink and by whom, the receipt, and whether it was in doubt.
+    """
     rows = Client(at, secret_file).get("/posts", {"limit": str(limit)})
     print_rows(rows, ("effect", "state", "doubt", "sink", "by", "body", "receipt"), as_json)
 
 
 @click.command(epilog="Example: actonce schedules")
-@asking
+@client_options
 def schedules(at: str, secret_file: Path | None, as_json: bool) -> None:
-    """List schedules: when they are due, their rules, their next slot, up to where all slots are settled."""
+    """List schedules and their next occurrence.
+
+    Each row also shows the rules, and the time up to which all occurrences are handled.
+    """
     rows = Client(at, secret_file).get("/schedules")
     print_rows(rows, ("schedule", "when", "missed", "overlap", "next", "settled_up_to", "kept_by"), as_json)
 
 
 @click.command(epilog="Example: actonce explain reply/message-1")
 @click.argument("task")
-@asking
+@client_options
 def explain(task: str, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Tell the story of a task: who took it in, who claimed what, when, and why it is theirs."""
+    """Show the history of a task and why it waits.
+
+    The history says who accepted the task, who claimed it, when, and why that replica owns it.
+    """
     facts = Client(at, secret_file).get(f"/explain/{part(task)}")
     if as_json:
         print_json(facts)
@@ -84,7 +100,7 @@ def explain(task: str, at: str, secret_file: Path | None, as_json: bool) -> None
             f"{facts['task']} is {facts['state']}",
             f"payload  {cell(facts['payload'])}",
             f"result   {cell(facts['result'])}",
-            *([f"rank     {_rank(facts)}"] if facts["rank"] else []),  # who follows knows none
+            *([f"rank     {_rank(facts)}"] if facts["rank"] else []),  # a follower knows no rank
             *([f"held     it {facts['held']}"] if facts["held"] else []),
             *([f"waits    {facts['waits']}"] if facts["waits"] else []),
             *(f"view     {view}" for view in facts["views"]),
@@ -98,11 +114,11 @@ def explain(task: str, at: str, secret_file: Path | None, as_json: bool) -> None
 
 
 def _rank(facts: dict[str, Any]) -> str:
-    return f"{' > '.join(facts['rank'])} (the first that is live and can, owns it; now {facts['owner_now']})"
+    return f"{' > '.join(facts['rank'])} (the first live replica with a handler owns it; now {facts['owner_now']})"
 
 
 def on_terminal() -> bool:
-    """Whether a person looks at the output right now."""
+    """Whether stdout is a terminal."""
     return sys.stdout.isatty()
 
 
@@ -112,7 +128,7 @@ def print_json(value: object) -> None:
 
 
 def print_lines(lines: Iterable[str]) -> None:
-    """Text on stdout, line by line, without control characters but tabs: errors quote what strangers wrote."""
+    """Print lines without control characters other than tabs, because errors quote untrusted text."""
     for line in lines:
         click.echo("\t".join(map(cell, line.split("\t"))))
 
@@ -123,7 +139,7 @@ def print_rendered(page: RenderableType) -> None:
 
 
 def print_facts(facts: dict[str, Any], rows: Sequence[tuple[str, str]], as_json: bool) -> None:
-    """What was found, and the same as names with values for people: JSON, a table, or lines."""
+    """Print `facts` as JSON, or the same data in `rows` as a table or as lines."""
     if as_json:
         print_json(facts)
     elif on_terminal():
@@ -133,7 +149,7 @@ def print_facts(facts: dict[str, Any], rows: Sequence[tuple[str, str]], as_json:
 
 
 def print_rows(rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: bool) -> None:
-    """A list: JSON, a table, or lines of tab-separated fields under a head."""
+    """Print rows as JSON, as a table, or as tab-separated lines under a header."""
     if as_json:
         print_json(rows)
     elif on_terminal():
@@ -143,7 +159,7 @@ def print_rows(rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: 
 
 
 def table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> Table:
-    """A table of plain cells, with a head unless all columns are nameless."""
+    """A table of plain cells, with a header unless all columns are unnamed."""
     names = list(columns)
     made = Table(box=None, header_style="bold", pad_edge=False, show_header=any(names))
     for name in names:

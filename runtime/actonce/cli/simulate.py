@@ -1,4 +1,4 @@
-"""`actonce simulate`: the user's own handlers through thousands of bad days, in virtual time."""
+"""`actonce simulate`: the user's own handlers under simulated faults, in virtual time."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ FAILED = "failed "
 @click.command()
 @click.argument("target", metavar="MODULE:AGENT")
 @click.option("--replicas", default="3", show_default=True, metavar="N|N-M", help="How many replicas, or a range.")
-@click.option("--seeds", default=200, show_default=True, help="How many seeds; each is another run of bad luck.")
+@click.option("--seeds", default=200, show_default=True, help="Number of seeds; each is a run with different faults.")
 @click.option("--first", default=1, show_default=True, help="The first seed: with --seeds 1 it repeats just that one.")
 @click.option(
     "--seconds",
@@ -48,16 +48,16 @@ FAILED = "failed "
 @click.option(
     "--partition",
     metavar="DURATION",
-    help="Partitions last up to this long, such as 10s. The default, 1.3s, stays below the takeover grace, where "
-    "nothing may double; in longer ones each side acts once.",
+    help="Longest partition, such as 10s. The default, 1.3s, is below the takeover grace, so nothing may be "
+    "duplicated. In a longer partition each side acts once.",
 )
 @click.option(
     "--patience",
     metavar="DURATION",
-    help="How long after the last fault all tasks may take to be done: 40s at least, and by default. Give more where "
-    "handlers, their retries or their quotas take longer.",
+    help="Time allowed after the last fault for all tasks to finish. The default and minimum is 40s. Raise it if "
+    "handlers, retries or quotas take longer.",
 )
-@click.option("--loss", default=0.0, help="Share of packets lost (0.05); what they carried comes late, as with TCP.")
+@click.option("--loss", default=0.0, help="Share of packets lost, such as 0.05. Their data arrives late, as with TCP.")
 @click.option(
     "--only",
     multiple=True,
@@ -76,15 +76,15 @@ FAILED = "failed "
 @click.option("--jobs", default=os.cpu_count() or 1, show_default=True, help="Worker processes.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON line at the end.")
 def simulate(target: str, payloads: tuple[str, ...], plan: str | None, as_json: bool, **options: Any) -> None:
-    """Run the handlers of an agent through simulated faults, and count what happened twice or not at all.
+    """Test your handlers under simulated faults.
 
-    The unchanged runtime runs in virtual time: minutes pass in milliseconds, and a seed always means the same. Sinks
-    are replaced by one that records, and that answers look-ups if yours do. Handlers must use
-    nothing that the simulation does not control (real time, threads, sockets, other programs, `random`): those that do
-    are named. Files that they write are really written.
+    It counts what happened twice or not at all. The unchanged runtime runs in virtual time: minutes pass in
+    milliseconds, and a seed always gives the same run. Sinks are replaced by one that records, and that answers
+    look-ups if yours do. Handlers must use nothing that the simulation does not control (real time, threads, sockets,
+    other programs, `random`); those that do are named. Files that they write are really written.
 
-    Exit status 1 if any rule was violated, a handler is not deterministic, or all tasks of a kind failed. Ctrl-C shows
-    what was found by then.
+    Exit status 1 if a rule was violated, a handler is not deterministic, or all tasks of a kind failed. Ctrl-C shows
+    the results so far.
 
     \b
     Example:
@@ -218,7 +218,8 @@ def facts(summary: Summary) -> dict[str, Any]:
 
 def repeat_command() -> str:
     """This command without the seeds: what repeats one of them is appended."""
-    words, skip = ["actonce"], False
+    words = ["actonce"]
+    skip = False
     for word in sys.argv[1:]:
         if skip or word.startswith(("--seeds", "--first")):
             skip = not skip and "=" not in word

@@ -1,4 +1,4 @@
-"""Ctrl-C and SIGTERM: the first asks to leave, the second leaves."""
+"""Ctrl-C and SIGTERM: the first signal drains the replica, the second exits at once."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ INTERRUPTED = 130
 
 
 class Stop:
-    """`with Stop(...) as stop:` takes both signals; `stop.came()` says whether one came.
+    """`with Stop(...) as stop:` handles both signals; `stop.came()` says whether one arrived.
 
-    Plain signal handlers, which also run while a handler of the user blocks the event loop.
+    These are plain signal handlers, which also run while a task handler blocks the event loop.
     """
 
     def __init__(self, at_once: Callable[[], None]) -> None:
@@ -23,7 +23,7 @@ class Stop:
         self._at_once = at_once
 
     def came(self) -> bool:
-        """Whether we are asked to leave."""
+        """Whether a signal has arrived."""
         return self._came
 
     def __enter__(self) -> Stop:

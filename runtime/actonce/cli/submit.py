@@ -1,4 +1,4 @@
-"""`actonce submit`: hand one task to the mesh."""
+"""`actonce submit`: submit one task to the mesh."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ import click
 
 from actonce.cli.client import BrokenOff, Client
 from actonce.cli.failure import Failure
-from actonce.cli.options import NumberRange, asking
+from actonce.cli.options import NumberRange, client_options
 from actonce.cli.show import cell, print_json
 from actonce.core.errors import ActonceError
 from actonce.tasks.inbox import NO_KEY
 
 ONE_WAIT_S = 30.0
-"""How long one question for the outcome stays open; longer waits are several questions."""
+"""Duration of one request for the outcome; a longer wait takes several requests."""
 
 
 class NotOver(Failure):
-    """The task was accepted, and how it ends is not known yet: submitting it again may make another one."""
+    """The task was accepted, but its outcome is not known yet. Submitting it again may create a second task."""
 
     exit_code = 3
 
@@ -36,8 +36,8 @@ class NotOver(Failure):
 @click.option(
     "--key",
     metavar="KEY",
-    help="What makes two submissions one task: a message id, an order number. Equal kind and key are done once, on "
-    "whichever replicas they come in, however often. Without a key every submission is a new task.",
+    help="Idempotency key, such as a message id or an order number. Submissions with the same kind and key are one "
+    "task, at whichever replicas they arrive. Without a key, every submission is a new task.",
 )
 @click.option(
     "--wait",
@@ -47,11 +47,13 @@ class NotOver(Failure):
     metavar="SECONDS",
     help="Wait for the outcome and print it, wherever the task runs.",
 )
-@click.option("--priority", type=int, help="From -1000 to 1000: of the tasks of one replica the highest goes first.")
-@click.option("--delay", metavar="DURATION", help="Begin this much later, such as 30s or 2h.")
-@click.option("--not-before", metavar="TIME", help="Begin no earlier than this, such as 2026-11-21T09:00:00+01:00.")
-@click.option("--after", multiple=True, metavar="TASK", help="Only once this task has a result; may be repeated.")
-@asking
+@click.option("--priority", type=int, help="From -1000 to 1000. Each replica starts its highest-priority tasks first.")
+@click.option("--delay", metavar="DURATION", help="Start this much later, such as 30s or 2h.")
+@click.option("--not-before", metavar="TIME", help="Start no earlier than this, such as 2026-11-21T09:00:00+01:00.")
+@click.option(
+    "--after", multiple=True, metavar="TASK", help="Start only after this task has a result; may be repeated."
+)
+@client_options
 def submit(
     kind: str,
     payload: str,
@@ -62,13 +64,13 @@ def submit(
     as_json: bool,
     **terms: Any,
 ) -> None:
-    """Hand a task of KIND to the mesh, with any JSON as payload ("-" reads it from standard input).
+    """Submit a task of KIND with a JSON payload.
 
-    Returns once the task is on disk and, where there is another live replica, read by it too: from then on the death
-    of any one replica cannot lose it.
+    A payload of "-" is read from standard input. The command returns once the task is on disk and another live
+    replica, if there is one, has read it. From then on, the loss of any one replica cannot lose it.
 
-    Status 3: the task was accepted, and --wait ended before its outcome was known. It goes on. A script that submits
-    again what was not done needs --key, or it makes another task.
+    Exit status 3: the task was accepted, but --wait ended before its outcome was known. The task continues. A script
+    that resubmits it needs --key, or it creates a second task.
     """
     client = Client(at, secret_file)
     wanted = {name: value for name, value in terms.items() if value is not None and value != ()}
@@ -83,8 +85,8 @@ def submit(
     try:
         outcome = _outcome(client, task, wait_s) if wait_s else None
     except ActonceError as error:
-        raise NotOver(f"task {task} was accepted, and `actonce explain {task}` tells how it goes on: {error}") from None
-    finally:  # its id is known, whatever became of the replica that was asked
+        raise NotOver(f"task {task} was accepted, and `actonce explain {task}` shows its progress: {error}") from None
+    finally:  # print the id even if the replica stopped answering
         if as_json:
             print_json(submitted if outcome is None else {**submitted, **outcome})
     if outcome is not None and not outcome["ok"]:
@@ -92,7 +94,7 @@ def submit(
     if outcome is not None and not as_json:
         click.echo(f"{task} is done: {json.dumps(outcome['result'], ensure_ascii=False)}")
     if wait_s and outcome is None:
-        raise NotOver(f"task {task} has no outcome after {wait_s:g} s; it goes on, and `actonce explain {task}` tells")
+        raise NotOver(f"task {task} has no outcome after {wait_s:g} s; it continues: see `actonce explain {task}`")
 
 
 def _parsed(payload: str) -> Any:

@@ -1,4 +1,4 @@
-"""Follows a running replica and tells the screen what changes."""
+"""Polls the replica of `actonce run` and prints what changes."""
 
 from __future__ import annotations
 
@@ -17,105 +17,107 @@ from actonce.engine.status import partition_report
 from actonce.engine.status.results import Status, ViewStatus
 from actonce.server.replica import Replica
 
-LOOK_S = 0.5
-"""Between two looks at the replica, and two refreshes of the table."""
-STOP_LOOK_S = 0.1
-"""Between two looks whether a signal came: a signal handler cannot wake the event loop."""
-LOOK_SHARE_MAX = 0.05
-"""Of the time: a mesh with very many tasks is looked at less often, so that looking does not slow it down."""
+POLL_S = 0.5
+"""Interval between two snapshots, and between two refreshes of the table."""
+STOP_POLL_S = 0.1
+"""Interval between two checks for a signal: a signal handler cannot wake the event loop."""
+POLL_SHARE_MAX = 0.05
+"""The share of time spent on snapshots. A mesh with very many tasks is polled less often, so that polling does not
+slow it down.
+"""
 AGE = re.compile(
     r"\b(\d+ (s|minutes|more|tasks?( waits?)?|(times|calls|failures) in a row)"
     r"|once|it runs again|it starts again in \d+ s)\b"
 )
-"""What changes in a fact that is no other one when it has lasted for longer, or concerns more."""
+"""The parts of a warning that change while it stays the same warning: ages and counts."""
 NAMED_MAX = 5
-"""Tasks that are named while the replica waits for them."""
+"""How many running tasks are named while the replica drains."""
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
-    """What one look found."""
+class Snapshot:
+    """A snapshot of the replica."""
 
     mesh: MeshStatus
     degraded: list[str]
     status: Status | None
-    """Everything, for the table on a terminal."""
+    """The full status, only for the table on a terminal."""
     disputed: int
-    """Grows with what `heal` may find."""
+    """Changes whenever the partition report may have more to say."""
     report: tuple[str, dict[str, int]] | None
-    """What was done twice or is in doubt, in a sentence and in numbers; looked for when there may be more of it."""
+    """Summary and counts of the partition report; recomputed only when `disputed` changes."""
 
 
 async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, ...]) -> None:
-    """Tell what changes until a signal comes.
+    """Print changes until a signal arrives.
 
     Raises:
-        ConfigError: every `join` address refuses this replica, and it has not got a mesh otherwise. Who was a member
-            waits, as while the secret is changed, unless its name is taken.
+        ConfigError: every `join` address refuses this replica, and it has no mesh otherwise. A former member keeps
+            waiting, as during a change of the secret, unless its name is taken.
     """
 
-    def look(engine: Engine) -> tuple[Look, float]:
+    def take_snapshot(engine: Engine) -> tuple[Snapshot, float]:
         queries = Queries(engine)
         began_s = queries.now()
         disputed = queries.dispute_count()
-        found = Look(
+        snapshot = Snapshot(
             mesh=queries.mesh(),
             degraded=queries.warnings(),
             status=queries.status() if screen.wants_status else None,
             disputed=disputed,
             report=last.report if last is not None and last.disputed == disputed else _report(queries),
         )
-        return found, queries.now() - began_s
+        return snapshot, queries.now() - began_s
 
-    last: Look | None = None
-    told: list[str] = []
-    with anyio.move_on_after(LOOK_S):  # a replica that settles at once need not say first that it has not
+    last: Snapshot | None = None
+    printed: list[str] = []
+    with anyio.move_on_after(POLL_S):  # a replica that settles at once need not say first that it has not
         await replica.settled()
     while not stop.came():
-        found, looked_s = await replica.inspect(look)  # a handler that blocks may keep the answer from us for long
+        snapshot, took_s = await replica.inspect(take_snapshot)  # a blocking handler may delay the reply
         began_s = anyio.current_time()
-        _tell_changes(screen, last, found)
-        # What is over by the next look, as whenever a replica joins, would only frighten.
-        lasting = found.degraded if last is not None and last.degraded else []
-        _tell_degraded(screen, told, lasting)
-        told = lasting
-        _check_denials(found.mesh, join)
-        last = found
-        looked_s += anyio.current_time() - began_s
-        await _pause(max(LOOK_S, looked_s / LOOK_SHARE_MAX), stop)
+        _tell_changes(screen, last, snapshot)
+        # Skip warnings that are gone by the next snapshot, as whenever a replica joins.
+        lasting = snapshot.degraded if last is not None and last.degraded else []
+        _tell_degraded(screen, printed, lasting)
+        printed = lasting
+        _check_denials(snapshot.mesh, join)
+        last = snapshot
+        took_s += anyio.current_time() - began_s
+        await _pause(max(POLL_S, took_s / POLL_SHARE_MAX), stop)
 
 
 def _report(queries: Queries) -> tuple[str, dict[str, int]] | None:
-    found = queries.report()
-    words = partition_report.summary(found)
-    return (words, partition_report.counts(found)) if words is not None else None
+    report = queries.report()
+    summary = partition_report.summary(report)
+    return (summary, partition_report.counts(report)) if summary is not None else None
 
 
 async def _pause(wait_s: float, stop: Stop) -> None:
-    for _ in range(math.ceil(wait_s / STOP_LOOK_S)):
+    for _ in range(math.ceil(wait_s / STOP_POLL_S)):
         if stop.came():
             break
-        await anyio.sleep(STOP_LOOK_S)
+        await anyio.sleep(STOP_POLL_S)
 
 
-def _tell_changes(screen: Screen, last: Look | None, found: Look) -> None:
-    if found.status is not None:
-        screen.show(dict(found.status))
-    mesh = found.mesh
+def _tell_changes(screen: Screen, last: Snapshot | None, snapshot: Snapshot) -> None:
+    if snapshot.status is not None:
+        screen.show(dict(snapshot.status))
+    mesh = snapshot.mesh
     if mesh.settled is not None and (last is None or last.mesh.settled is None):
         screen.event("settled", f"settled: {mesh.settled}", why=mesh.settled)
     if mesh.settled is not None and (last is None or mesh.view != last.mesh.view):
         screen.event("view", f"view {mesh.view['number']}: {_members(mesh.view)}", **mesh.view)
-    if found.report is not None and (last is None or found.report != last.report):
-        screen.event("report", found.report[0], **found.report[1])
+    if snapshot.report is not None and (last is None or snapshot.report != last.report):
+        screen.event("report", snapshot.report[0], **snapshot.report[1])
 
 
-def _tell_degraded(screen: Screen, told: list[str], facts: list[str]) -> None:
-    before, now = ({AGE.sub("", fact) for fact in some} for some in (told, facts))
+def _tell_degraded(screen: Screen, printed: list[str], facts: list[str]) -> None:
+    before, now = ({AGE.sub("", fact) for fact in some} for some in (printed, facts))
     for fact in facts:
         if AGE.sub("", fact) not in before:
             screen.event("degraded", f"degraded: {fact}", fact=fact)
-    for fact in told:
+    for fact in printed:
         if AGE.sub("", fact) not in now:
             screen.event("recovered", f"no longer: {fact}", fact=fact)
 
@@ -138,16 +140,16 @@ def _check_denials(mesh: MeshStatus, join: tuple[str, ...]) -> None:
 
 
 async def watch_leaving(replica: Replica, screen: Screen) -> None:
-    """Tell what the replica waits for while it drains. Ends by cancellation, or when there is no replica to look at."""
+    """Print what the replica waits for while it drains. Ends when cancelled, or when the replica has ended."""
     last: list[str] | None = None
     while True:
         try:
             running = await replica.inspect(lambda engine: Queries(engine).running())
-        except ActonceError:  # it ended while we looked: whether it failed is said where it was entered
+        except ActonceError:  # the replica ended; a failure is raised where it was entered
             return
         if running != last:
             last = running
             named = ", ".join(running[:NAMED_MAX]) + (", ..." if len(running) > NAMED_MAX else "")
             waits = f"waits for {len(running)} running: {named} (Ctrl-C again: at once)" if running else "says goodbye"
             screen.event("leaving", f"leaving: {waits}", running=running)
-        await anyio.sleep(LOOK_S)
+        await anyio.sleep(POLL_S)

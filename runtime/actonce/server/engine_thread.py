@@ -1,4 +1,4 @@
-"""The engine's thread: its loop from the opening of the journal to its closing."""
+"""The engine thread: its event loop, from opening the journal to closing it."""
 
 from __future__ import annotations
 
@@ -63,8 +63,8 @@ class Setup:
 
     @property
     def timings(self) -> Timings:
-        """Of the transport. Where a connection dies without a word, as when a laptop changes its network, a new one
-        would work at once: it is given up after a few times what a replica is given.
+        """The transport's timings. A connection can die silently, as when a laptop changes networks, while a new one
+        would work at once. So it is dropped after a few times the failure detection time.
         """
         return Timings(keepalive_s=self.settings.suspicion_s + self.settings.grace_s)
 
@@ -73,9 +73,9 @@ class Setup:
         Raises:
             ConfigError: an option that makes no sense, or does not go with another.
         """
-        _check_sort(self.agent, Agent, "the agent: give an actonce.Agent")
-        _check_sort(self.settings, Settings, "the settings: give actonce.LAN, LAPTOP, WAN, or Settings of your own")
-        _check_sort(self.secret or b"", bytes, "the secret: give bytes, as secret.encode()")
+        _check_type(self.agent, Agent, "the agent: give an actonce.Agent")
+        _check_type(self.settings, Settings, "the settings: give actonce.LAN, LAPTOP, WAN, or Settings of your own")
+        _check_type(self.secret or b"", bytes, "the secret: give bytes, as secret.encode()")
         check_name("a replica", self.name)
         self.agent.check()
         for voter in self.roster:
@@ -93,8 +93,8 @@ class Setup:
             )
 
 
-def _check_sort(given: object, sort: type[Any], advice: str) -> None:
-    if not isinstance(given, sort):
+def _check_type(given: object, expected: type[Any], advice: str) -> None:
+    if not isinstance(given, expected):
         raise ConfigError(f"{type(given).__name__} cannot be {advice}")
 
 
@@ -127,19 +127,23 @@ class EngineThread:
             guard: may refuse one of them before its body is read.
             on_failed: called on the engine's thread when the replica cannot go on.
         """
-        self._setup, self._runner, self._perform, self._on_failed = setup, runner, perform, on_failed
-        self._http, self._guard = http, guard
+        self._setup = setup
+        self._runner = runner
+        self._perform = perform
+        self._on_failed = on_failed
+        self._http = http
+        self._guard = guard
         self.started: Future[Engine] = Future()
         self.address = ""
         self._stopped: Future[None] = Future()
         self._thread = threading.Thread(name=f"actonce-{setup.name}", target=self._run, daemon=True)
 
     def start(self) -> None:
-        """Begin. `started` tells the engine, or the error."""
+        """Start the thread. `started` resolves to the engine, or to the error."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Say goodbye, flush, close. From any thread; `join` waits for it."""
+        """Tell the peers, flush and close. Any thread may call it; `join` waits for the end."""
         with contextlib.suppress(InvalidStateError):  # it is stopping already
             self._stopped.set_result(None)
 
@@ -158,7 +162,8 @@ class EngineThread:
                 self.started.set_exception(error)
 
     async def _main(self) -> None:
-        setup, loop = self._setup, asyncio.get_running_loop()
+        setup = self._setup
+        loop = asyncio.get_running_loop()
         self._runner.attach(loop)
         engines: list[Engine] = []
         flushed = asyncio.Event()
@@ -229,7 +234,7 @@ class EngineThread:
 
 
 def _end_on_errors(loop: asyncio.AbstractEventLoop, failed: Callable[[ActonceError], None]) -> None:
-    """A callback that raised leaves the engine in a state that nobody thought of: it must not act on."""
+    """Fail the replica when a callback raises: the engine's state is then unknown, and it must not act on it."""
 
     def broken(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
@@ -243,6 +248,6 @@ def _end_on_errors(loop: asyncio.AbstractEventLoop, failed: Callable[[ActonceErr
 
 
 def _is_from_asyncio(error: BaseException) -> bool:
-    """Whether no line of ours ran."""
+    """Whether the traceback holds only frames of asyncio."""
     frames = traceback.walk_tb(error.__traceback__)
     return all(str(frame.f_globals.get("__name__")).startswith("asyncio.") for frame, _ in frames)

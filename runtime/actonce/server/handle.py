@@ -1,4 +1,4 @@
-"""A task as its submitter sees it: its outcome, and orders about it."""
+"""A task as its submitter sees it: its outcome, and commands for it."""
 
 from __future__ import annotations
 
@@ -9,63 +9,66 @@ from actonce.core.errors import TaskFailed
 from actonce.engine.commands import Commands
 from actonce_crdt import Done, unpack_value
 
-Order = Callable[[Commands, Callable[[str], None]], None]
-"""Called on the engine's thread with whom to tell what came of it."""
+TaskCommand = Callable[[Commands, Callable[[str], None]], None]
+"""A command, called on the engine thread with the callback for its reply."""
 
 
 class Handle:
-    """A submitted task. The same on every replica: `replica.handle(id)` finds it again."""
+    """A submitted task. Its `id` is valid on every replica: `replica.handle(id)` finds it again."""
 
     def __init__(
         self,
-        order: Callable[[Order], Awaitable[str]],
+        send: Callable[[TaskCommand], Awaitable[str]],
         outcome: Callable[[str, float | None], Awaitable[Done]],
         task: str,
         new: bool = False,
     ) -> None:
-        """Made by a `Replica`, which gives orders and waits for outcomes."""
-        self._order, self._outcome = order, outcome
+        """Created by a `Replica`, which sends the commands and waits for the outcome."""
+        self._send = send
+        self._outcome = outcome
         self.id = task
         self.new = new
-        """False when the task was known before this `submit`, from here or from another replica."""
+        """False if the task already existed before this `submit`, on this or another replica."""
 
     def __repr__(self) -> str:
         return f"Handle({self.id!r})"
 
     async def cancel(self) -> str:
-        """Call it off: no further attempt, and no effect leaves once its replica has read this.
+        """Cancel the task. It gets no further attempt, and none of its effects leaves once its replica has read the
+        cancellation.
 
-        Returns "cancelled", or what became of it before: "done", "failed", "aside" (set aside), "cancelled", "late",
-        "skipped", "dropped". `result` then raises TaskFailed, but for what is done or skipped.
+        Returns "cancelled", or the state in which the task had already ended: "done", "failed", "aside"
+        (quarantined), "cancelled", "late", "skipped" or "dropped". `result` then raises TaskFailed, unless the task
+        is done or skipped.
 
         Raises:
-            NoSuchTask: not known to this replica.
-            WrongState: a polled source, which is held by `replica.control("pause", kind="poll:NAME")`.
-            NotSettled: no disk and live peer confirmed it within `submit_timeout_s`: order it again.
+            NoSuchTask: this replica does not know the task.
+            WrongState: the task is a polled source. Hold it with `replica.control("pause", kind="poll:NAME")`.
+            NotSettled: the command was not stored and replicated within `submit_timeout_s`. Repeat it.
         """
-        return await self._order(lambda commands, reply: commands.cancel(self.id, reply))
+        return await self._send(lambda commands, reply: commands.cancel(self.id, reply))
 
     async def retry(self) -> str:
-        """Try a task again that failed, was set aside, cancelled or dropped. What it posted is not posted again.
+        """Run a failed, quarantined, cancelled or dropped task again. Effects that it posted are not posted again.
 
         Raises:
             WrongState: it did not fail.
             NoSuchTask, NotSettled: as `cancel`.
         """
-        return await self._order(lambda commands, reply: commands.retry(self.id, reply))
+        return await self._send(lambda commands, reply: commands.retry(self.id, reply))
 
     async def drop(self) -> str:
-        """List a task that failed no longer among the dead.
+        """Remove a failed task from the dead letters.
 
         Raises:
             WrongState: it did not fail.
             NoSuchTask, NotSettled: as `cancel`.
         """
-        return await self._order(lambda commands, reply: commands.drop(self.id, reply))
+        return await self._send(lambda commands, reply: commands.drop(self.id, reply))
 
     async def result(self, timeout_s: float | None = None) -> Any:
-        """What the handler returned, on whichever replica it ran. Without `timeout_s` it waits without end, also for a
-        task that nobody ever submits.
+        """Return the handler's result, from whichever replica ran it. Without `timeout_s` it waits indefinitely,
+        even for a task that is never submitted.
 
         Raises:
             TaskFailed: the last attempt failed; the message is its error.

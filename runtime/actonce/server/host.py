@@ -1,4 +1,4 @@
-"""This process and others on this host: who they are, and proof that they are gone."""
+"""Identifies processes on this host, and proves that one has ended."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from actonce.core.world import ProcessId
 
 
 def this_process() -> ProcessId:
-    """Ourselves. Where the system does not tell boot, namespace and start time, nobody can ever prove our death."""
+    """This process. If the system does not expose boot id, namespace and start time, its death cannot be proved."""
     try:
         boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
         namespace = str(Path("/proc/self/ns/pid").readlink())

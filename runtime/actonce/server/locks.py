@@ -1,4 +1,4 @@
-"""The declared lock service as the engine calls it: requests run beside the engine, on its own loop."""
+"""Adapts the declared lock service for the engine. Requests run as tasks on the engine's loop."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ log = logging.getLogger("actonce")
 
 T = TypeVar("T")
 
-SAID_CHARS = 80
-"""Of an answer that makes no sense, for people."""
+QUOTED_CHARS_MAX = 80
+"""How much of an invalid answer an error message quotes."""
 
 
 class EdgeLocks:
@@ -35,7 +35,7 @@ class EdgeLocks:
         async def get() -> Register | None:
             found = await self._service.get(key)
             if found is not None and not _is_register(found.value, found.revision):
-                raise LockUnreachable(f"it answered {str(found)[:SAID_CHARS]}, which is no register")
+                raise LockUnreachable(f"it answered {str(found)[:QUOTED_CHARS_MAX]}, which is no register")
             return found
 
         self._start(get, reply)
@@ -46,13 +46,13 @@ class EdgeLocks:
         async def put() -> int:
             revision = await self._service.put(key, value, expected)
             if not _is_revision(revision):
-                raise LockUnreachable(f"it answered {str(revision)[:SAID_CHARS]}, which is no revision")
+                raise LockUnreachable(f"it answered {str(revision)[:QUOTED_CHARS_MAX]}, which is no revision")
             return revision
 
         self._start(put, reply)
 
     async def aclose(self) -> None:
-        """Wait a moment for what is under way, as the end of our lease; then let go of everything. Never raises."""
+        """Wait briefly for pending requests, such as the release of the lease, then close everything. Never raises."""
         if self._requests:
             await asyncio.wait(self._requests, timeout=REQUEST_S)
         for request in self._requests:

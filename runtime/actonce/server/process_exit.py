@@ -11,10 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 
 def end_within(limit_s: float, status: int) -> None:
-    """End this process in the usual way, but no later than this. To be called on its event loop, when all is done.
+    """Let the process exit normally, but force it after `limit_s`. Call it on the event loop, when all work is done.
 
-    Python waits for its threads without end, and a plain function in one may hang: a supervisor would never start a
-    failed replica again.
+    Python waits for its threads indefinitely, and a sync handler may hang in one. A supervisor would then never
+    restart a failed replica.
     """
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor())  # the loop would wait for the one it has
     timer = threading.Timer(limit_s, _end, [status])

@@ -17,10 +17,11 @@ _CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 
 
 def steady_clock(system: object) -> int:
-    """Of the clocks that `time` has on a system, the one that promises are dated by.
+    """Choose the clock that dates promises, from those that the `time` module offers.
 
-    Linux's monotonic clock stops while a laptop sleeps; a promise that was given before must not look fresh after. That
-    of macOS goes on, but is made of the wall clock, and can step back with it; its raw one goes on, and cannot.
+    Linux's monotonic clock stops while a laptop sleeps, and an old promise must not look fresh afterwards. The one
+    on macOS keeps running, but derives from the wall clock and can step back with it. Its raw clock keeps running
+    and cannot.
     """
     names = ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC_RAW", "CLOCK_MONOTONIC")
     clock: int = next(getattr(system, name) for name in names if hasattr(system, name))
@@ -34,7 +35,10 @@ class RealWorld:
     """Made inside the engine's running loop."""
 
     def __init__(self, journal: Journal, transport: Transport, runner: HandlerRunner, locks: Locks | None) -> None:
-        self.journal, self.transport, self.runner, self.locks = journal, transport, runner, locks
+        self.journal = journal
+        self.transport = transport
+        self.runner = runner
+        self.locks = locks
         self.rng = random.Random(os.urandom(32))
         self.process = host.this_process()
         self._loop = asyncio.get_running_loop()

@@ -39,7 +39,7 @@ from actonce.features.memory.service import NAME_BYTES_MAX, check_text
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.server.engine_thread import EngineThread, Setup, several
-from actonce.server.handle import Handle, Order
+from actonce.server.handle import Handle, TaskCommand
 from actonce.server.http.api import HttpApi, refuse
 from actonce.server.sink_lifecycle import close_sinks, open_sinks
 from actonce.server.thread_runner import ThreadRunner
@@ -53,7 +53,7 @@ log = logging.getLogger("actonce")
 
 Answer = TypeVar("Answer")
 DEFAULT_LISTEN = "127.0.0.1:7420"
-NOT_BEGUN = "the replica has not begun: use it inside of `async with Replica(...) as replica`"
+NOT_STARTED = "the replica has not begun: use it inside of `async with Replica(...) as replica`"
 
 
 class _Raised(NamedTuple):
@@ -61,12 +61,12 @@ class _Raised(NamedTuple):
 
 
 async def _in_thread(call: Callable[[], Answer]) -> Answer:
-    """Not in one of those that the program has for such calls: all of them may wait for the replica."""
+    """Run a call in a thread outside the program's shared pool, whose threads may all be waiting for the replica."""
     return await anyio.to_thread.run_sync(call, limiter=anyio.CapacityLimiter(1))
 
 
 class Replica:
-    """One replica of an agent, from `async with` to its end. asyncio only."""
+    """One replica of an agent, running for the duration of an `async with` block. It needs asyncio."""
 
     def __init__(
         self,
@@ -85,27 +85,30 @@ class Replica:
         witness: bool = False,
         follow: bool = False,
     ) -> None:
-        """
+        """Check the options. Nothing is opened until the `async with` block is entered.
+
         Args:
             name: unique in the mesh, and always the same for the same `data`.
             data: folder of the journal, on this replica's own disk.
-            listen: host:port for peers and for HTTP. Port 0 takes a free one, which others then cannot discover.
-            join: addresses of other replicas; any one that is reachable is enough.
-            advertise: address under which others reach us, where that is not `listen`; "" to be dialed by nobody. Who
-                listens on all addresses of its host ("0.0.0.0:7420") is reached where its connections come from.
-            secret: known to all replicas of the agent; line breaks at its end, as files have, do not count. Without it
-                only loopback addresses are allowed.
-            new: no mesh of this agent exists yet. For one replica only, and ignored after it has acted.
-            settings: how fast it talks and gives up; all replicas of an agent should have the same.
-            traits: how it is preferred for tasks: see `Agent.task`, `placement`.
+            listen: host:port for peers and for HTTP. Port 0 picks a free port, which others then cannot discover.
+            join: addresses of other replicas. One reachable address is enough.
+            advertise: the address at which others reach this replica, if it is not `listen`; "" to be dialed by
+                nobody. A replica that listens on all interfaces ("0.0.0.0:7420") is reached at the source address of
+                its connections.
+            secret: shared by all replicas of the agent. Trailing line breaks are ignored. Without a secret, only
+                loopback addresses are allowed.
+            new: found a new mesh. Set it on one replica only; it is ignored once that replica has acted.
+            settings: heartbeat and failure detection timing. Use the same on all replicas.
+            traits: this replica's weight, priority and region: see `placement` of `Agent.task`.
             roster: names of the replicas that vote on tasks with guard="majority". They are added automatically, one
-                at a time, once they are there; they are never removed by themselves. Who was removed by order comes
-                back only by order.
-            witness: only vote; run no handlers.
-            follow: only hold the document and pass it on; no member waits for it. `submit`, `control` and whatever
-                else would change something raise NotAMember, which says who to ask. Any number of replicas may follow.
+                at a time, as they join, and are never removed automatically. A removed voter returns only with
+                `actonce roster add`.
+            witness: vote, but run no handlers.
+            follow: only hold the document and pass it on; no member waits for this replica. `submit`, `control` and
+                all other writes raise NotAMember, which names a member to use. Any number of replicas may follow.
         """
-        join, roster = several("join", join), several("roster", roster)
+        join = several("join", join)
+        roster = several("roster", roster)
         if isinstance(secret, bytes):  # else `check` says so
             secret = trim_secret(secret)
         self._setup = Setup(
@@ -127,7 +130,7 @@ class Replica:
         self._failed: ActonceError | None = None
         self._ended = False
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._unanswered: set[asyncio.Future[Any]] = set()
+        self._pending: set[asyncio.Future[Any]] = set()
         self._thread: EngineThread
         self._engine: Engine
         self._queries: Queries
@@ -140,13 +143,13 @@ class Replica:
 
     @property
     def address(self) -> str:
-        """host:port that this replica listens on. Known once it has begun."""
+        """The host:port that this replica listens on. Available once it has started."""
         if self._loop is None:
-            raise ReplicaFailed(NOT_BEGUN)
+            raise ReplicaFailed(NOT_STARTED)
         return self._thread.address
 
     async def __aenter__(self) -> Replica:
-        """Open the journal, listen, begin to dial.
+        """Open the journal, start listening and dial the other replicas.
 
         Raises:
             JournalError, ReplicaFailed: the journal or the address cannot be used; the message says why.
@@ -184,22 +187,24 @@ class Replica:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
-        """Leave: no new work, wait for running handlers up to `drain_s`, say goodbye, close the journal and the sinks.
+        """Drain and leave: take no new work, wait up to `drain_s` for running handlers, tell the peers, and close
+        the journal and the sinks.
 
         Raises:
-            ActonceError: the replica failed on its own while the body ran, which was cancelled for it.
+            ActonceError: the replica failed while the body ran, and the body was cancelled.
         """
-        body, self._body = self._body, anyio.CancelScope()  # nothing is left to cancel
+        body = self._body
+        self._body = anyio.CancelScope()  # nothing is left to cancel
         try:
             swallow = body.__exit__(kind, error, trace)
-        except RuntimeError:  # another task leaves than entered, as fixtures may; or several replicas, in any order
+        except RuntimeError:  # exited by another task, as in fixtures, or several replicas exited out of order
             swallow = None
         with anyio.CancelScope(shield=True):
             try:
                 if self._failed is None:
                     with anyio.move_on_after(self._setup.settings.drain_s):
-                        await wait(self._runner, lambda idle: self._engine.drain(idle), self._unanswered)
-            finally:  # what cancels without anyio, as `asyncio.timeout`, comes through the shield
+                        await wait(self._runner, lambda idle: self._engine.drain(idle), self._pending)
+            finally:  # native cancellation, such as `asyncio.timeout`, passes through the shield
                 await self._end()
         if self._failed is not None:
             raise self._failed
@@ -212,10 +217,10 @@ class Replica:
         await self._runner.close()
         await close_sinks(self._setup.agent.sinks)
         self._ended = True
-        self._answer_no_more(ReplicaFailed("the replica ended before it could answer"))
+        self._fail_pending(ReplicaFailed("the replica ended before it could answer"))
 
-    def _answer_no_more(self, error: ActonceError) -> None:
-        for question in list(self._unanswered):
+    def _fail_pending(self, error: ActonceError) -> None:
+        for question in list(self._pending):
             if not question.done():
                 question.set_exception(error)
 
@@ -231,24 +236,25 @@ class Replica:
         after: Iterable[str | Handle] = (),
         first_counts: bool = False,
     ) -> Handle:
-        """Hand a task to the mesh. Returns once it is on disk here and read by one live peer, where there is one.
+        """Submit a task. Returns once it is on disk here and one live peer, if there is one, has read it.
 
         Args:
-            key: equal `kind` and `key` are one task, on whichever replicas it comes in, and however often (with
-                placement="local", one on each). Without a key each call makes a new one.
-            priority: from -1000 to 1000. Of the tasks that one replica may begin, the highest go first; there is no
-                order between tasks of different replicas.
-            delay, not_before: it begins so much later, or not before that time (with its zone, or unix seconds). By the
-                wall clock of the replica that gets it.
-            after: ids or handles of tasks that must have a result first. If one of them fails, so does this one. One
-                that nobody ever submits is waited for without end; `explain` shows it.
-            first_counts: another payload under the same key is no error, and the first one counts. For what each
-                replica hears by itself, with small differences.
+            key: submissions with the same `kind` and `key` are one task, wherever and however often they arrive
+                (with placement="local", one on each replica). Without a key, each call creates a new task.
+            priority: from -1000 to 1000. Each replica starts its highest-priority tasks first. There is no order
+                between tasks on different replicas.
+            delay, not_before: start this much later, or not before this time (a datetime with a zone, or unix
+                seconds), by the wall clock of the replica that gets the task.
+            after: ids or handles of tasks that must have a result first. If one of them fails, so does this task. It
+                waits indefinitely for a task that is never submitted; `explain` shows that.
+            first_counts: accept a different payload under the same key and keep the first. Use it for events that
+                each replica receives itself, with small differences.
 
         Raises:
-            UnknownKind, PayloadInvalid, PayloadTooLarge, KeyReused: refused; nothing was stored.
-            Draining: the same, by order, until somebody resumes.
-            NotSettled: not safe within `submit_timeout_s`; says why. It may yet be: submit again with the same key.
+            UnknownKind, PayloadInvalid, PayloadTooLarge, KeyReused: the task was refused and nothing was stored.
+            Draining: the same, because of a drain command, until it is resumed.
+            NotSettled: the task was not stored and replicated within `submit_timeout_s`; the message says why. It
+                may still be accepted, so submit it again with the same key.
         """
         self._check_usable()
         packed = pack_payload("the payload", payload)
@@ -268,9 +274,13 @@ class Replica:
         except TimeoutError:
             why = (await self._query(Queries.warnings))[:1]
             again = "submit it again with the same key" if key is not None else NO_KEY
-            said = [f"no disk and live peer confirmed the task within {limit_s:g} s", *why, again]
-            raise NotSettled("; ".join(said)) from None
-        return Handle(self._order, self._outcome, submitted.task, submitted.new)
+            parts = [
+                f"the task was not stored and replicated within {limit_s:g} s",
+                *(text.removesuffix(".") for text in why),
+                again,
+            ]
+            raise NotSettled("; ".join(parts)) from None
+        return Handle(self._send, self._outcome, submitted.task, submitted.new)
 
     async def control(
         self,
@@ -281,23 +291,26 @@ class Replica:
         reason: str = "",
         timeout_s: float | None = None,
     ) -> Ordered:
-        """Order the agent, one kind of task or one replica to go on ("run"), "drain", "pause", "stop", or to stop at
-        once ("halt"). Every replica obeys that reads it, and those that were away before their first effect.
+        """Issue a control command for the agent, one task kind or one replica.
 
-        A "halt" returns once the gate of every replica in play is shut; no effect leaves any of them until a "run".
-        Other orders return when they are on disk here and read by one live peer, where there is one.
+        The modes are "run" (resume), "drain", "pause", "stop" and "halt" (emergency stop). Every replica obeys the
+        command when it reads it, and a replica that was away does so before its first effect.
+
+        A "halt" returns once every live replica has closed its gate; no effect leaves any of them until a "run".
+        Other commands return once they are on disk here and one live peer, if there is one, has read them.
 
         Raises:
-            NoSuchTarget: no such kind, or no such replica, was ever heard of.
-            PayloadInvalid: both a kind and a replica, or a reason that cannot be stored.
-            WrongState: the target was ordered to "halt", which only "run" ends.
-            NotConfirmed: a halt that not all have confirmed within `timeout_s` (10 s), and it stands; or before
-                somebody ended it. Names them.
-            NotSettled: no disk and live peer confirmed another order within that time; or this replica is new, and has
-                not read yet what was ordered before.
+            NoSuchTarget: no such kind or replica is known.
+            PayloadInvalid: both a kind and a replica were given, or the reason cannot be stored.
+            WrongState: the target is halted, and only "run" ends that.
+            NotConfirmed: some replicas did not confirm a halt within `timeout_s` (default 10 s), in which case it
+                stays in force, or before it was ended. The error names them.
+            NotSettled: another command was not stored and replicated in that time; or this replica is new and has
+                not yet read the earlier commands.
         """
         limit_s = CONFIRM_S if timeout_s is None else timeout_s
-        target, given = Target(kind, replica), list[Switch]()
+        target = Target(kind, replica)
+        given = list[Switch]()
 
         def order(reply: Callable[[Ordered], None]) -> None:
             given.append(self._commands.control(reply, target=target, mode=mode, reason=reason))
@@ -306,7 +319,7 @@ class Replica:
             ordered = await self._ask(order, limit_s)
         except TimeoutError:
             if mode != "halt" or not given:
-                raise NotSettled(f"no disk and live peer confirmed it within {limit_s:g} s; give it again") from None
+                raise NotSettled(f"the command was not stored and replicated within {limit_s:g} s: repeat it") from None
             found = await self._query(lambda queries: queries.control_progress(given[0], target))
             raise unconfirmed(found, limit_s) from None
         if ordered.missing:
@@ -314,52 +327,55 @@ class Replica:
         return ordered
 
     async def report(self) -> dict[str, Any]:
-        """What was done on both sides of a partition and what is in doubt: see
-        `actonce.engine.status.partition_report`. Equal on all replicas that have synced."""
+        """The partition report: what was done on both sides of a partition, and what is in doubt. It is equal on all
+        synced replicas. See `actonce.engine.status.partition_report`.
+        """
         return await self._query(Queries.report)
 
     async def status(self) -> dict[str, Any]:
-        """What `actonce status` shows: the replicas, the tasks by state, and under "degraded" whatever is amiss."""
+        """What `actonce status --json` shows: the replicas, the tasks by state, and the warnings under "degraded"."""
         return dict(await self._query(Queries.status))
 
     async def explain(self, task: str) -> dict[str, Any] | None:
-        """What `actonce explain` shows of a task, such as its "state"; None: it is not known here."""
+        """What `actonce explain --json` shows for a task, such as its "state"; None if it is unknown here."""
         task = self.handle(task).id  # checked
         explanation = await self._query(lambda queries: queries.explain(task))
         return dict(explanation) if explanation is not None else None
 
     async def recall(self, name: str) -> dict[str, Any] | None:
-        """What the agent remembers under a name, as far as this replica has heard; None: nothing.
+        """The value in the agent's memory under a name, as far as this replica knows; None if there is none.
 
-        As `actonce memory get --json` shows it: "name", "shape" ("register", "map", "set", "list", "counter", "text"),
-        "value", "conflicts"; who wrote it is under "source" for a register, "sources" by member for the rest but a
-        counter. For reading only: handlers write, by `ctx.memory`.
+        The result is that of `actonce memory get --json`: "name", "shape" ("register", "map", "set", "list",
+        "counter" or "text"), "value" and "conflicts". The author is under "source" for a register, and under
+        "sources", by member, for the other shapes except a counter. This only reads: handlers write with
+        `ctx.memory`.
 
         Raises:
-            MemoryInvalid: this is no name.
+            MemoryInvalid: `name` is not a valid name.
         """
         check_text("the name", name, NAME_BYTES_MAX)
         return await self._query(lambda queries: queries.recall(name))
 
     def handle(self, task: str) -> Handle:
-        """The handle of a task by its id, wherever it was submitted. Whether there is one, nobody looks."""
+        """The handle of a task by its id, wherever it was submitted. It does not check that the task exists."""
         if not isinstance(task, str):
             raise PayloadInvalid(f"{task!r} is no task id")
-        return Handle(self._order, self._outcome, task)
+        return Handle(self._send, self._outcome, task)
 
     async def settled(self) -> None:
-        """Wait until this replica has synced with the mesh and may act. For ever, if it only follows."""
+        """Wait until this replica has synced with the mesh and may act. On a follower it never returns."""
         self._check_usable()
-        await wait(self._runner, self._engine.when_settled, self._unanswered)
+        await wait(self._runner, self._engine.when_settled, self._pending)
 
     async def inspect(self, look: Callable[[Engine], Answer]) -> Answer:
-        """What `look` finds in the engine, on its thread, between two of its steps. It must change nothing. What it
-        raises is raised here."""
+        """Call `look` with the engine, on the engine thread between two steps, and return its result. `look` must
+        not change anything. Its exceptions are raised here.
+        """
 
         def safely(reply: Callable[[Answer | _Raised], None]) -> None:
             try:
                 reply(look(self._engine))
-            except Exception as error:  # of the caller, not of the engine, which would stop
+            except Exception as error:  # the caller's error must not stop the engine
                 reply(_Raised(error))
 
         found = await self._ask(safely)
@@ -370,27 +386,27 @@ class Replica:
     async def _query(self, query: Callable[[Queries], Answer]) -> Answer:
         return await self.inspect(lambda _: query(self._queries))
 
-    async def _order(self, order: Order) -> str:
+    async def _send(self, command: TaskCommand) -> str:
         limit_s = self._setup.settings.submit_timeout_s
         try:
-            return await self._ask(lambda reply: order(self._commands, reply), limit_s)
+            return await self._ask(lambda reply: command(self._commands, reply), limit_s)
         except TimeoutError:
-            raise NotSettled(f"no disk and live peer confirmed the order within {limit_s:g} s; give it again") from None
+            raise NotSettled(f"the command was not stored and replicated within {limit_s:g} s: repeat it") from None
 
     async def _outcome(self, task: str, timeout_s: float | None) -> Done:
         if timeout_s is not None and await self._query(lambda queries: queries.has_outcome(task)):
-            timeout_s = None  # for the disk only, which may be busy with something else
+            timeout_s = None  # only the disk is left to wait for, and it may be busy
         self._check_usable()
         try:
             call = partial(self._commands.result, task)
-            return await ask_unless(self._runner, call, self._unanswered, timeout_s)
+            return await ask_unless(self._runner, call, self._pending, timeout_s)
         except TimeoutError:
             raise TimeoutError(f"task {task!r} has no outcome after {timeout_s:g} s") from None
 
     async def _ask(self, call: Callable[[Callable[[Answer], None]], None], limit_s: float | None = None) -> Answer:
-        """As `asking.ask`; ends with an error when the replica does."""
+        """Like `thread_bridge.ask`, but raises when the replica ends."""
         self._check_usable()
-        return await ask(self._runner, call, self._unanswered, limit_s)
+        return await ask(self._runner, call, self._pending, limit_s)
 
     def _check_usable(self) -> None:
         if self._failed is not None:  # first: why it ended says more than that it did
@@ -398,7 +414,7 @@ class Replica:
         if self._ended:
             raise ReplicaFailed("the replica has ended")
         if self._loop is None or not hasattr(self, "_engine"):
-            raise ReplicaFailed(NOT_BEGUN)
+            raise ReplicaFailed(NOT_STARTED)
 
     def _perform(self, services: HandlerServices, run: Run) -> Cancel:
         return self._runner.start(lambda: run_handler(services, run))
@@ -410,8 +426,8 @@ class Replica:
         self._runner.post(lambda: self._fail(error))
 
     def _fail(self, error: ActonceError) -> None:
-        if self._failed is None:  # whoever began it may have ended, and nobody else may ask
+        if self._failed is None:  # log it: the task that entered the replica may be gone
             log.error("replica %s failed: %s", self._setup.name, error)
         self._failed = self._failed or error
         self._body.cancel()
-        self._answer_no_more(self._failed)  # the body ends anyway; others, as tests of a fixture, would wait for ever
+        self._fail_pending(self._failed)  # other tasks, such as tests that use a fixture, would wait forever

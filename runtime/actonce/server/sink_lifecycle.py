@@ -1,4 +1,4 @@
-"""Sinks are closed by the last replica that used them: several of one program may share an agent, hence its sinks."""
+"""The last replica that uses a sink closes it: replicas in one program may share an agent, and so its sinks."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from actonce.core.sink import Sink
 log = logging.getLogger("actonce")
 
 CLOSE_S = 5.0
-"""How long all sinks together have for it. What is open after that ends with the process."""
+"""Time limit for closing all sinks. Whatever is still open then ends with the process."""
 
 _users: Counter[int] = Counter()
-"""Replicas of this process that may use the sink with this `id`; they hold it, so that its id stays its own."""
+"""Replicas using each sink, by its `id`. They hold a reference, so the id is not reused."""
 
 
 def open_sinks(sinks: Mapping[str, Sink]) -> None:
-    """A replica is about to use these."""
+    """Register a replica as a user of these sinks."""
     _users.update({id(sink) for sink in sinks.values()})
 
 
 async def close_sinks(sinks: Mapping[str, Sink]) -> None:
-    """It does so no more. To be called on the event loop that its handlers ran on, when none of them is waited for.
+    """Unregister a replica, and close the sinks without users. Call it on the handler loop, after the handlers.
 
-    Never raises: all has been done that was to be done, so an error is reported in the log only.
+    Never raises: the work is done by now, so an error is only logged.
     """
     left: dict[int, tuple[str, Sink]] = {}
     for name, sink in sinks.items():

@@ -1,7 +1,7 @@
-"""The real hands: handlers run in the user's own event loop, the engine in another thread.
+"""The real handler runner: handlers run in the user's event loop, and the engine in another thread.
 
-A handler that blocks its loop for a minute thereby stops other handlers, and nothing else: heartbeats, gossip and
-journal go on. (Code that holds the interpreter lock for that long stops everything; nothing in Python can help it.)
+A handler that blocks its loop for a minute stops other handlers and nothing else: heartbeats, gossip and the journal
+continue. Code that holds the interpreter lock for that long stops everything, which Python cannot prevent.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from actonce.core.world import RunAsync
 log = logging.getLogger("actonce")
 
 TURN_MAX = 1_000
-"""Calls that one turn of a loop makes: a program may submit a hundred thousand tasks at once, and heartbeats go on."""
+"""Calls in one turn of a loop, so that heartbeats continue while a program submits 100,000 tasks at once."""
 
 CANCELS_MAX = 3
 CANCEL_S = 5.0
@@ -35,7 +35,7 @@ CANCEL_S = 5.0
 
 
 class Mailbox:
-    """Calls for one loop from other threads, in order; one wake-up for all that gather before it runs."""
+    """An ordered queue of calls from other threads to one loop. Calls that accumulate share one wake-up."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -61,7 +61,7 @@ class Mailbox:
 
 
 class _Job:
-    """A job over at the hands, cancellable from the engine. Its task lives, and is touched, over there only."""
+    """A job on the handler loop that the engine can cancel. Its task is touched only on the handler loop."""
 
     def __init__(self, runner: ThreadRunner) -> None:
         self._runner = runner
@@ -69,7 +69,7 @@ class _Job:
         self._began = False
 
     def begin(self, job: Callable[[], Coroutine[Any, Any, None]]) -> asyncio.Task[None]:
-        """Over there."""
+        """Create the task. Call it on the handler loop."""
 
         async def run() -> None:
             self._began = True
@@ -94,10 +94,11 @@ class ThreadRunner:
 
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
-        self._thread, self._token = threading.get_ident(), anyio.lowlevel.current_token()
+        self._thread = threading.get_ident()
+        self._token = anyio.lowlevel.current_token()
         # Slots bound what runs. A bound on threads besides would be a deadlock: waiting parents would hold them all.
         self._limiter = anyio.CapacityLimiter(math.inf)
-        self._here = Mailbox(self.loop)
+        self._handler_mailbox = Mailbox(self.loop)
         self._engine_mailbox: Mailbox | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
         self._closed = False
@@ -123,7 +124,7 @@ class ThreadRunner:
         return await anyio.to_thread.run_sync(work, self._run_async, abandon_on_cancel=True, limiter=self._limiter)
 
     def _run_async(self, function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
-        """From the thread of a plain function, which outlives its job, or from one that it started."""
+        """Run a coroutine for a sync handler's thread, which can outlive its job, or for a thread that it started."""
         if threading.get_ident() == self._thread:
             raise ConfigError("this ctx blocks, as the event loop must not: an async function needs an async handler")
 
@@ -143,7 +144,7 @@ class ThreadRunner:
 
     def post(self, call: Callable[[], None]) -> None:
         """As in `HandlerRunner`."""
-        self._here.put(call)
+        self._handler_mailbox.put(call)
 
     def engine(self, call: Callable[[], None]) -> None:
         """As in `HandlerRunner`."""
@@ -151,10 +152,10 @@ class ThreadRunner:
         self._engine_mailbox.put(call)
 
     async def close(self) -> None:
-        """Cancel what still runs, and wait for it: also what plain functions wait for, which would never come.
+        """Cancel the remaining tasks and wait for them, including those that sync handlers would wait for forever.
 
-        A handler may have last words for the engine, which answers no more, or ignore its end. So it is cancelled
-        again, and in the end left alone.
+        A handler may make a last call to the engine, which no longer answers, or may ignore its cancellation. So it
+        is cancelled again, and finally abandoned.
         """
         self._closed = True
         for _ in range(CANCELS_MAX):

@@ -38,6 +38,26 @@ def test_help_teaches(name: str) -> None:
             assert parameter.help, f"{name} {parameter.opts}"
 
 
+GROUPS = [(), *((name,) for name, command in sorted(commands.commands.items()) if isinstance(command, click.Group))]
+
+
+@pytest.mark.parametrize("path", GROUPS, ids=" ".join)
+def test_every_summary_fits_one_line_of_80_columns(path: tuple[str, ...]) -> None:
+    """Click uses 78 columns of an 80-column terminal."""
+    group = commands.commands[path[0]] if path else commands
+    output = CliRunner().invoke(commands, [*path, "--help"], terminal_width=78).output
+    block = output.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    shown = dict(re.findall(r"^  ([a-z][\w-]*) +(.+)$", block, re.MULTILINE))
+    assert shown == {name: command.help.partition("\n")[0] for name, command in group.commands.items()}
+    assert all(summary.endswith(".") for summary in shown.values())
+    assert max(map(len, block.splitlines())) <= 78
+
+
+def test_help_groups_the_commands() -> None:
+    output = CliRunner().invoke(commands, ["--help"]).output
+    assert re.search(r"^ Control:\n  pause .*\n  drain ", output, re.MULTILINE)
+
+
 @pytest.mark.parametrize("example", ["actonce memory set balance -- -5", "actonce submit double -- -1"])
 def test_help_says_how_to_give_what_begins_with_a_minus_sign(example: str) -> None:
     assert example in CliRunner().invoke(commands, [*example.split()[1:3], "--help"]).output
@@ -242,7 +262,7 @@ async def test_more_dead_tasks_than_one_list_has(asked: Asked, monkeypatch: pyte
         await asked("submit", "fail", "1", "--key", str(number), "--wait", "20")
     dropped = await asked("dead", "drop", "--all")
     assert dropped.stdout == "fail/1 was dropped\nfail/2 was dropped\n"
-    assert dropped.stderr == "these were the newest 2: say it again for the rest\n"
+    assert dropped.stderr == "these were the newest 2: run the command again for the rest\n"
     assert (await asked("dead", "drop", "--all")).stderr == ""
 
 
@@ -259,9 +279,9 @@ async def test_orders_for_more_than_a_task(asked: Asked) -> None:
     assert stopped[1].startswith("also: kind echo is paused by a since")
     assert (await asked.json("resume"))["also"] == [(await asked.json("status"))["orders"][0]["sentence"]]
     held = (await asked("drain", "--kind", "echo")).stderr
-    assert "(wrong prompt): a drain would do what waits; " in held
+    assert "(wrong prompt): a drain would run the held tasks. " in held
     await asked("resume", "--kind", "echo")
-    assert re.fullmatch(r"kind echo drains: [01] open\n", (await asked("drain", "--kind", "echo")).stdout)
+    assert re.fullmatch(r"kind echo is draining: [01] open\n", (await asked("drain", "--kind", "echo")).stdout)
     await handle.result(WAIT_S)
     with pytest.raises(Draining):
         await asked.replica.submit("echo", 1)
@@ -272,7 +292,7 @@ async def test_orders_for_more_than_a_task(asked: Asked) -> None:
         await asked.replica.control("pause", replica="b")
     assert (await asked("stop", "--kind", "ecko")).stderr.startswith("actonce: no replica has a handler for 'ecko'; ")
     assert (await asked("stop", "--kind", "echo", "--replica", "a")).exit_code == 2
-    assert (await asked("resume")).stdout == "the agent goes on\n"
+    assert (await asked("resume")).stdout == "the agent is resumed\n"
     assert await asked.json("report") == await asked.replica.report()
     assert (await asked("report")).stdout == "ran twice 0, doubled 0, doubts 0, memory 0\n"
 
@@ -358,7 +378,10 @@ async def test_a_secret_is_asked_for_and_checked(asked: Asked, tmp_path: Path) -
         assert (await asked("status", "--secret-file", str(right), at=at)).exit_code == 0
         for arguments, sentence in (
             ((), "this mesh has a secret"),
-            (("--secret-file", str(wrong)), f"the replica at {at} has another secret than the one in --secret-file"),
+            (
+                ("--secret-file", str(wrong)),
+                f"the replica at {at} has a different secret from the one in --secret-file",
+            ),
             (("--secret-file", str(empty)), f"the secret file {empty} is empty"),
             (("--secret-file", str(tmp_path / "none")), "cannot be read: No such file or directory"),
         ):

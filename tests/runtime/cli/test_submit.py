@@ -32,8 +32,8 @@ class Mesh:
 @pytest.mark.parametrize(
     ("crowded", "sentence"),
     [
-        (False, "task reply/1 has no outcome after 5 s; it goes on, and `actonce explain reply/1` tells"),
-        (True, "task reply/1 was accepted, and `actonce explain reply/1` tells how it goes on: too many wait here"),
+        (False, "task reply/1 has no outcome after 5 s; it continues: see `actonce explain reply/1`"),
+        (True, "task reply/1 was accepted, and `actonce explain reply/1` shows its progress: too many wait here"),
     ],
 )
 def test_a_task_that_goes_on_has_a_status_of_its_own(
@@ -63,4 +63,4 @@ def test_a_replica_that_is_killed_while_it_is_asked() -> None:
         server.join(WAIT_S)
     assert (result.exit_code, json.loads(result.stdout)) == (3, {"task": "echo/1", "new": True})
     assert result.stderr.startswith("actonce: task echo/1 was accepted, and ")
-    assert result.stderr.endswith(f": {at} broke off before it answered: ask another replica\n")
+    assert result.stderr.endswith(f": {at} closed the connection before it answered: ask another replica\n")

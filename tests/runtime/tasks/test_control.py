@@ -172,7 +172,7 @@ def test_a_pause_that_does_not_become_safe_speaks_of_no_gate() -> None:
         await lab.form()
         lab.pause("b")
         status, answer = await Api(lab).ask("POST", "/control", {"mode": "pause", "timeout_s": 0.4}, headers=JSON)
-        assert (status, answer) == (503, {"error": "no disk and live peer confirmed it within 0.4 s: order it again"})
+        assert (status, answer) == (503, {"error": "not stored and replicated within 0.4 s: repeat the command"})
 
     run(scenario)
 

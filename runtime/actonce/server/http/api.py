@@ -1,5 +1,4 @@
-"""What a replica answers on its port besides its peers: health, reports, `POST /submit`. Runs on the engine's thread,
-so that it answers while handlers block."""
+"""The HTTP API on a replica's port. It runs on the engine thread, so it answers even while handlers block."""
 
 from __future__ import annotations
 
@@ -61,7 +60,7 @@ STATUS = {
     Draining: 503,
     NotSettled: 503,
 }
-"""What is answered where one of these is raised. Other errors of ours are 400."""
+"""HTTP status by error class. Any other `ActonceError` is 400."""
 PAGES = (
     "GET /status, /metrics, /tasks, /dead, /posts, /doubts, /schedules, /quota, /memory, /memory/NAME, /explain/TASK, "
     "/result/TASK, /roster, /control, /report, /healthz, /readyz; POST /submit, /hook/PATH, /cancel/TASK, "
@@ -70,20 +69,21 @@ PAGES = (
 
 
 def http_token(secret: bytes) -> str:
-    """The bearer token of a mesh: whoever can make it knows the secret."""
+    """The bearer token of a mesh, derived from its secret."""
     return hmac.digest(secret, b"actonce http", hashlib.sha256).hex()
 
 
 def refuse(secret: bytes | None, request: HttpRequest) -> HttpResponse | None:
-    """The answer to who may not ask for this; None: they may. The head of the request is enough.
+    """The refusal of an unauthorized request, or None. It needs only the request head.
 
-    With a secret every request needs `Authorization: Bearer <http_token>`; for a webhook its own token
-    (`webhooks.hook_token`) does as well. Without one only programs on this host can connect; a browser is kept out by
-    the Host header, and later by the content type. A proxy here asks for others, and most say so; it may pass on
-    webhooks, whose signatures it can check.
+    With a secret, every request needs `Authorization: Bearer <http_token>`; a webhook also accepts its own token
+    (`webhooks.hook_token`). Without a secret, only programs on this host can connect. Browsers are kept out by the
+    Host header, and later by the content type. A local proxy asks on behalf of others, and most say so: it may
+    forward only webhooks, whose signatures it can check.
     """
     if secret is not None:
-        given, tokens = request.headers.get("authorization", "").encode(), [http_token(secret)]
+        given = request.headers.get("authorization", "").encode()
+        tokens = [http_token(secret)]
         if request.path.startswith(HOOK):
             tokens.append(hook_token(secret, request.path.removeprefix(HOOK)))
         if not any(hmac.compare_digest(given, f"Bearer {token}".encode()) for token in tokens):
@@ -99,7 +99,7 @@ def refuse(secret: bytes | None, request: HttpRequest) -> HttpResponse | None:
 class HttpApi:
     """Answers plain HTTP requests for one engine.
 
-    Health checks without a body are for everybody, the rest is for whom `refuse` lets in.
+    Health checks are open to everyone. All other routes need to pass `refuse`.
     """
 
     def __init__(self, engine: Engine, secret: bytes | None = None) -> None:
@@ -182,15 +182,15 @@ class HttpApi:
                 return _error(405, "a webhook takes POST")
             case "POST", ["roster"]:
                 return await self._change_roster(request)
-            case "POST", ["cancel" | "retry" | "drop" as order, task]:
-                return await self._order(order, task)
+            case "POST", ["cancel" | "retry" | "drop" as action, task]:
+                return await self._task_command(action, task)
         return _error(404, f"no such page; there are {PAGES}")
 
     def _ready(self, request: HttpRequest) -> HttpResponse:
         ready = self._queries.is_ready()
         # Errors of sources and sinks are quoted there, and the URLs in them may hold tokens.
-        told = {"degraded": self._queries.warnings()} if refuse(self._secret, request) is None else {}
-        return _answer(200 if ready else 503, {"ready": ready, **told})
+        details = {"degraded": self._queries.warnings()} if refuse(self._secret, request) is None else {}
+        return _answer(200 if ready else 503, {"ready": ready, **details})
 
     async def _submit(self, request: HttpRequest) -> HttpResponse:
         """`{"kind": ..., "payload": ..., "key": ...}`; the key may come as `Idempotency-Key` instead."""
@@ -202,20 +202,21 @@ class HttpApi:
         if not isinstance(body, dict) or not isinstance(body.get("kind"), str) or not isinstance(key, str | None):
             return _error(400, 'the body is {"kind": text, "payload": any JSON, "key": text or absent}')
         payload = pack_payload("the payload", body.get("payload"))
-        wanted = {name: body[name] for name in ("priority", "delay", "not_before", "after") if name in body}
-        terms = make_terms(self._queries.wall(), **_timed(wanted))
+        fields = {name: body[name] for name in ("priority", "delay", "not_before", "after") if name in body}
+        terms = make_terms(self._queries.wall(), **_parse_not_before(fields))
         submit = partial(self._commands.submit, kind=body["kind"], payload=payload, key=key, terms=terms)
         limit_s = self._queries.submit_timeout_s()
         try:
             submitted: Submitted = await _wait(submit, limit_s)
         except TimeoutError:
             again = "submit it again, same key" if key is not None else NO_KEY
-            return _error(503, f"no disk and live peer confirmed it within {limit_s:g} s: {again}")
+            return _error(503, _not_replicated(limit_s, again))
         return _answer(202 if submitted.new else 200, {"task": submitted.task, "new": submitted.new})
 
     async def _hook(self, request: HttpRequest, path: str) -> HttpResponse:
-        """An event for a webhook; answered once its task is safe, so that the sender need not repeat it."""
-        hook, limit_s = self._queries.webhooks().get(path), self._queries.submit_timeout_s()
+        """Accept a webhook event. The response waits until its task is safe, so the sender need not repeat it."""
+        hook = self._queries.webhooks().get(path)
+        limit_s = self._queries.submit_timeout_s()
         if hook is None:
             known = ", ".join(sorted(self._queries.webhooks())) or "none"
             return _error(404, f"the agent has no webhook {path!r}; it has: {known}")
@@ -227,7 +228,7 @@ class HttpApi:
         except EventRefused as error:
             return _error(error.status, str(error))
         except TimeoutError:
-            return _error(503, f"no disk and live peer confirmed it within {limit_s:g} s: send it again")
+            return _error(503, _not_replicated(limit_s, "send it again"))
         except PayloadTooLarge as error:
             return _error(413, str(error))
         return _answer(202 if submitted.new else 200, {"task": submitted.task, "new": submitted.new})
@@ -244,20 +245,20 @@ class HttpApi:
         try:
             refusal: str | None = await _wait(partial(change, name), ROSTER_WAIT_S)
         except TimeoutError:
-            return _error(503, f"not decided within {ROSTER_WAIT_S:g} s: it may yet be; look with `actonce roster`")
+            return _error(503, f"not decided within {ROSTER_WAIT_S:g} s: it may still be; check with `actonce roster`")
         return _error(409, refusal) if refusal is not None else _answer(200, self._queries.roster())
 
     async def _remember(self, request: HttpRequest, name: str) -> HttpResponse:
         limit_s = self._queries.submit_timeout_s()
         try:
-            word: str = await _wait(partial(self._commands.edit_memory, name, _read_memory_edit(request)), limit_s)
+            state: str = await _wait(partial(self._commands.edit_memory, name, _read_memory_edit(request)), limit_s)
         except TimeoutError:
-            return _error(503, f"no disk and live peer confirmed it within {limit_s:g} s: look, and tell it again")
-        return _answer(200, {"name": name, "state": word})
+            return _error(503, _not_replicated(limit_s, "read the value, then repeat the write"))
+        return _answer(200, {"name": name, "state": state})
 
-    async def _order(self, order: str, task: str) -> HttpResponse:
+    async def _task_command(self, action: str, task: str) -> HttpResponse:
         calls = {"cancel": self._commands.cancel, "retry": self._commands.retry, "drop": self._commands.drop}
-        return await self._ordered(partial(calls[order], task), lambda state: {"task": task, "state": state})
+        return await self._run_command(partial(calls[action], task), lambda state: {"task": task, "state": state})
 
     async def _resolve(self, request: HttpRequest, effect: str) -> HttpResponse:
         """`{"answer": "posted" | "resend" | "skip"}`."""
@@ -268,32 +269,35 @@ class HttpApi:
         if not isinstance(answer, str) or answer not in ANSWERS:
             return _error(400, f'the body is {{"answer": one of {", ".join(ANSWERS)}}}')
         call = partial(self._commands.resolve_doubt, effect, answer)
-        return await self._ordered(call, lambda word: {"effect": effect, "answer": word})
+        return await self._run_command(call, lambda state: {"effect": effect, "answer": state})
 
-    async def _ordered(
-        self, call: Callable[[Callable[[str], None]], None], told: Callable[[str], dict[str, str]]
+    async def _run_command(
+        self, call: Callable[[Callable[[str], None]], None], make_body: Callable[[str], dict[str, str]]
     ) -> HttpResponse:
         limit_s = self._queries.submit_timeout_s()
         try:
-            word: str = await _wait(call, limit_s)
+            state: str = await _wait(call, limit_s)
         except TimeoutError:
-            return _error(503, f"no disk and live peer confirmed it within {limit_s:g} s: order it again")
-        return _answer(200, told(word))
+            return _error(503, _not_replicated(limit_s, "repeat the command"))
+        return _answer(200, make_body(state))
 
     async def _control(self, request: HttpRequest) -> HttpResponse:
-        """`{"mode": ..., "kind" or "replica": ..., "reason": ...}`. A halt is answered once all have confirmed it, or
-        with 504 and the names of those that have not, and then it stands; with 409 if somebody ends it before."""
-        given: list[Switch] = []
-        target, mode, reason, limit_s = _read_order(request)
+        """`{"mode": ..., "kind" or "replica": ..., "reason": ...}`.
 
-        def order(reply: Callable[[Ordered], None]) -> None:
+        A halt is answered once all replicas have confirmed it. After the time limit the answer is 504 with the
+        missing names, and the halt stays in force. If it is ended first, the answer is 409.
+        """
+        given: list[Switch] = []
+        target, mode, reason, limit_s = _read_control(request)
+
+        def issue(reply: Callable[[Ordered], None]) -> None:
             given.append(self._commands.control(reply, target=target, mode=mode, reason=reason))
 
         try:
-            ordered: Ordered = await _wait(order, limit_s)
+            ordered: Ordered = await _wait(issue, limit_s)
         except TimeoutError:
             if mode != "halt":
-                return _error(503, f"no disk and live peer confirmed it within {limit_s:g} s: order it again")
+                return _error(503, _not_replicated(limit_s, "repeat the command"))
             progress = self._queries.control_progress(given[0], target)
             facts = self._queries.control_result(progress)
             return _answer(504, {"error": str(unconfirmed(progress, limit_s)), **facts})
@@ -310,7 +314,7 @@ class HttpApi:
         except ValueError:
             return _error(400, f"wait={wait!r} is not a number of seconds")
         if self._queries.has_outcome(task):
-            wait_s = RESULT_WAIT_S_MAX  # for the disk only, which may be busy with something else
+            wait_s = RESULT_WAIT_S_MAX  # only the disk is left to wait for, and it may be busy
         elif wait_s and crowded:
             return _error(503, "too many clients wait here: ask again in a while, or another replica")
         stops: list[Callable[[], None]] = []
@@ -326,7 +330,8 @@ class HttpApi:
 
 async def _wait(call: Callable[[Callable[[Any], None]], None], limit_s: float) -> Any:
     """Run `call(reply)` here, on the engine's thread, and wait for the reply."""
-    answered, answers = anyio.Event(), list[Any]()
+    answered = anyio.Event()
+    answers = list[Any]()
 
     def reply(answer: Any) -> None:
         answers.append(answer)
@@ -357,12 +362,14 @@ def _read_memory_edit(request: HttpRequest) -> MemoryEdit:
     return cast(MemoryEdit, body)
 
 
-def _read_order(request: HttpRequest) -> tuple[Target, str, str, float]:
+def _read_control(request: HttpRequest) -> tuple[Target, str, str, float]:
     """Target, mode, reason and time limit."""
-    match wanted := _read_json(request):
-        case {"mode": str(mode)} if set(wanted) <= {"mode", "kind", "replica", "reason", "timeout_s"}:
-            kind, replica, reason = wanted.get("kind"), wanted.get("replica"), wanted.get("reason", "")
-            limit_s = wanted.get("timeout_s", CONFIRM_S)
+    match fields := _read_json(request):
+        case {"mode": str(mode)} if set(fields) <= {"mode", "kind", "replica", "reason", "timeout_s"}:
+            kind = fields.get("kind")
+            replica = fields.get("replica")
+            reason = fields.get("reason", "")
+            limit_s = fields.get("timeout_s", CONFIRM_S)
             texts = isinstance(kind, str | None) and isinstance(replica, str | None) and isinstance(reason, str)
             if texts and isinstance(limit_s, int | float) and 0 <= limit_s <= CONFIRM_S_MAX:
                 return Target(kind, replica), mode, reason, float(limit_s)
@@ -372,17 +379,17 @@ def _read_order(request: HttpRequest) -> tuple[Target, str, str, float]:
     )
 
 
-def _timed(wanted: dict[str, Any]) -> dict[str, Any]:
+def _parse_not_before(fields: dict[str, Any]) -> dict[str, Any]:
     """JSON has no times: `not_before` comes as ISO 8601 with its zone, or as unix seconds."""
-    text = wanted.get("not_before")
+    text = fields.get("not_before")
     if isinstance(text, str):
         try:
-            wanted = {**wanted, "not_before": datetime.fromisoformat(text)}
+            fields = {**fields, "not_before": datetime.fromisoformat(text)}
         except ValueError:
             raise PayloadInvalid(f"not_before={text!r}: write a time such as 2026-11-21T09:00:00+01:00") from None
     elif text is not None and (isinstance(text, bool) or not isinstance(text, int | float)):
         raise PayloadInvalid(f"not_before={text!r}: use unix seconds, or a time with its zone")
-    return wanted
+    return fields
 
 
 def _limit(request: HttpRequest) -> int:
@@ -393,6 +400,10 @@ def _limit(request: HttpRequest) -> int:
 def _answer(status: int, body: object) -> HttpResponse:
     text = json.dumps(body, ensure_ascii=False, default=repr)
     return HttpResponse(status, text.encode("utf-8", "backslashreplace") + b"\n", {"content-type": "application/json"})
+
+
+def _not_replicated(limit_s: float, action: str) -> str:
+    return f"not stored and replicated within {limit_s:g} s: {action}"
 
 
 def _error(status: int, reason: str) -> HttpResponse:

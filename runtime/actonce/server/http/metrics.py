@@ -1,6 +1,6 @@
-"""What a replica counts, in the text format of Prometheus (exposition format 0.0.4): `GET /metrics`.
+"""`GET /metrics`, in the Prometheus text format (exposition format 0.0.4).
 
-Numbers of this process since its start, unless they say otherwise. Reads the engine, changes nothing.
+Figures cover this process since its start, unless their help text says otherwise.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""What is sent to a webhook, read: CloudEvents 1.0 in the structured or binary mode of its HTTP binding, or plain JSON.
+"""Parses webhook requests: CloudEvents 1.0 in the structured or binary mode of its HTTP binding, or plain JSON.
 
-An event is named by its `source` and `id`, which its sender repeats when it sends the event again: so the same event is
-one task, whichever replicas it is sent to. https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/spec.md
+An event is identified by its `source` and `id`, which a sender repeats when it retries. So the same event is one
+task, whichever replicas receive it. https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/spec.md
 
-Of a binary event whose content is no JSON the data comes as text, or as base64 in `data_base64`, as the JSON format of
-CloudEvents has it. Batches are refused. Attributes beside the four that are required are passed on unchecked.
+In a binary event that is not JSON, the data becomes text, or base64 in `data_base64`, as in the CloudEvents JSON
+format. Batches are refused. Attributes other than the four required ones are passed on unchecked.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _JSON = re.compile(r"application/json|text/json|[^/]+/[^/]+\+json")
 
 
 class EventRefused(Exception):
-    """It is no event that can be taken: an HTTP status, and a sentence."""
+    """The request is not an acceptable event. Carries the HTTP status and the reason."""
 
     def __init__(self, status: int, reason: str) -> None:
         super().__init__(reason)
@@ -109,7 +109,7 @@ def _binary(headers: Mapping[str, str], content: str, body: bytes) -> dict[str, 
 
 
 def _unquoted(value: str) -> str:
-    """Of a header: earlier versions of the binding quoted values, and receivers have to read both."""
+    """Unquote a header value. Earlier versions of the binding quoted values, and receivers must read both."""
     quoted = _QUOTED.fullmatch(value)
     return re.sub(r"\\(.)", r"\1", quoted[1]) if quoted is not None else value
 
