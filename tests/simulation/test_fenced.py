@@ -171,8 +171,9 @@ def test_the_other_side_says_what_it_waits_for() -> None:
         return waits
 
     waits = run(look)
-    assert ("waiting", "waits for its lock: a has done it; waits for its outcome") in waits
-    assert ("waiting", "waits for its lock: held by b") in waits
+    facts = {(state, reason.partition(". ")[0]) for state, reason in waits}
+    assert ("waiting", "waits for its lock: a has done it; waits for its outcome") in facts
+    assert ("waiting", "waits for its lock: held by b") in facts
 
 
 def test_a_service_that_is_away_is_named() -> None:
@@ -195,6 +196,7 @@ def test_a_service_that_is_away_is_named() -> None:
         return said, outcome.trace, outcome.posts
 
     said, trace, posts = run(look)
-    assert said == ["waiting for the lock service sim://locks: connection refused, since 5 s"] * 3
+    fact = "waiting for the lock service sim://locks: connection refused, for 5 s"
+    assert [text.partition(". Fenced tasks cannot run")[0] for text in said] == [fact] * 3
     assert posts == 40
     assert run(look)[1] == trace, "deterministic"

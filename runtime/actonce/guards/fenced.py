@@ -169,7 +169,12 @@ class Fenced:
             return ""
         if self.session is not None and self.session.error and not self.session.live:
             return self.warning()
-        return f"waits for its lock: {hold.why}" if hold is not None and hold.why and self._is_wanted(hold) else ""
+        if hold is None or not hold.why or not self._is_wanted(hold):
+            return ""
+        return (
+            f"waits for its lock: {hold.why}. Only the holder runs it. If this lasts, check the holder and the "
+            "lock service."
+        )
 
     def warning(self) -> str:
         """What is wrong with the lock service, or ""."""
@@ -177,7 +182,10 @@ class Fenced:
         if session is None or not session.error or self._world.locks is None:
             return ""
         for_s = self._world.now() - session.error_since
-        return f"waiting for the lock service {self._world.locks.where}: {session.error}, since {for_s:.0f} s"
+        return (
+            f"waiting for the lock service {self._world.locks.where}: {session.error}, for {for_s:.0f} s. "
+            "Fenced tasks cannot run here without a lease. Restore the service or the network."
+        )
 
     def facts(self) -> dict[str, object] | None:
         """For `status`; None where no kind is fenced."""

@@ -49,8 +49,8 @@ def test_what_goes_on_is_told_once(capsys: pytest.CaptureFixture[str]) -> None:
             "source 'news': 2 calls in a row failed, the last with X",
         ),
         (
-            "sink room is left alone after 5 failures in a row: X",
-            "sink room is left alone after 6 failures in a row: X",
+            "sink room is backing off after 5 failures in a row: X",
+            "sink room is backing off after 6 failures in a row: X",
         ),
         (
             "llm/tokens: 12 more units were used here than estimated",

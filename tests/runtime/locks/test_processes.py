@@ -146,7 +146,7 @@ def test_the_lock_service_is_killed_under_load(server: Server, tmp_path: Path) -
         server.stop()
         for number in range(30, 45):
             mesh.submit(number)
-        why = f"waiting for the lock service {server.url}: connection refused, since "
+        why = f"waiting for the lock service {server.url}: connection refused, for "
         for name in NAMES:
             mesh.until_status("it says why", name, lambda status: why in " ".join(status["degraded"]))
             mesh.until_status("its lease runs out", name, lambda status: status["locks"]["lease_s"] is None)

@@ -214,8 +214,8 @@ class EndpointPools:
     def backing_off(self) -> list[str]:
         """A health warning for each endpoint that is backing off. Safe on any thread."""
         return [
-            f"sink {name} ({endpoint.label}) is left alone after {endpoint.breaker.failures} failures in a row: "
-            f"{endpoint.breaker.why}"
+            f"sink {name} ({endpoint.label}) is backing off after {endpoint.breaker.failures} failures in a row: "
+            f"{endpoint.breaker.why}. Posts wait, or use another endpoint. Check the service behind it."
             for name, pool in sorted(self._pools.copy().items())
             for endpoint in pool.endpoints
             if endpoint.breaker.rests
@@ -224,8 +224,8 @@ class EndpointPools:
     def rejecting(self) -> list[str]:
         """A health warning for each endpoint that rejects everything, as with a revoked token. Safe on any thread."""
         return [
-            f"sink {name} ({endpoint.label}) refuses for good whatever this replica posts: {reasons[-1]}; mend that, "
-            "and then `actonce dead retry --all`"
+            f"sink {name} ({endpoint.label}) permanently refuses every post of this replica: {reasons[-1]}. "
+            "Tasks that post there fail. Fix the cause, then run `actonce dead retry --all`."
             for name, pool in sorted(self._pools.copy().items())
             for endpoint in pool.endpoints
             if len(reasons := [*endpoint.rejected.copy().values()]) >= FAILURES_MAX

@@ -147,7 +147,10 @@ class Listeners:
             if one.failures and not self._is_well(one):
                 again = f"it starts again in {max(0.0, one.again_at - now):.0f} s" if one.again_at else "it runs again"
                 times = f"{one.failures} times in a row" if one.failures > 1 else "once"
-                yield f"source {one.source.name!r} failed {times}: {one.error}; {again}"
+                yield (
+                    f"source {one.source.name!r} failed {times}: {one.error}; {again}. This replica may miss "
+                    "its events meanwhile. Fix the error if it persists."
+                )
 
     def facts(self) -> dict[str, Any]:
         """For `status`: by name, whether it runs, and its failures in a row."""

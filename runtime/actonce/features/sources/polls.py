@@ -168,7 +168,10 @@ class Polls:
         """A health warning for each source whose last call failed on this replica."""
         for name, times in sorted(self._failures.items()):
             if self._executor.has(self._agent.polls[name].task):
-                yield f"source {name!r}: {times} calls in a row failed, the last with {self._errors[name]}"
+                yield (
+                    f"source {name!r}: {times} calls in a row failed, the last with {self._errors[name]}. No "
+                    "new items arrive until a call succeeds. Fix the error if it persists."
+                )
 
     def facts(self) -> dict[str, Any]:
         """For `status`: by name, who polls, how far, and how many calls in a row failed here."""

@@ -86,7 +86,14 @@ class LinkRouter:
 
     def unanswered(self) -> list[str]:
         """The addresses to join at which there is no replica, each in a sentence."""
-        return [f"no replica answers at {at} (--join): {why}" for at, why in sorted(self.joins.items()) if why]
+        return [
+            (
+                f"no replica answers at {at} (--join): {why}. This replica cannot join through it. Start a replica "
+                "there, or correct the address."
+            )
+            for at, why in sorted(self.joins.items())
+            if why
+        ]
 
 
 def _follows(peer: Identity) -> bool:

@@ -222,7 +222,8 @@ def test_lines_are_not_shared_and_say_what_rests() -> None:
         for _ in range(FAILURES_MAX):
             await send(one.to("room", room))
         assert one.to("room", room) is one.to("room", room)
-        assert one.backing_off() == ["sink room (Room) is left alone after 5 failures in a row: busy"]
+        [warning] = one.backing_off()
+        assert warning.startswith("sink room (Room) is backing off after 5 failures in a row: busy. Posts wait")
         assert other.to("room", room).endpoints[0].breaker == Breaker()
         assert other.backing_off() == []
 
@@ -241,7 +242,7 @@ def test_who_refuses_every_effect_for_good_is_named_until_it_takes_one() -> None
         for number in range(1, FAILURES_MAX):
             await send(line, f"k{number}")
         [fact] = lines.rejecting()
-        assert fact.startswith("sink room (Room) refuses for good whatever this replica posts: never; ")
+        assert fact.startswith("sink room (Room) permanently refuses every post of this replica: never. ")
         assert await send(line) == "ok"
         assert lines.rejecting() == []
 
