@@ -2,15 +2,19 @@
 
 import asyncio
 import errno
+import select
 import socket
+import struct
 import sys
 
 import pytest
 
 from actonce_transports import End
 from actonce_transports.address import parse_address
+from actonce_transports.limits import Timings
+from actonce_transports.listener_http import HttpConnection
 from actonce_transports.tcp import GIVE_UP_MS, RTO_MAX_MS, tune
-from actonce_transports.websocket_messages import MessageSocket, client_protocol
+from actonce_transports.websocket_messages import MessageSocket, client_protocol, server_protocol
 
 
 class Owner:
@@ -62,3 +66,33 @@ def test_a_tuned_connection_gives_up_late() -> None:
         except OSError:
             return  # a kernel before 6.15 keeps its own
         assert longest_ms == RTO_MAX_MS
+
+
+async def reset_unnoticed(protocol: asyncio.Protocol) -> asyncio.BaseTransport:
+    """Connect the protocol to a peer that resets the connection before the loop has a turn to notice."""
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as peer:
+        accepted, _ = server.accept()
+        transport, _ = await asyncio.get_running_loop().connect_accepted_socket(lambda: protocol, accepted)
+        peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    assert select.select([accepted], [], [], 30)[0]
+    return transport
+
+
+@pytest.mark.anyio
+async def test_a_websocket_that_ends_after_a_reset_raises_nothing() -> None:
+    owner = Owner()
+    message_socket = MessageSocket(server_protocol(), owner, 30.0)
+    transport = await reset_unnoticed(message_socket)
+    message_socket.data_received(b"no request\r\n\r\n")
+    assert transport.is_closing()
+    assert owner.ends == [End.LOST]
+
+
+@pytest.mark.anyio
+async def test_an_http_connection_that_stops_after_a_reset_raises_nothing() -> None:
+    gone = asyncio.Event()
+    connection = HttpConnection(None, None, loopback=True, timings=Timings(), gone=gone.set)
+    transport = await reset_unnoticed(connection)
+    connection.stop()
+    assert transport.is_closing()
+    await asyncio.wait_for(gone.wait(), 30)

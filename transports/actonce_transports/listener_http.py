@@ -9,6 +9,7 @@ import h11
 
 from .http import HttpGuard, HttpHandler, HttpRequest, HttpResponse, make_request, response_headers
 from .limits import HEAD_BYTES_MAX, HTTP_BODY_BYTES_MAX, Timings
+from .tcp import half_close
 
 __all__ = ["HttpConnection"]
 
@@ -213,6 +214,6 @@ class HttpConnection(asyncio.Protocol):
         self._closing = True
         if self._transport is not None and not self._transport.is_closing():
             self._transport.resume_reading()
-            self._transport.write_eof()
+            half_close(self._transport)
             unsent = self._transport.get_write_buffer_size()  # as much time for it as with keep-alive
             self._wait(self._timings.http_idle_s if unsent else self._timings.close_s)

@@ -4,6 +4,7 @@ pause between two attempts each time (RFC 6298), so that after ten seconds of si
 
 import errno
 import socket
+from typing import Protocol
 
 RTO_MAX_MS = 1_000
 """The longest pause between two attempts. Linux 6.15 and later; elsewhere it doubles, up to two minutes."""
@@ -31,3 +32,22 @@ def tune(sock: socket.socket) -> None:
 def is_silence(exc: Exception | None) -> bool:
     """Whether a connection ended like that because nothing came back, rather than by a reset or an end."""
     return isinstance(exc, OSError) and exc.errno in SILENCE
+
+
+class Stream(Protocol):
+    """The two ways to end an asyncio transport."""
+
+    def write_eof(self) -> None: ...
+
+    def abort(self) -> None: ...
+
+
+def half_close(transport: Stream) -> None:
+    """End our direction of a connection, or abort it if the peer has already reset it.
+
+    asyncio reports a failed write through `connection_lost`, but `write_eof` raises the error of `shutdown` itself.
+    """
+    try:
+        transport.write_eof()
+    except OSError:
+        transport.abort()

@@ -27,7 +27,7 @@ from .address import Address
 from .contract import End
 from .handshake import MAC_BYTES, cut_reason
 from .limits import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, QUEUE_BYTES_MAX
-from .tcp import is_silence, tune
+from .tcp import half_close, is_silence, tune
 
 __all__ = ["LINK_PATH", "CloseCode", "MessageSocket", "Owner", "client_protocol", "server_protocol"]
 
@@ -294,7 +294,7 @@ class MessageSocket(asyncio.Protocol):
                 self._write()
                 if self._transport is not None and not self._transport.is_closing():
                     self._eof_sent = True
-                    self._transport.write_eof()
+                    half_close(self._transport)
                     self._linger_on()
             else:
                 self._gathered.append(data)
