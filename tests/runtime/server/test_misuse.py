@@ -336,7 +336,7 @@ async def test_who_blocks_the_loop_for_long_is_told_what_was_accepted(
 
 async def test_why_it_is_not_safe(tmp_path: Path) -> None:
     async with replica(tmp_path, new=False, settings=LAN.__class__(submit_timeout_s=0.05)) as one:
-        with pytest.raises(NotSettled, match="the first of a mesh needs --new; submit it again with the same key"):
+        with pytest.raises(NotSettled, match="start it with --new; submit it again with the same key"):
             await one.submit("echo", 1, key="1")
 
 
