@@ -27,7 +27,7 @@ def test_a_follower_that_has_gone_leaves_nothing_behind() -> None:
             await anyio.sleep(3.0)
             assert not flock.engine("a").dissemination.lines
             found.append(Counter(dict(sizes(flock.engine("a")))))
-        grown = {path: found[-1][path] - found[1][path] for path in found[-1] if "spread" in path}
+        grown = {path: found[-1][path] - found[1][path] for path in found[-1] if "dissemination" in path}
         assert max(grown.values()) < FOLLOWERS / 2, grown
 
     run(scenario)
