@@ -317,7 +317,7 @@ def test_the_feed_prints_what_comes(folder: Path) -> None:
         with actonce(folder, "feed", "--port", url.split(":")[-1].split("/")[0]) as other:
             status, _, err = other.ended()
         assert (status, err.startswith("actonce: the feed cannot listen on port ")) == (1, True)
-        assert "another process listens there; --port takes another one" in err
+        assert "another process listens there; choose another with --port" in err
         process.process.send_signal(signal.SIGINT)
         assert process.ended()[0] == 0
 
