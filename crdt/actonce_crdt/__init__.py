@@ -48,6 +48,7 @@ from .errors import (
     UpdateInvalid,
     ValueInvalid,
 )
+from .extensions import Extension, Header, read_header
 from .fields import (
     AFTER_MAX,
     AUTHORS_MAX,
@@ -85,6 +86,7 @@ from .updates import (
     parse_update,
 )
 from .values import VALUE_DEPTH_MAX, Json, pack_value, unpack_value
+from .versions.entries import FIRST_VERSION, VERSION, VERSION_KEY, MeshVersion, Upgrade
 
 __all__ = [
     "AFTER_MAX",
@@ -94,6 +96,7 @@ __all__ = [
     "COUNT_MAX",
     "EMPTY_UPDATE",
     "ENTRY_BYTES_MAX",
+    "FIRST_VERSION",
     "MODES",
     "NAME_BYTES_MAX",
     "NOBODY",
@@ -105,6 +108,8 @@ __all__ = [
     "TEXT_CLIENTS_MAX",
     "TEXT_PARTS_MAX",
     "VALUE_DEPTH_MAX",
+    "VERSION",
+    "VERSION_KEY",
     "VOTERS_MAX",
     "BlobRef",
     "Cancel",
@@ -130,15 +135,18 @@ __all__ = [
     "EntryId",
     "EntryInvalid",
     "EntryTooLarge",
+    "Extension",
     "Floor",
     "Gift",
     "Grant",
+    "Header",
     "HybridClock",
     "Intent",
     "Json",
     "Lapse",
     "Limits",
     "Mark",
+    "MeshVersion",
     "Passed",
     "QuotaRecord",
     "QuotaState",
@@ -167,6 +175,7 @@ __all__ = [
     "Unknown",
     "UpdateGap",
     "UpdateInvalid",
+    "Upgrade",
     "ValueInvalid",
     "Version",
     "blob_refs",
@@ -189,6 +198,7 @@ __all__ = [
     "parse_update",
     "place",
     "rank",
+    "read_header",
     "replica_target",
     "rewrite",
     "same_value",

@@ -65,6 +65,7 @@ from .indexes import EntryId
 from .memory.entries import Cell, Tally
 from .quota.entries import Cool, Gift, Lapse, Share
 from .state import State
+from .versions.entries import MeshVersion, Upgrade
 
 _TASKS = TaskRecord.__args__
 _EFFECTS = EffectRecord.__args__
@@ -172,6 +173,8 @@ def is_forgotten(state: State, record: Record, rules: Rules) -> bool:
         case Gift() | Share() | Lapse() | Cool() | Roster() | Mark() | Cursor() | Floor():
             return False
         case Cell() | Tally() | Switch() | Shut() | Unknown():
+            return False
+        case MeshVersion() | Upgrade():
             return False
         case _:
             assert_never(record)

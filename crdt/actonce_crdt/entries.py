@@ -35,10 +35,12 @@ On the wire an entry is the msgpack array ``[code, key, stamp, author, ...fields
     "shut"      target      seen                              the author's gate is shut under these switches
     "floor"     "floor"     keeper, number, until, over, kept older submissions no longer start (see `horizon`)
     "cut"       log                                           the log was shortened (see `compaction`)
+    "version"   "version"   version                           the mesh version was raised (see `versions`)
+    "upgrade"   replica     version, incarnation, stance      whether a raise must wait for this replica
 
 `decode` is strict (exact types, exact number of fields, limits, canonical bytes), so that one meaning has one form: the
 bytes serve as last tie-break of every join and as input of the digest. An entry of an unknown code with a sound
-header decodes to `Unknown` and is kept: a newer replica may have written it.
+header decodes to `Unknown` and is kept: a newer replica may have written it (see `extensions`).
 """
 
 from collections.abc import Callable
@@ -77,6 +79,7 @@ from .horizon.entries import Cut, Floor
 from .memory.entries import Cell, Tally
 from .packing import pack, unpack_tuple
 from .quota.entries import Cool, Gift, Lapse, Share
+from .versions.entries import MeshVersion, Upgrade
 
 ENTRY_BYTES_MAX: Final = 262_144
 
@@ -271,10 +274,11 @@ EffectRecord: TypeAlias = Intent | Receipt | Doubt
 QuotaRecord: TypeAlias = Gift | Share | Lapse | Cool
 MemoryRecord: TypeAlias = Cell | Tally
 ControlRecord: TypeAlias = Switch | Shut
+VersionRecord: TypeAlias = MeshVersion | Upgrade
 _Other: TypeAlias = QuotaRecord | MemoryRecord | ControlRecord | Roster | Step | Mark | Cursor | Floor | Cut
-Record: TypeAlias = TaskRecord | EffectRecord | _Other | Unknown
+Record: TypeAlias = TaskRecord | EffectRecord | VersionRecord | _Other | Unknown
 
-_Known: TypeAlias = TaskRecord | EffectRecord | _Other
+_Known: TypeAlias = TaskRecord | EffectRecord | VersionRecord | _Other
 _HEADER: Final = ("key", "stamp", "author")
 _TYPES: Final[dict[object, type[_Known]]] = {kind.__struct_config__.tag: kind for kind in _Known.__args__}
 _RULES: Final[dict[type[_Known], tuple[tuple[str, Rule], ...]]] = {kind: tuple(rules(kind)) for kind in _TYPES.values()}

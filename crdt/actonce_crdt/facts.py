@@ -51,6 +51,7 @@ Reason: TypeAlias = Annotated[str, Meta(max_length=fields.REASON_CHARS_MAX), Rul
 How: TypeAlias = Annotated[str, _TEXT, Rule(fields.how, Left.ALL)]
 Settled: TypeAlias = Annotated[str, _TEXT, Rule(fields.settled, Left.ALL)]
 Act: TypeAlias = Annotated[str, _TEXT, Rule(fields.act, Left.ALL)]
+Stance: TypeAlias = Annotated[str, _TEXT, Rule(fields.stance, Left.ALL)]
 Mode: TypeAlias = Annotated[str, _TEXT, Rule(fields.mode, Left.ALL)]
 Ballot: TypeAlias = Annotated[tuple[int, str], Rule(fields.ballot, Left.ALL)]
 Voters: TypeAlias = Annotated[

@@ -19,6 +19,7 @@ AFTER_MAX: Final = 64
 """Tasks that one task can wait for."""
 
 ACTS: Final = frozenset({"propose", "promise", "offer", "accept", "active"})
+STANCES: Final = frozenset({"pending", "agreed", "retired"})
 VOTERS_MAX: Final = 64
 """Voters in one roster."""
 AUTHORS_MAX: Final = 1_024
@@ -131,6 +132,11 @@ def settled(field: str, value: object) -> None:
 def act(field: str, value: object) -> None:
     if type(value) is not str or value not in ACTS:
         raise EntryInvalid(f"{field} must be one of {', '.join(sorted(ACTS))}")
+
+
+def stance(field: str, value: object) -> None:
+    if type(value) is not str or value not in STANCES:
+        raise EntryInvalid(f"{field} must be one of {', '.join(sorted(STANCES))}")
 
 
 def ballot(field: str, value: object) -> None:

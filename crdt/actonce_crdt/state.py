@@ -49,6 +49,8 @@ from .quota.entries import Cool, Gift, Lapse, Share
 from .quota.state import QuotaState
 from .roster import RosterState
 from .task import TaskState
+from .versions.entries import FIRST_VERSION, VERSION_KEY, MeshVersion, Upgrade
+from .versions.state import join_mesh_versions, join_upgrades
 
 _NOTHING: Mapping[EntryId, Record] = {}
 
@@ -75,6 +77,8 @@ class State:
         self._controls = Index[ControlState](control.lift, control.join, ControlState.records)
         self._cells = CellIndex(memory.lift_cell, memory.join_cells, CellState.records)
         self._tallies = TallyIndex(memory.lift_tally, memory.join_tallies, TallyState.records)
+        self._versions = Index[MeshVersion](_itself, join_mesh_versions, _alone)
+        self._upgrades = Index[Upgrade](_itself, join_upgrades, _alone)
         self._cuts = Index[None](_nothing, lambda a, b: None, lambda state: ())
         self._unknown = Index[frozenset[Unknown]](lambda one: frozenset((one,)), frozenset.union, lambda state: state)
         self._indexes: dict[type[Record], Index[Any]] = {
@@ -85,6 +89,7 @@ class State:
             **{Step: self._steps, Mark: self._marks, Cursor: self._cursors, Roster: self._rosters},
             **{Cell: self._cells, Tally: self._tallies, Unknown: self._unknown},
             **{Floor: FloorIndex(self._tasks), Cut: self._cuts},
+            **{MeshVersion: self._versions, Upgrade: self._upgrades},
         }
         self._present: dict[EntryId, Record] = {}
         self.tasks: Mapping[str, TaskState] = self._tasks.states
@@ -109,6 +114,8 @@ class State:
         """Place in memory (`memory.state.place`) -> state: a live, read-only view."""
         self.tallies: Mapping[str, TallyState] = self._tallies.states
         """Counter in memory (`memory.state.place`) -> state: a live, read-only view."""
+        self.upgrades: Mapping[str, Upgrade] = self._upgrades.states
+        """Replica name -> where it stands on raising the mesh version: a live, read-only view."""
         self.disputes = Disputes(self.tasks, self.effects)
 
     @classmethod
@@ -152,6 +159,17 @@ class State:
     def floors(self) -> tuple[Floor, ...]:
         """The floors that count, sorted by keeper."""
         return self._tasks.floors
+
+    @property
+    def version_entry(self) -> MeshVersion | None:
+        """The entry that set the mesh version, if it was ever raised."""
+        return self._versions.states.get(VERSION_KEY)
+
+    @property
+    def mesh_version(self) -> int:
+        """The mesh version: 1 until an entry raises it."""
+        entry = self.version_entry
+        return entry.version if entry is not None else FIRST_VERSION
 
     def take_flipped(self) -> list[str]:
         """Return and clear the tasks whose lateness changed because a floor was added or removed."""

@@ -116,6 +116,8 @@ FIELDS: dict[str, tuple[Rule, ...]] = {
     "shut": (dots,),
     "floor": (is_key, number, stamp, pairs(is_key, number, None), is_marks),
     "cut": (),
+    "version": (number,),
+    "upgrade": (number, count, choice("pending", "agreed", "retired")),
 }
 
 

@@ -19,6 +19,7 @@ from actonce_crdt import (
     Intent,
     Lapse,
     Mark,
+    MeshVersion,
     Passed,
     Receipt,
     Record,
@@ -33,6 +34,7 @@ from actonce_crdt import (
     Task,
     Try,
     Unknown,
+    Upgrade,
     encode,
     place,
 )
@@ -177,6 +179,9 @@ floors = st.builds(
     _floor, stamps, names, holders, st.integers(1, 3), stamps, st.sets(st.tuples(task_keys, small), max_size=2)
 )
 cuts = st.builds(Cut, names, stamps, names)
+mesh_versions = st.builds(MeshVersion, st.just("version"), stamps, names, st.integers(1, 3))
+stances = st.sampled_from(["pending", "agreed", "retired"])
+upgrades = st.builds(Upgrade, names, stamps, names, st.integers(2, 3), small, stances)
 
 
 def _unknown(key: str, stamp: int, author: str, rest: list[Any]) -> Unknown:
@@ -191,7 +196,7 @@ quota_records = st.one_of(gifts(), shares(), lapses(), cools())
 control_records = st.one_of(switches(), shuts())
 records: st.SearchStrategy[Record] = st.one_of(
     *(task_records, effect_records, quota_records, control_records, rosters(), steps(), marks, unknowns),
-    *(cells(), tallies(), cursors, floors, cuts),
+    *(cells(), tallies(), cursors, floors, cuts, mesh_versions, upgrades),
 )
 
 

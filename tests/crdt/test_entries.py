@@ -24,6 +24,7 @@ from actonce_crdt import (
     Intent,
     Lapse,
     Mark,
+    MeshVersion,
     Passed,
     Receipt,
     Record,
@@ -38,6 +39,7 @@ from actonce_crdt import (
     Task,
     Try,
     Unknown,
+    Upgrade,
     decode,
     encode,
     name_is_valid,
@@ -90,6 +92,8 @@ EXAMPLES: list[tuple[Record, tuple[object, ...]]] = [
         ("floor", "floor", 2, "a", "a/j", 3, 4, (("b/k", 1),), bytes(16)),
     ),
     (Cut("a", 2, "a"), ("cut", "a", 2, "a")),
+    (MeshVersion("version", 2, "a", 2), ("version", "version", 2, "a", 2)),
+    (Upgrade("b", 2, "a", 2, 7, "agreed"), ("upgrade", "b", 2, "a", 2, 7, "agreed")),
 ]
 
 

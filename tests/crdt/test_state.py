@@ -91,6 +91,8 @@ def test_equal_canonical_bytes_mean_equal_views(present: dict[tuple[int, int], R
         *state.steps.values(),
         *state.marks.values(),
         *state.cursors.values(),
+        *state.upgrades.values(),
+        *filter(None, [state.version_entry]),
         *(record for quota in state.quotas.values() for record in quota.records()),
         *(cell for place in state.cells.values() for cell in place.records()),
         *(word for counter in state.tallies.values() for word in counter.records()),

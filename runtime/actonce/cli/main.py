@@ -30,6 +30,7 @@ from actonce.cli import (
     show,
     simulate,
     submit,
+    upgrade,
 )
 from actonce.cli.groups import SectionedCommands
 
@@ -57,7 +58,9 @@ commands.add_section(
     healthcheck.healthcheck,
 )
 commands.add_section("Control", control.pause, control.drain, control.stop, control.resume, dead.cancel)
-commands.add_section("Repair and maintain", dead.dead, doubts.doubts, memory.memory, roster.roster, journal.journal)
+commands.add_section(
+    "Repair and maintain", dead.dead, doubts.doubts, memory.memory, roster.roster, journal.journal, upgrade.upgrade
+)
 commands.add_section("Try and test", demo.demo, feed.feed, simulate.simulate, bench.bench)
 
 bench.bench.add_command(scale.scale)

@@ -228,7 +228,8 @@ def _head(facts: dict[str, Any]) -> str:
     state = "acts" if facts["acting"] else "does not act"
     why = "only follows" if facts["overlay"]["follows"] else facts["settled"] or "not settled"
     slots = f"{facts['slots']['free']} of {facts['slots']['all']} slots free"
-    return f"agent {facts['agent']}, replica {facts['replica']}: {state} ({why}); {slots}"
+    version = facts["upgrade"]["mesh_version"] if "upgrade" in facts else 1  # release 0.1.0 reports none
+    return f"agent {facts['agent']}, replica {facts['replica']}: {state} ({why}); {slots}; mesh version {version}"
 
 
 def _replica_row(replica: dict[str, Any], facts: dict[str, Any]) -> list[object]:

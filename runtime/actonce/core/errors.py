@@ -21,6 +21,7 @@
     ├── StepsChanged           a task's recorded steps no longer match its handler
     ├── EffectFailed           an effect was refused permanently, or its retries are used up
     ├── RosterRefused          the roster cannot be changed like that, or not now
+    ├── NeedsUpgrade           the feature needs a mesh version that older replicas hold back
     ├── QuotaError
     │   ├── QuotaBusy          nothing is free, and the caller would not wait
     │   └── QuotaTimeout       nothing came free within the caller's time limit
@@ -153,6 +154,14 @@ class GateClosed(ActonceError):
 
 class RosterRefused(ActonceError):
     """This change to the roster of voters is invalid, or not possible right now."""
+
+
+class NeedsUpgrade(ActonceError):
+    """The feature needs a higher mesh version. `replicas` names those that hold the mesh back, as far as known here."""
+
+    def __init__(self, reason: str, replicas: tuple[str, ...] = ()) -> None:
+        super().__init__(reason)
+        self.replicas = replicas
 
 
 class SinkError(ActonceError):

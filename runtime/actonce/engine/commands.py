@@ -89,6 +89,11 @@ class Commands:
         """Remove a replica from the roster. Replies as `add_voter` does."""
         self._engine.electorate.remove(name, reply)
 
+    def retire(self, names: Sequence[str], reply: Callable[[None], None]) -> None:
+        """Let the mesh version rise without these replicas."""
+        clock = self._engine.versions.retire(names)
+        self._engine.inbox.when_kept(clock, lambda: reply(None))
+
     def found_quotas(self) -> str | None:
         """Make this replica create quota permits in place of a lost founder. Returns None, or why it does not."""
         return self._engine.quotas.found_late()

@@ -20,7 +20,7 @@ from actonce.engine.wiring import Parts
 from actonce.mesh.wire.messages import Bye
 from actonce.model.agent import Agent
 from actonce.model.run import Run
-from actonce_crdt import CrdtError
+from actonce_crdt import VERSION, CrdtError
 
 
 class Engine(Parts):
@@ -40,6 +40,7 @@ class Engine(Parts):
         roster: tuple[str, ...] = (),
         witness: bool = False,
         follow: bool = False,
+        highest_version: int = VERSION,
         perform: Callable[[HandlerServices, Run], Cancel],
         on_failed: Callable[[ActonceError], None],
     ) -> None:
@@ -52,6 +53,7 @@ class Engine(Parts):
             roster: names that are to vote, added automatically: see `Electorate`.
             witness: only vote, handle no kind of task.
             follow: only hold the document: see `mesh/followers/dissemination.py`. Never settles, so never acts.
+            highest_version: lower only in the simulator, to stand in for an older release.
             perform: runs a handler at the hands.
             on_failed: the replica cannot go on; it has stopped acting.
         """
@@ -66,6 +68,7 @@ class Engine(Parts):
             roster=roster,
             witness=witness,
             follow=follow,
+            highest_version=highest_version,
         )
         self.damage = recovered.damage
         """What the journal lost before this start, or an empty string."""
@@ -152,12 +155,14 @@ class Engine(Parts):
         now = self.world.now()
         self.dissemination.tick()
         self.membership.tick(now)
+        self.versions.tick(in_contact=now < self.membership.act_until())
         self.electorate.tick()
         self.voting.tick()
         if now >= self._beats_at:
             self._beats_at = now + self.settings.heartbeat_s - self.settings.tick_s / 2
             self.gossip.beat()
             self.routes.beat()
+            self.close_outdated_links()
         self.quotas.tick()
         self._pump()
         self.compactor.tick(acting=now < self.gate.until and self.claims.enabled)

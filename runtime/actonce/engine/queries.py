@@ -8,7 +8,17 @@ from typing import Any
 
 from actonce.core.errors import NotAMember
 from actonce.engine.engine import Engine
-from actonce.engine.status import control, effects, elections, health, memory, partition_report, quotas, reporting
+from actonce.engine.status import (
+    control,
+    effects,
+    elections,
+    health,
+    memory,
+    partition_report,
+    quotas,
+    reporting,
+    versions,
+)
 from actonce.engine.status.results import (
     ControlResult,
     ControlRow,
@@ -22,6 +32,7 @@ from actonce.engine.status.results import (
     ScheduleRow,
     Status,
     TaskRow,
+    UpgradeStatus,
     ViewStatus,
 )
 from actonce.model.sources import Webhook
@@ -131,6 +142,10 @@ class Queries:
     def roster(self) -> RosterStatus:
         """The voters, and which of them are reachable."""
         return elections.roster_facts(self._engine)
+
+    def upgrade(self) -> UpgradeStatus:
+        """The mesh version, and the replicas that hold it back."""
+        return versions.upgrade(self._engine.ledger, self._engine.versions)
 
     def quotas(self) -> QuotaReport:
         """Permits, usage and cool-downs of all quotas."""

@@ -47,6 +47,7 @@ from actonce.mesh.membership import Membership
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.routes import Routes
 from actonce.mesh.texts import Texts
+from actonce.mesh.versions import Versions
 from actonce.mesh.views import Views
 from actonce.mesh.wire.messages import unpack_view
 from actonce.model.agent import Agent
@@ -86,6 +87,7 @@ class Parts:
         roster: tuple[str, ...],
         witness: bool,
         follow: bool,
+        highest_version: int,
     ) -> None:
         """Build every part. `Engine` describes the arguments. Call `connect` before using any part."""
         self.world = world
@@ -97,7 +99,9 @@ class Parts:
         self.gate = Gate(world.now)
         self._guarded = any(self._needs_grants(kind) for kind in agent.tasks)
 
-        self.ledger = Ledger(world=world, name=me.name, client_id=world.rng.getrandbits(53))
+        self.ledger = Ledger(
+            world=world, name=me.name, client_id=world.rng.getrandbits(53), highest_version=highest_version
+        )
         self._build_mesh(recovered, new=new, address=address, witness=witness)
         self._build_guards(journal=recovered.journal_id, roster=roster)
         self._build_tasks(restarted=not recovered.new)
@@ -138,6 +142,7 @@ class Parts:
             traits=self.me.traits,
             replaces=recovered.replaces,
             follows_only=self.follow,
+            version=self.ledger.highest_version,
         )
         self.membership = Membership(
             me=self.me,
@@ -148,6 +153,7 @@ class Parts:
             now=self.world.now(),
             note=self.note,
         )
+        self.versions = Versions(now=self.world.now, ledger=self.ledger, membership=self.membership, note=self.note)
         self.texts = Texts(ledger=self.ledger)
         self.gossip = Gossip(
             world=self.world,
@@ -156,6 +162,7 @@ class Parts:
             ledger=self.ledger,
             membership=self.membership,
             texts=self.texts,
+            versions=self.versions,
             note=self.note,
         )
         self.routes = Routes(
@@ -394,6 +401,7 @@ class Parts:
 
     def _register_providers(self, perform: Callable[[HandlerServices, Run], Cancel]) -> None:
         self.ledger.side_rows.register(self.texts)
+        self.ledger.holdout_source.register(self.versions)
         if self.follow:
             self.ledger.write_ban.register(self.dissemination)
         self.gossip.load.register(self.claims)
@@ -413,8 +421,11 @@ class Parts:
         self.ledger.persisted.subscribe(self.gossip.push)
         self.ledger.persisted.subscribe(self._push_to_followers)
         self.ledger.persisted.subscribe(lambda update: wake())
+        self.ledger.version_raised.subscribe(self.versions.raised)
+        self.ledger.version_raised.subscribe(lambda version: self.world.call_soon(self.close_outdated_links))
 
         # Mesh
+        self.membership.view_changed.subscribe(self.versions.view_changed)
         self.membership.view_changed.subscribe(self._found_quotas_if_new)
         self.membership.view_changed.subscribe(self.views.changed)
         self.membership.view_changed.subscribe(self._stand_down_for_view)
@@ -430,6 +441,7 @@ class Parts:
         self.dissemination.failed.subscribe(fail)
         self.views.progressed.subscribe(wake)
         self.views.failed.subscribe(fail)
+        self.versions.failed.subscribe(fail)
 
         # Guards
         self.available.granted.subscribe(self.claims.granted)
@@ -470,6 +482,10 @@ class Parts:
 
     def _push_to_followers(self, update: bytes) -> None:
         self.dissemination.push(update, (self.ledger.client_id,))
+
+    def close_outdated_links(self) -> None:
+        """End the links to members and followers that are too old for the mesh."""
+        self.versions.close_refused([*self.gossip.sessions.values(), *self.dissemination.lines.values()])
 
     def _found_quotas_if_new(self, view: View) -> None:
         if self.membership.settled is Settled.NEW:

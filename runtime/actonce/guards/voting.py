@@ -115,7 +115,7 @@ class Voting:
         over = max((grant.epoch for grant in others), default=0)
         stamp = self._ledger.stamp()
         self.refused.pop(task, None)
-        clock = self._ledger.next_clock + 1
+        clock = self._ledger.clock_after_write
         self.writing[task] = clock
         for grant in others:
             other = holder(grant)

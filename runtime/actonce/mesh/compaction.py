@@ -271,6 +271,8 @@ class Compactor:
         state = self._ledger.state.tasks.get(task)
         if task in self._needed or task.startswith(f"{RECLAIM}/"):  # these tasks number the permit sessions
             return True
+        if self._ledger.is_blocked(task):
+            return True
         parent = state.task.parent if state is not None and state.task is not None else ""
         over = self._ledger.state.tasks.get(parent) if parent else None
         if over is not None and over.task is not None and (over.done is None or not over.done.ok):

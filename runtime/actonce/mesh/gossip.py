@@ -27,6 +27,7 @@ from actonce.mesh.session import PeerSession, brief, frames
 from actonce.mesh.state_transfer import StateTransfer
 from actonce.mesh.text_sync import TextSync
 from actonce.mesh.texts import Texts
+from actonce.mesh.versions import Versions
 from actonce.mesh.wire.anti_entropy_messages import Rows, Sums
 from actonce.mesh.wire.messages import (
     BEAT_DIGEST_BYTES,
@@ -84,6 +85,7 @@ class Gossip:
         membership: Membership,
         texts: Texts,
         *,
+        versions: Versions,
         note: Callable[[str], None],
     ) -> None:
         self._world = world
@@ -91,6 +93,7 @@ class Gossip:
         self._metadata = metadata
         self._ledger = ledger
         self._membership = membership
+        self.versions = versions
         self._note = note
         self.peer_silent: Event[[str]] = Event()
         """The named peer does not answer; emitted at each heartbeat."""
@@ -143,6 +146,8 @@ class Gossip:
             metadata = self._metadata.meet(self._membership.me.name, peer)
         except MessageInvalid as error:
             return str(error)
+        if (too_old := self.versions.refusal(peer.name, metadata)) is not None:
+            return too_old
         known = self._membership.peers.get(peer.name)
         view = self._membership.view
         if known is None:
@@ -157,6 +162,9 @@ class Gossip:
         known = self._membership.peers.get(link.peer.name)
         if known is not None and known.member.incarnation > session.metadata.incarnation:
             link.close()  # it was on its way when its process ended; the next one is here already
+            return
+        if self.versions.refusal(link.peer.name, session.metadata) is not None:
+            link.close()  # the version rose during the handshake
             return
         self._membership.observe_clock(self._world.now())
         before = known.metadata if known is not None else None

@@ -12,11 +12,15 @@ from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import CONTACT_WINDOW_S_MAX
 from actonce.core.world import ProcessId
 from actonce.mesh.wire.base import ADDRESS_CHARS_MAX
-from actonce_crdt import COUNT_MAX, name_is_valid
+from actonce_crdt import COUNT_MAX, FIRST_VERSION, VERSION, name_is_valid
 from actonce_transports import ABOUT_BYTES_MAX, Identity, Link
 
 JOURNAL_CHARS_MAX = 64
 PORT_CHARS_MAX = 6
+RESERVED = "@"
+"""Starts a row among the task kinds that is no kind. Release 0.1.0 refuses further fields but carries any such row, on
+direct, relayed and follower links alike. Readers skip reserved rows that they do not know."""
+VERSION_ROW = "@version"
 LATER = "; the later one is incarnation "
 """Ends the denial sent to two live replicas of one name. The later incarnation gives way."""
 
@@ -43,6 +47,8 @@ class PeerMetadata:
     """Id of the damaged journal in whose place, under its lock, its journal was made: that one's process ended."""
     follows_only: bool = False
     """It holds the document, writes nothing and is no member: see `mesh/followers/dissemination.py`."""
+    version: int = VERSION
+    """The highest mesh version that it speaks."""
 
     def follows(self, other: PeerMetadata) -> bool:
         """Whether this process held the lock of the other's journal after it: then that one has surely ended."""
@@ -81,11 +87,13 @@ class PeerMetadata:
         """
         process = [self.process.host, self.process.pid, self.process.started]
         kinds = [[kind, placed] for kind, placed in sorted(self.kinds.items())]
+        if self.version > FIRST_VERSION:
+            kinds.append([VERSION_ROW, str(self.version)])
         row = [self.agent, self.journal, self.incarnation, self.client, kinds, self.address, self.contact_window_s]
         packed: bytes = msgpack.packb([*row, process, list(astuple(self.traits)), self.replaces, self.follows_only])
         if len(packed) > ABOUT_BYTES_MAX:
             raise ConfigError(
-                f"the names of {len(kinds):,} kinds of task, schedules among them, take {len(packed):,} bytes, of "
+                f"the names of {len(self.kinds):,} kinds of task, schedules among them, take {len(packed):,} bytes, of "
                 f"{ABOUT_BYTES_MAX:,} that replicas tell each other: declare fewer, or shorter ones"
             )
         return packed
@@ -110,19 +118,22 @@ class PeerMetadata:
                     [int(weight), int(priority), str(region)],
                     str(replaces),
                     bool(only),
+                    *_,  # fields of a later release
                 ] if all(isinstance(text, str) for row in kinds for text in row):
+                    rows: dict[str, str] = dict(kinds)
                     metadata = cls(
                         agent=agent,
                         journal=journal,
                         incarnation=incarnation,
                         client=client,
-                        kinds=dict(kinds),
+                        kinds={kind: placed for kind, placed in rows.items() if not kind.startswith(RESERVED)},
                         address=address,
                         contact_window_s=window,
                         process=ProcessId(host, pid, started),
                         traits=Traits(weight, priority, region),
                         replaces=replaces,
                         follows_only=only,
+                        version=int(rows.get(VERSION_ROW, FIRST_VERSION)),
                     )
                     if metadata._is_sound():
                         return metadata
@@ -132,6 +143,6 @@ class PeerMetadata:
 
     def _is_sound(self) -> bool:
         """Whether entries can name it, and others can be told of it. Texts that are only compared may say anything."""
-        numbers = 0 <= self.incarnation <= COUNT_MAX and 0 < self.client <= COUNT_MAX
+        numbers = 0 <= self.incarnation <= COUNT_MAX and 0 < self.client <= COUNT_MAX and self.version >= FIRST_VERSION
         texts = 0 < len(self.journal) <= JOURNAL_CHARS_MAX and len(self.address) <= ADDRESS_CHARS_MAX
         return numbers and texts and 0 < self.contact_window_s <= CONTACT_WINDOW_S_MAX

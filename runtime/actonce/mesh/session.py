@@ -11,9 +11,10 @@ from actonce.core.errors import MessageInvalid
 from actonce.core.world import World
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.wire.anti_entropy_messages import Rows
-from actonce.mesh.wire.messages import Append, Chunk, Edit, Message, Push, decode, encode
+from actonce.mesh.wire.compatibility import encode_for_version_1
+from actonce.mesh.wire.messages import Append, Chunk, Edit, Message, Push, decode, encode, is_unknown
 from actonce.mesh.wire.transfer_messages import MESSAGE_BYTES_MAX
-from actonce_crdt import UpdateInvalid
+from actonce_crdt import FIRST_VERSION, UpdateInvalid
 from actonce_crdt.appends import lengthen, shorten
 from actonce_transports import FRAME_BYTES_MAX, QUEUE_BYTES_MAX, Link
 
@@ -68,8 +69,14 @@ class PeerSession:
         return bool(self._parts)
 
     def send(self, message: Message) -> bool:
-        """Send, or queue the parts of a large message. False: the link's queue is full, the message is lost."""
-        return self.send_frames(frames(message))
+        """Send, or queue the parts of a large message. False: the queue is full, or the peer is too old for it."""
+        if self.metadata.version > FIRST_VERSION:
+            return self.send_frames(frames(message))
+        whole = encode_for_version_1(message)
+        if whole is None:
+            self.counts["withheld"] += 1
+            return False
+        return self.send_frames(_split(whole))
 
     def send_frames(self, parts: list[bytes]) -> bool:
         """Send the output of `frames`, which may be shared between sessions."""
@@ -101,20 +108,29 @@ class PeerSession:
             self.world.call_later(DRAIN_AGAIN_S, self._drain)
 
     def receive(self, frame: bytes) -> Message | None:
-        """The message in a frame; None while it is not whole.
+        """The message in a frame; None while it is not whole, and for one that this release does not know.
 
         Raises:
             MessageInvalid: no correct replica sends this.
         """
+        if self._skips(frame):
+            return None
         message = decode(frame)
         if isinstance(message, Append):
             return self._full(message)
         if not isinstance(message, Chunk):
             return message
         whole = self._assemble(message)
-        if whole is None:
+        if whole is None or self._skips(whole):
             return None
         return decode_large(whole)
+
+    def _skips(self, data: bytes) -> bool:
+        """Count a message of a later release, which is ignored unread."""
+        unknown = is_unknown(data)
+        if unknown:
+            self.counts["unknown_messages"] += 1
+        return unknown
 
     def _full(self, message: Append) -> Push:
         try:
@@ -148,7 +164,8 @@ def decode_large(whole: bytes) -> Message:
     Raises:
         MessageInvalid: no correct replica sends this.
     """
-    if not (whole.startswith(LARGE_HEADS) and is_flat(whole)):
+    is_large = any(whole[1:2] == head[1:] and head[0] <= whole[0] <= 0x9F for head in LARGE_HEADS)  # or more fields
+    if not (is_large and is_flat(whole)):
         raise MessageInvalid("only a push, an edit or rows may be larger than a frame")
     return decode(whole)
 
@@ -181,7 +198,10 @@ def is_flat(whole: bytes) -> bool:
 
 def frames(message: Message) -> list[bytes]:
     """A message as one frame, or in chunks."""
-    whole = encode(message)
+    return _split(encode(message))
+
+
+def _split(whole: bytes) -> list[bytes]:
     if len(whole) <= CHUNK_BYTES:
         return [whole]
     parts = [whole[at : at + CHUNK_BYTES] for at in range(0, len(whole), CHUNK_BYTES)]

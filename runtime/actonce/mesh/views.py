@@ -14,6 +14,7 @@ from actonce.mesh.death_proof import DeathProver
 from actonce.mesh.gossip import Gossip
 from actonce.mesh.membership import Membership
 from actonce.mesh.peer_metadata import LATER, PeerMetadata
+from actonce.mesh.versions import TOO_OLD
 from actonce.mesh.wire.messages import pack_view
 from actonce.model.run import Gate
 
@@ -101,6 +102,8 @@ class Views:
 
     def denied(self, address: str, reason: str) -> None:
         """The replica at this address refused us."""
+        if TOO_OLD in reason and repr(self._membership.me.name) not in reason:
+            return  # we refused it: `Versions` reports that
         self.denied_at[address] = self._world.now()
         if not reason.startswith(ELSEWHERE):
             self._membership.denied_at = self._world.now()

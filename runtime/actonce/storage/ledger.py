@@ -13,23 +13,29 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
-from actonce.core.errors import ActonceError, PayloadInvalid
+from actonce.core.errors import ActonceError, NeedsUpgrade, PayloadInvalid
 from actonce.core.events import Event, Port
 from actonce.core.journal import Row
 from actonce.core.world import World, nothing
 from actonce.storage import gc_pause
+from actonce.storage.unreadable import UnreadableEntries
 from actonce_crdt import (
     EMPTY_UPDATE,
+    FIRST_VERSION,
+    VERSION,
+    VERSION_KEY,
     Change,
     Cut,
     Document,
     EntryId,
     EntryInvalid,
     HybridClock,
+    MeshVersion,
     Record,
     Rules,
     State,
     TaskState,
+    Unknown,
     decode,
     encode,
     rewrite,
@@ -59,6 +65,14 @@ class WriteBan(Protocol):
         ...
 
 
+class HoldoutSource(Protocol):
+    """Knows why the mesh version has not risen."""
+
+    def holdouts(self) -> list[str]:
+        """Return the names of the replicas that hold the mesh back."""
+        ...
+
+
 class Ledger:
     """Document, state and journal of one replica, kept in step."""
 
@@ -67,10 +81,12 @@ class Ledger:
         world: World,
         name: str,
         client_id: int,
+        highest_version: int = VERSION,
     ) -> None:
         """
         Args:
             client_id: a fresh random client id, never used before, 53 bits.
+            highest_version: the highest mesh version that this replica speaks.
         """
         self._world = world
         self.changed: Event[[list[str]]] = Event()
@@ -82,6 +98,13 @@ class Ledger:
         self.side_rows: Port[SideRows] = Port()
         self.write_ban: Port[WriteBan] = Port()
         """Registered only on a follower."""
+        self.version_raised: Event[[int]] = Event()
+        """`State.mesh_version` has grown to this number, or was recovered. Precedes `integrated`."""
+        self.holdout_source: Port[HoldoutSource] = Port()
+        self.highest_version = highest_version
+        self._declared_version = FIRST_VERSION
+        """The version that an entry of this process states."""
+        self.unreadable = UnreadableEntries()
         self.name = name
         self.document = Document(name, client_id)
         self.reach = Reach(self)
@@ -127,13 +150,22 @@ class Ledger:
             data = encode(record)
         except EntryInvalid as error:
             raise PayloadInvalid(f"this cannot be stored: {error}") from None
+        self._declare_version()
+        self._add(record, data)
+        self.changed.emit([record.key, *self.state.take_flipped()])
+        return self.next_clock
+
+    def _add(self, record: Record, data: bytes) -> None:
         if not self._batch:
             self._world.call_soon(self._flush)
         self._batch.append(data)
         self.state.add((self.client_id, self.next_clock), record)
         self.next_clock += 1
-        self.changed.emit([record.key, *self.state.take_flipped()])
-        return self.next_clock
+
+    @property
+    def clock_after_write(self) -> int:
+        """The clock that must be durable for the next entry, for callers that need it before they `write`."""
+        return self.next_clock + 1 + (self._declared_version < self.mesh_version)
 
     def check_writes(self) -> None:
         """
@@ -202,6 +234,57 @@ class Ledger:
         while self._waiting and self._waiting[0][0] <= clock:
             self._waiting.popleft()[1]()
 
+    # Versions
+
+    @property
+    def mesh_version(self) -> int:
+        """The mesh version, as far as this replica speaks it."""
+        return min(self.state.mesh_version, self.highest_version)
+
+    @property
+    def uses_version(self) -> int:
+        """The version whose features this process may write. Whoever reads its next entry has read the raise."""
+        return FIRST_VERSION if self.read_only else self.mesh_version
+
+    def require_version(self, version: int, feature: str) -> None:
+        """
+        Raises:
+            NeedsUpgrade: the mesh is below `version`. The message starts with `feature`.
+        """
+        if self.mesh_version >= version:
+            return
+        source = self.holdout_source.provider
+        names = tuple(source.holdouts()) if source is not None else ()
+        cause = f", held back by {', '.join(names)}" if names else ""
+        raise NeedsUpgrade(
+            f"{feature} needs mesh version {version}, and the mesh is at {self.mesh_version}{cause}: "
+            "see `actonce upgrade`",
+            names,
+        )
+
+    def raise_version(self, version: int) -> None:
+        """Raise the mesh version. `mesh/versions.py` decides when that is safe."""
+        self.check_writes()
+        entry = MeshVersion(key=VERSION_KEY, stamp=self.stamp(), author=self.name, version=version)
+        self._declared_version = version
+        self._add(entry, encode(entry))
+        self.version_raised.emit(version)
+
+    def _declare_version(self) -> None:
+        """Copy the raise into our own chain before anything else is appended under it.
+
+        Chains are read in order, but independently of each other. The copy is made only with another entry, so a
+        process that has nothing to write still leaves no client id in the document.
+        """
+        entry = self.state.version_entry
+        if entry is not None and self._declared_version < self.mesh_version:
+            self._declared_version = self.mesh_version
+            self._add(entry, encode(entry))
+
+    def is_blocked(self, task: str) -> bool:
+        """Whether the task has an entry that this replica cannot read, and so must not run here."""
+        return task in self.unreadable.blocked
+
     # Staying small
 
     def compact(self, log: str, count: int, rules: Rules, cut: Cut) -> tuple[str, ...]:
@@ -209,6 +292,7 @@ class Ledger:
 
         Returns the tasks that are forgotten by that. The log has so many entries.
         """
+        self._declare_version()
         self._flush()
         own = self.client_id if log == self.name else None
         made = rewrite(self.state, self.document.front(log, count), self._unread, own, rules, cut)
@@ -273,12 +357,16 @@ class Ledger:
         add = self.state.add
         newest = 0
         limit = self.clock.limit(wall)
+        version = self.state.mesh_version
         for entry in change.added:
             try:
                 record = decode(entry.data)
             except EntryInvalid:
                 self._unread[entry.id] = entry.data
+                keys.update(dict.fromkeys(self.unreadable.add(entry.id, entry.data)))
                 continue  # it stays in the document, so that digests agree; it means nothing to any replica
+            if type(record) is Unknown:
+                keys.update(dict.fromkeys(self.unreadable.add(entry.id, entry.data)))
             stamp = record.stamp
             if stamp > newest:
                 newest = stamp
@@ -293,6 +381,10 @@ class Ledger:
                 self.state.remove(entry_id)
                 keys[gone.key] = None
             self._unread.pop(entry_id, None)
+            if self.unreadable.headers:
+                keys.update(dict.fromkeys(self.unreadable.remove(entry_id)))
+        if self.state.mesh_version > version:
+            self.version_raised.emit(self.state.mesh_version)
         keys.update(dict.fromkeys(self.state.take_flipped()))
         return list(keys)
 

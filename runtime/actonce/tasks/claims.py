@@ -118,6 +118,9 @@ class Claims:
         self._ready.over(task)
 
     def _scan(self, task: str, state: TaskState) -> None:
+        if self._ledger.is_blocked(task) and state.done is None and state.cancel is None:
+            self._block(task, state)
+            return
         if self._executor.has(task):
             if not self._executor.holds(task, state):
                 self._executor.revoke(task)
@@ -136,6 +139,22 @@ class Claims:
         elif state.task is not None:
             self.open[task] = None
             self._sort(task, state, state.task.kind, state.task.priority)
+
+    def _block(self, task: str, state: TaskState) -> None:
+        """Stop all work on a task with an entry that we cannot read. It stays open; an operator can still cancel it."""
+        if state.task is None:
+            return
+        if self._membership.me in self.holders(state):
+            self._given_up[task] = None
+        if self._executor.has(task):
+            self._executor.revoke(task)
+        if task in self._granted:
+            epoch, _ = self._granted.pop(task)
+            self._guards.of(state.task.kind).ended(task, epoch)
+        self._delegated.pop(task, None)
+        self._ready.discard(task)
+        self._rescan.mark_dirty(task)
+        self.open[task] = None
 
     def _sort(self, task: str, state: TaskState, kind: str, priority: int) -> None:
         """Classify an open task as ready, waiting, delegated to us, or not ours."""
@@ -339,6 +358,8 @@ class Claims:
         state = self._ledger.state.tasks[task]
         if state.cancel is not None:  # it only gets its outcome
             return True
+        if self._ledger.is_blocked(task):
+            return False
         return self._executor.may_begin(kind) and not self._executor.must_wait(state)
 
     def _holds(self, task: str, state: TaskState) -> bool:

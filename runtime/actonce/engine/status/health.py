@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from actonce.engine.engine import Engine
+from actonce.engine.status import versions
 from actonce.features.effects.doubts import Doubts
 from actonce.features.memory.service import PLACES_MAX, Memory
 from actonce.features.sources.scheduler import MISSED_AFTER_S, mesh_wall
@@ -44,6 +45,7 @@ def troubles(engine: Engine) -> Iterator[str]:
         yield from minority(engine.membership, engine.views)
     yield from journals(engine)
     yield from names(engine.views, engine.world.now())
+    yield from versions.warnings(engine.ledger, engine.membership, engine.versions)
     yield from doubts(engine.doubts)
     yield from engine.services.endpoints.backing_off()
     yield from engine.services.endpoints.rejecting()

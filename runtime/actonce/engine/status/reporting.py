@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from actonce.core.ownership import Member, View, owner
 from actonce.core.placement import SPREAD, Placement
 from actonce.engine.engine import Engine
-from actonce.engine.status import control, counts, elections, followers, wait_reasons
+from actonce.engine.status import control, counts, elections, followers, versions, wait_reasons
 from actonce.engine.status import quotas as quota_report
 from actonce.engine.status.health import refusals, troubles
 from actonce.engine.status.results import Explanation, PostRow, ReplicaRow, ScheduleRow, Status, TaskRow, ViewStatus
@@ -158,6 +158,7 @@ def status(engine: Engine) -> Status:
         "effects": {name: effects[name] for name in EFFECT_STATES},
         "doubts": sum(was_doubt(known.effects[key]) for key in known.disputes.disputed if key in known.effects),
         "roster": elections.roster_facts(engine),
+        "upgrade": versions.upgrade(ledger, engine.versions),
         "orders": control.in_force(engine.controls, engine.control),
         "slots": {"all": engine.settings.slots, "free": engine.executor.free},
         "quotas": {
@@ -203,6 +204,7 @@ def _peer_facts(engine: Engine, peer: Peer) -> ReplicaRow:
         "contact_age_s": round(age, 3) if age < 1e9 else None,
         "view": view_facts(peer.view) if peer.view else None,
         "address": peer.metadata.address if peer.metadata else "",
+        "version": peer.metadata.version if peer.metadata else None,
     }
 
 

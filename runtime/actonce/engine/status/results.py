@@ -23,6 +23,7 @@ class ReplicaRow(TypedDict):
     contact_age_s: NotRequired[float | None]
     view: NotRequired[ViewStatus | None]
     address: NotRequired[str]
+    version: NotRequired[int | None]
 
 
 class OverlayStatus(TypedDict):
@@ -35,6 +36,23 @@ class OverlayStatus(TypedDict):
     word_age_s: float | None
     eager: list[str]
     traffic: dict[str, int]
+
+
+class UpgradeRow(TypedDict):
+    """One remembered replica. `state` is "agreed", "retired", "ready", "old" or "absent"."""
+
+    name: str
+    state: str
+
+
+class UpgradeStatus(TypedDict):
+    """The mesh version. `replicas` is empty once it has reached `highest_version`, and on a follower."""
+
+    mesh_version: int
+    highest_version: int
+    replicas: list[UpgradeRow]
+    held_back_by: list[str]
+    refused: list[str]
 
 
 class VoterRow(TypedDict):
@@ -107,6 +125,7 @@ class Status(TypedDict):
     effects: dict[str, int]
     doubts: int
     roster: RosterStatus
+    upgrade: UpgradeStatus
     orders: list[ControlRow]
     slots: dict[str, int]
     quotas: dict[str, dict[str, int]]

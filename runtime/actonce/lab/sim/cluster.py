@@ -33,7 +33,7 @@ from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.tasks.inbox import Submitted
 from actonce.tasks.readiness import make_terms, waits
-from actonce_crdt import Json, pack_value
+from actonce_crdt import VERSION, Json, pack_value
 
 Result = TypeVar("Result")
 
@@ -54,6 +54,8 @@ class Node:
     traits: Traits = NO_TRAITS
     follow: bool = False
     witness: bool = False
+    version: int = VERSION
+    """The highest version that its next process speaks. With 1 it stands in for release 0.1.0."""
     join: tuple[str, ...] = ()
     """Where it finds the others; empty: all that there are."""
 
@@ -68,10 +70,12 @@ class Cluster:
         make_agent: Callable[[SimWorld, Feed], Agent],
         settings: Settings = LAN,
         roster: tuple[str, ...] = (),
+        version: int = VERSION,
     ) -> None:
         """
         Args:
             roster: names that vote, added automatically.
+            version: the initial `Node.version` of all nodes. With 1 the whole mesh stays at version 1.
         """
         self.roster = roster
         self.seed = seed
@@ -80,7 +84,7 @@ class Cluster:
         self.network = Network(self._rng("network"))
         self.feed = Feed(self._rng("feed"), Provider(self._rng("provider")))
         self.locks = LockStore(self._rng("locks"))
-        self.nodes = {name: Node(name, Disk(self._rng(f"disk/{name}"))) for name in names}
+        self.nodes = {name: Node(name, Disk(self._rng(f"disk/{name}")), version=version) for name in names}
         self._pids = 0
         self._worlds: list[SimWorld] = []  # a dead process's handlers are not garbage: they stand still for ever
         self._gone: set[ProcessId] = set()
@@ -142,6 +146,7 @@ class Cluster:
             roster=self.roster,
             follow=node.follow,
             witness=node.witness,
+            highest_version=node.version,
             perform=perform,
             on_failed=lambda error: self.failures.append(f"{name}: {error}"),
         )

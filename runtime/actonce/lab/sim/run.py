@@ -30,7 +30,7 @@ from actonce.lab.sim.plan import Mix, Plan, draw
 from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
-from actonce_crdt import Json
+from actonce_crdt import VERSION, Json
 
 Down = faults.Crash | faults.DiskFull | faults.Leave | faults.Wipe | Damage
 MakeAgent = Callable[[SimWorld, Feed], Agent]
@@ -67,6 +67,8 @@ class Scenario:
     """False: each replica is on a host of its own, where no process table proves its death."""
     patience_s: float = 0.0
     """How long after all faults handlers may be at work, where that is longer than `LIVENESS_S`."""
+    version: int = VERSION
+    """The highest version that the replicas speak. With 1 the mesh keeps the rules of release 0.1.0."""
 
 
 @dataclass(slots=True)
@@ -121,7 +123,14 @@ class Run:
         self.rng, self.names = begin(seed, scenario)
         drawn = draw(random.Random(f"{seed}/plan"), self.names, scenario.seconds, scenario.mix)
         self.plan = drawn if plan is None else plan
-        self.cluster = Cluster(seed, self.names, make_agent, scenario.settings, tuple(self.names[: scenario.voters]))
+        self.cluster = Cluster(
+            seed,
+            self.names,
+            make_agent,
+            scenario.settings,
+            tuple(self.names[: scenario.voters]),
+            version=scenario.version,
+        )
         self.cluster.network.delay_s = scenario.delay_s
         self.cluster.network.loss = scenario.loss
         self.cluster.one_host = scenario.one_host

@@ -104,6 +104,8 @@ class Dissemination:
             about = self._metadata.meet(self.me.name, peer)
         except MessageInvalid as error:
             return str(error)
+        if (too_old := self._gossip.versions.refusal(peer.name, about)) is not None:
+            return too_old
         session = self.lines.get(peer.name)
         if peer.name in self._gossip.sessions or (session is not None and not about.follows(session.metadata)):
             return f"name taken: another live replica is called {peer.name!r}"

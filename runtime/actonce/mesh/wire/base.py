@@ -19,8 +19,9 @@ Name: TypeAlias = Annotated[str, Meta(max_length=NAME_CHARS_MAX)]
 Digest: TypeAlias = Annotated[bytes, Meta(min_length=DIGEST_BYTES, max_length=DIGEST_BYTES)]
 
 
-class MessageBase(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A message: on the wire the msgpack array `[tag, ...fields]`. At its end, fields with a default may be missing.
+class MessageBase(Struct, frozen=True, array_like=True):
+    """A message: on the wire the msgpack array `[tag, ...fields]`. At its end, fields with a default may be missing,
+    and fields of a later release are skipped.
 
     Limits hold for what is decoded, not for what is made here: a peer refuses what is beyond them.
     """

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final, TypeAlias, get_args
 
 from msgspec import Meta, MsgspecError
 from msgspec.msgpack import Decoder, Encoder
@@ -189,11 +189,25 @@ _write: Final[Callable[[object], bytes]] = Encoder().encode
 _read: Final[Callable[[bytes], Any]] = Decoder(
     _Announced | _Plain | CompareMessage | OverlayMessage | TransferMessage
 ).decode
+TAGS: Final = frozenset((_Announced if kind is Announce else kind).__struct_config__.tag for kind in get_args(Message))
+"""The tags of all messages of this release."""
 
 
 def encode(message: Message) -> bytes:
     """One frame. The caller splits it when it exceeds the transport's frame limit."""
-    return _write(_announced(message) if isinstance(message, Announce) else message)
+    return _write(to_wire(message))
+
+
+def to_wire(message: Message) -> MessageBase:
+    """The struct whose fields are sent."""
+    return _announced(message) if isinstance(message, Announce) else message
+
+
+def is_unknown(frame: bytes) -> bool:
+    """Whether a frame starts like a message, with a tag from 1 to 127 that this release does not know."""
+    start = 3 if frame[:1] == b"\xdc" else 1  # arrays of more than 15 items have a longer header
+    is_array = len(frame) > start and (start == 3 or 0x91 <= frame[0] <= 0x9F)
+    return is_array and 0 < frame[start] < 0x80 and frame[start] not in TAGS
 
 
 def decode(frame: bytes) -> Message:

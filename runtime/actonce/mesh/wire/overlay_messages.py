@@ -26,7 +26,7 @@ AGE_S_MAX = 2.0**40
 Hops: TypeAlias = Annotated[int, Meta(ge=0, le=HOPS_MAX)]
 
 
-class Contact(Struct, frozen=True, order=True, array_like=True, forbid_unknown_fields=True):
+class Contact(Struct, frozen=True, order=True, array_like=True):
     """A replica's name and dial address."""
 
     name: Name

@@ -19,6 +19,7 @@ from actonce.core.errors import (
     Draining,
     KeyReused,
     MemoryInvalid,
+    NeedsUpgrade,
     NoSuchTarget,
     NoSuchTask,
     NotSettled,
@@ -54,6 +55,7 @@ STATUS = {
     NoSuchTarget: 404,
     NoSuchTask: 404,
     UnknownKind: 404,
+    NeedsUpgrade: 409,
     RosterRefused: 409,
     WrongState: 409,
     KeyReused: 422,
@@ -63,8 +65,8 @@ STATUS = {
 """HTTP status by error class. Any other `ActonceError` is 400."""
 PAGES = (
     "GET /status, /metrics, /tasks, /dead, /posts, /doubts, /schedules, /quota, /memory, /memory/NAME, /explain/TASK, "
-    "/result/TASK, /roster, /control, /report, /healthz, /readyz; POST /submit, /hook/PATH, /cancel/TASK, "
-    "/retry/TASK, /drop/TASK, /doubts/EFFECT, /memory/NAME, /roster, /control, /quota/found"
+    "/result/TASK, /roster, /control, /report, /upgrade, /healthz, /readyz; POST /submit, /hook/PATH, "
+    "/cancel/TASK, /retry/TASK, /drop/TASK, /doubts/EFFECT, /memory/NAME, /roster, /control, /quota/found, /upgrade"
 )
 
 
@@ -158,6 +160,10 @@ class HttpApi:
                 return await self._result(task, request.query.get("wait", "0"), crowded=request.crowded)
             case "GET", ["roster"]:
                 return _answer(200, queries.roster())
+            case "GET", ["upgrade"]:
+                return _answer(200, queries.upgrade())
+            case "POST", ["upgrade"]:
+                return await self._retire(request)
             case "GET", ["memory"]:
                 return _answer(200, queries.memory_names(prefix=request.query.get("prefix", ""), limit=_limit(request)))
             case "GET", ["memory", name]:
@@ -247,6 +253,19 @@ class HttpApi:
         except TimeoutError:
             return _error(503, f"not decided within {ROSTER_WAIT_S:g} s: it may still be; check with `actonce roster`")
         return _error(409, refusal) if refusal is not None else _answer(200, self._queries.roster())
+
+    async def _retire(self, request: HttpRequest) -> HttpResponse:
+        """`{"without": [name, ...]}`."""
+        match _read_json(request):
+            case {"without": list(names)} if all(isinstance(name, str) for name in names):
+                limit_s = self._queries.submit_timeout_s()
+            case _:
+                return _error(400, 'the body is {"without": [name, ...]}')
+        try:
+            await _wait(partial(self._commands.retire, names), limit_s)
+        except TimeoutError:
+            return _error(503, f"no disk and live peer confirmed it within {limit_s:g} s: send it again")
+        return _answer(200, self._queries.upgrade())
 
     async def _remember(self, request: HttpRequest, name: str) -> HttpResponse:
         limit_s = self._queries.submit_timeout_s()

@@ -1,0 +1,1 @@
+"""The mesh version: the entry types (`entries`) and their joins (`state`)."""
