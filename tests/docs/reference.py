@@ -375,7 +375,9 @@ def shared_options() -> dict[str, str]:
 
 def command_blocks(command: click.Command, path: tuple[str, ...], shared: dict[str, str]) -> Iterator[str]:
     yield f"{'#' * len(path)} `{' '.join(path)}`"
-    yield fence(" ".join([*path, *command.collect_usage_pieces(click.Context(command))]))
+    # click caches a command's help option, so it must be built with the names that the real CLI uses.
+    context = click.Context(command, **commands.context_settings)
+    yield fence(" ".join([*path, *command.collect_usage_pieces(context)]))
     yield markdown(command.help)
     options = [describe(option) for option in command.params if isinstance(option, click.Option) and not option.hidden]
     lines = [option for option in options if option not in shared]
