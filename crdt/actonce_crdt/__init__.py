@@ -23,6 +23,7 @@ from .entries import (
     Grant,
     Intent,
     Mark,
+    MemoryRecord,
     Passed,
     QuotaRecord,
     Receipt,
@@ -46,6 +47,7 @@ from .errors import (
     StateVectorInvalid,
     UpdateGap,
     UpdateInvalid,
+    UpdateSkips,
     ValueInvalid,
 )
 from .extensions import Extension, Header, read_header
@@ -61,7 +63,7 @@ from .fields import (
     name_is_valid,
 )
 from .horizon.entries import Cut, Floor
-from .horizon.state import Unfinished, next_floor
+from .horizon.state import Unfinished, is_kept, next_floor
 from .indexes import EntryId
 from .memory.entries import Cell, Tally
 from .memory.state import SHAPES, CellState, TallyState, parse_place, place
@@ -70,7 +72,7 @@ from .quota.state import NOBODY, TAKEN, QuotaState
 from .rank import order, rank
 from .roster import RosterState
 from .stamps import HybridClock, stamp_wall_s
-from .state import State
+from .state import State, fold_task
 from .step import NO_BASE, ClaimId, lineage, step_key
 from .task import TaskState, claim_order
 from .text_updates import CLIENTS_MAX as TEXT_CLIENTS_MAX
@@ -146,6 +148,7 @@ __all__ = [
     "Lapse",
     "Limits",
     "Mark",
+    "MemoryRecord",
     "MeshVersion",
     "Passed",
     "QuotaRecord",
@@ -175,6 +178,7 @@ __all__ = [
     "Unknown",
     "UpdateGap",
     "UpdateInvalid",
+    "UpdateSkips",
     "Upgrade",
     "ValueInvalid",
     "Version",
@@ -183,7 +187,9 @@ __all__ = [
     "decode",
     "encode",
     "encode_state_vector",
+    "fold_task",
     "is_forgotten",
+    "is_kept",
     "is_settled",
     "kind_target",
     "lineage",

@@ -79,6 +79,8 @@ class Rules:
     """Task id -> how long it is retained after its last entry, as a difference of stamps."""
     pinned: Callable[[str], bool]
     """Whether unfinished work needs the outcome of this task."""
+    archived: Callable[[Record], bool] | None = None
+    """Whether every replica archives this entry when it is removed, so that no copy is needed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,6 +127,8 @@ def rewrite(
         if record is None:
             if entry_id in unread:
                 needed[unread[entry_id]] = None
+            continue
+        if rules.archived is not None and rules.archived(record):
             continue
         there = state.beside(record)
         first = next(iter(there))  # stands for its key in its key space

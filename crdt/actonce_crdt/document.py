@@ -17,7 +17,7 @@ from pycrdt import Doc
 from .buckets import Row, Standing, Table
 from .chains import Chains, Entry
 from .entries import ENTRY_BYTES_MAX
-from .errors import DocumentPoisoned, EntryInvalid, EntryTooLarge, UpdateInvalid
+from .errors import DocumentPoisoned, EntryInvalid, EntryTooLarge, UpdateInvalid, UpdateSkips
 from .fields import name_is_valid
 from .indexes import EntryId
 from .updates import (
@@ -145,12 +145,14 @@ class Document:
         after = removed if prefix is None else prefix
         return Delta(self.client_id, self.replica, start, end, removed, after, tuple(entries))
 
-    def integrate(self, update: bytes) -> Change:
+    def integrate(self, update: bytes, *, may_skip: bool = True) -> Change:
         """Take in an update from a peer or the journal: all of it, or nothing and an error.
 
         Raises UpdateInvalid, UpdateGap (see `parse_update`) or DocumentPoisoned. What is known already is ignored, so
         that updates may come twice and, between clients, in any order. The entries themselves are not decoded: an entry
         that does not decode stays in the document, the same everywhere, and out of the view.
+
+        Without `may_skip`, raises UpdateSkips for an update whose sender has removed entries that we never read.
         """
         self._check_sound()
         chains = self._chains
@@ -161,7 +163,13 @@ class Document:
         clients = self.client_count + sum(delta.client not in chains.known for delta in deltas)
         if clients > self.limits.known_clients_max:
             raise UpdateInvalid(f"{clients} client ids in one document; the limit is {self.limits.known_clients_max}")
+        if not may_skip and any(delta.first > delta.start for delta in deltas):
+            raise UpdateSkips("the update removes entries that were never read here")
         return self._apply(deltas)
+
+    def would_skip(self, their: Mapping[int, int]) -> bool:
+        """Whether a document with this state vector has not read all that was removed from ours."""
+        return any(their.get(client, 0) < removed for client, removed in self._chains.deleted.items())
 
     def front(self, log: str, count: int) -> list[EntryId]:
         """The first `count` present entries of a log, or all if it has fewer: by client in order of arrival, and clock.

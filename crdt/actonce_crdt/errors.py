@@ -37,6 +37,10 @@ class UpdateGap(CrdtError):
     """A well-formed update that starts beyond what is known here; nothing of it was applied."""
 
 
+class UpdateSkips(CrdtError):
+    """A well-formed update that removes entries which were never read here; nothing of it was applied."""
+
+
 class StateVectorInvalid(CrdtError):
     """State vector bytes that no correct replica produces."""
 

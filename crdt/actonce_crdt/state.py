@@ -5,11 +5,11 @@ computes it from scratch; adding and removing entries one by one gives the same 
 appear as *late*: see `overdue`.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any
 
-from . import effect, roster, step
+from . import effect, roster, step, task
 from .control import state as control
 from .control.entries import Shut, Switch
 from .control.state import ControlState
@@ -21,6 +21,7 @@ from .entries import (
     Claim,
     Done,
     Doubt,
+    EffectRecord,
     Grant,
     Intent,
     Mark,
@@ -32,6 +33,7 @@ from .entries import (
     Roster,
     Step,
     Task,
+    TaskRecord,
     Try,
     Unknown,
     encode,
@@ -155,6 +157,44 @@ class State:
             if type(record) in ABOUT or record.key in self.disputes.disputed:
                 self.disputes.after(record)
 
+    def remove_keys(self, records: Iterable[Record]) -> None:
+        """Take away every entry that shares its key and key space with one of these. Cheaper than one by one."""
+        for record in list(records):
+            index = self._indexes[type(record)]
+            entries = index.entries.pop(record.key, None)
+            if entries is not None:
+                for entry_id in entries:
+                    del self._present[entry_id]
+                index.fold(record.key)
+                self.disputes.after(record)
+
+    def task_of(self, record: Record) -> str:
+        """The task that an entry belongs to. Empty for other entries, and for an effect whose intent is not known."""
+        index = self._indexes[type(record)]
+        if index is self._tasks:
+            return record.key
+        if index is self._effects:
+            known = self.effects.get(record.key)
+            if known is not None and known.intent is not None:
+                return known.intent.task
+        return record.task if isinstance(record, Step | Intent) else ""
+
+    def knows(self, task_id: str) -> bool:
+        """Whether any entry of this task, its effects or its steps is present."""
+        return task_id in self._tasks.entries or task_id in self._steps.of_task or task_id in self._effects.of_task
+
+    def known_tasks(self) -> list[str]:
+        """The tasks for which `knows` is true."""
+        return list(dict.fromkeys([*self._tasks.entries, *self._steps.of_task, *self._effects.of_task]))
+
+    def entries_about(self, task_id: str) -> dict[EntryId, Record]:
+        """All entries present for a task, its effects and its steps: a copy."""
+        found = dict(self._tasks.entries.get(task_id, _NOTHING))
+        for index in (self._effects, self._steps):
+            for key in sorted(index.of_task.get(task_id, ())):
+                found.update(index.entries[key])
+        return found
+
     @property
     def floors(self) -> tuple[Floor, ...]:
         """The floors that count, sorted by keeper."""
@@ -252,8 +292,24 @@ class State:
 
     def canonical(self) -> bytes:
         """Bytes that are equal exactly when two views are: every joined field and every unknown entry, sorted."""
-        indexes = {id(index): index for index in self._indexes.values()}
-        return pack(sorted({encode(record) for index in indexes.values() for record in index.all_joined()}))
+        return pack(sorted({encode(record) for record in self.all_joined()}))
+
+    def all_joined(self) -> Iterator[Record]:
+        """Entries whose join is the whole view."""
+        for index in {id(index): index for index in self._indexes.values()}.values():
+            yield from index.all_joined()
+
+
+def fold_task(records: Iterable[Record]) -> tuple[TaskState, dict[str, EffectState]]:
+    """The state of one task, and of its effects by key, from its entries. Cheaper than a `State`, and never late."""
+    state = TaskState()
+    effects: dict[str, EffectState] = {}
+    for record in records:
+        if isinstance(record, TaskRecord):
+            state = task.absorb(state, record)
+        elif isinstance(record, EffectRecord):
+            effects[record.key] = effect.absorb(effects.get(record.key, EffectState()), record)
+    return state, effects
 
 
 def join_marks(a: Mark, b: Mark) -> Mark:

@@ -20,6 +20,7 @@ from actonce.lab.sim.checkers import Checker
 from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.plan import Mix
 from actonce.lab.sim.run import Outcome, Run, Scenario, Work
+from actonce.mesh.compaction import Compactor
 
 from .memory_checkers import all_forgotten, never_again, nothing_late
 from .planted import make_agent
@@ -93,14 +94,14 @@ def run(seed: int, scenario: Scenario) -> Outcome:
 
 
 @contextmanager
-def small_steps(pass_min: int = actonce.mesh.compaction.PASS_MIN) -> Iterator[None]:
+def small_steps(pass_min: int = LAN.compact_after_entries) -> Iterator[None]:
     """Logs are gone through in many turns, so that much happens between them; and already when they are this long."""
-    before = actonce.mesh.compaction.FRONT, actonce.mesh.compaction.PASS_MIN
-    actonce.mesh.compaction.FRONT, actonce.mesh.compaction.PASS_MIN = 16, pass_min
+    before = actonce.mesh.compaction.FRONT, Compactor.pass_min
+    actonce.mesh.compaction.FRONT, Compactor.pass_min = 16, pass_min
     try:
         yield
     finally:
-        actonce.mesh.compaction.FRONT, actonce.mesh.compaction.PASS_MIN = before
+        actonce.mesh.compaction.FRONT, Compactor.pass_min = before
 
 
 def main() -> None:

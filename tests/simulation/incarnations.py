@@ -146,7 +146,7 @@ def watching(few: int, news: int) -> Iterator[list[Watched]]:
         patch.setattr(actonce.mesh.anti_entropy, "CLIENTS_FEW", few)
         patch.setattr(actonce.mesh.anti_entropy, "NEWS_MAX", news)
         patch.setattr(actonce.mesh.compaction, "FRONT", 16)
-        patch.setattr(actonce.mesh.compaction, "PASS_MIN", 64)
+        patch.setattr(actonce.mesh.compaction.Compactor, "pass_min", 64)
         yield runs
 
 

@@ -16,6 +16,7 @@ from actonce.core.ownership import owner
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
 from actonce.engine.engine import Engine
+from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
@@ -159,7 +160,7 @@ class Mesh(Cluster):
     def knows_outcome(self, task: str) -> list[str]:
         """Settled live replicas that know how this task ended. (One that restarts may know what nobody read.)"""
         settled = [engine for engine in self.live() if engine.membership.settled is not None]
-        states = [(engine.me.name, engine.ledger.state.tasks.get(task)) for engine in settled]
+        states = [(engine.me.name, engine.ledger.tasks.get(task)) for engine in settled]
         return [name for name, state in states if state is not None and state.done is not None]
 
     def owner(self, key: str) -> str:
@@ -200,7 +201,7 @@ class Mesh(Cluster):
     async def quarantine(self, keys: Sequence[str]) -> list[str]:
         """Of these messages those that were set aside, by rule, though innocent: three kills met their claims."""
         assert await self.quiet(), self.story()
-        states = self.live()[0].ledger.state.tasks
+        states = whole_state(self.live()[0]).tasks
         aside = [key for key in keys if (done := states[f"reply/{key}"].done) is not None and done.how == "aside"]
         assert all(states[f"reply/{key}"].deaths >= DEATHS_MAX for key in aside), self.story()
         return aside

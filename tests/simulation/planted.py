@@ -99,8 +99,8 @@ def client_id_reused(patch: Patch) -> None:
     """Every process of a replica writes under one client id. A document that sees its own id in its journal objects."""
     start = Engine.start
 
-    def make(world: SimWorld, name: str, client_id: int, highest_version: int) -> Ledger:
-        return Ledger(world, name, zlib.crc32(name.encode()), highest_version)
+    def make(world: SimWorld, name: str, client_id: int, **rest) -> Ledger:
+        return Ledger(world, name, zlib.crc32(name.encode()), **rest)
 
     def started(self: Engine) -> None:
         try:

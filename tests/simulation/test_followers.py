@@ -257,7 +257,7 @@ def test_texts_reach_followers_also_those_that_were_away() -> None:
 
 def test_what_members_forget_followers_forget_and_nobody_brings_it_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """One follower is away meanwhile with all of it on its disk, one with nothing; links are lossy."""
-    monkeypatch.setattr(actonce.mesh.compaction, "PASS_MIN", 20)
+    monkeypatch.setattr(actonce.mesh.compaction.Compactor, "pass_min", 20)
 
     async def scenario() -> None:
         flock = Flock(13, 8, settings=replace(LAN, retention_s=2.0, forget_after_s=4.0))

@@ -47,7 +47,7 @@ def test_a_follower_has_no_rights_of_quotas_to_write_down(limits: Any, monkeypat
 def test_a_follower_with_the_name_of_a_former_member_leaves_that_log_to_the_members(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(compaction, "PASS_MIN", 20)
+    monkeypatch.setattr(compaction.Compactor, "pass_min", 20)
 
     async def scenario() -> None:
         flock = Flock(16, 0, settings=replace(LAN, forget_after_s=4.0))

@@ -181,7 +181,7 @@ def test_replicas_that_are_restarted_each_day_look_after_the_log_of_one_that_is_
 def test_a_log_that_grows_fast_is_shortened_as_fast(monkeypatch: Patch) -> None:
     """More comes in a turn than `FRONT`: a pass that took no more in a turn would end with a log that has grown."""
     monkeypatch.setattr(compactor, "FRONT", 2)
-    monkeypatch.setattr(compactor, "PASS_MIN", 32)
+    monkeypatch.setattr(compactor.Compactor, "pass_min", 32)
 
     async def scenario() -> tuple[int, int]:
         mesh = Mesh(5, "ab", settings=replace(SOON, retention_s=0.5, forget_after_s=1.0))
@@ -200,7 +200,7 @@ def test_a_log_that_grows_fast_is_shortened_as_fast(monkeypatch: Patch) -> None:
 def test_all_is_forgotten_wherever_passes_begin_and_end(monkeypatch: Patch) -> None:
     """The entries of a task, its effect among them, go in several turns, and some were written again in between."""
     monkeypatch.setattr(compactor, "FRONT", 5)
-    monkeypatch.setattr(compactor, "PASS_MIN", 8)
+    monkeypatch.setattr(compactor.Compactor, "pass_min", 8)
 
     async def scenario() -> list[str]:
         mesh = Mesh(7, "abc", settings=replace(SOON, retention_s=0.5, forget_after_s=1.0))

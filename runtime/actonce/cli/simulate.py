@@ -51,6 +51,7 @@ FAILED = "failed "
     help="Longest partition, such as 10s. The default, 1.3s, is below the takeover grace, so nothing may be "
     "duplicated. In a longer partition each side acts once.",
 )
+@click.option("--eager-archive", is_flag=True, help="Archive tasks moments after they finish, to exercise the archive.")
 @click.option(
     "--patience",
     metavar="DURATION",
@@ -137,6 +138,7 @@ def make_order(target: str, payloads: tuple[str, ...], plan: str | None, options
         weights=weights,
         partition_s=partition_s,
         patience_s=patience_s,
+        eager_archive=options["eager_archive"],
         payloads=dict(parse_payload(text) for text in payloads),
         plan=plan,
     )

@@ -198,6 +198,10 @@ class ReplicaFailed(ActonceError):
     """The replica stopped on an internal error. What it acknowledged is on disk; it acknowledges nothing more."""
 
 
+class ArchiveDamaged(ActonceError):
+    """An archived task or memory value failed its checksum and is being fetched from a peer. Try again."""
+
+
 class JournalError(ActonceError):
     """The journal of a replica cannot be used."""
 

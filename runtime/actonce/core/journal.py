@@ -11,6 +11,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from actonce.core.archive import ArchiveBatch
+
 CHECKSUM_BYTES = 8
 
 UPDATE = "update"
@@ -57,6 +59,8 @@ class Recovered:
     """Id of the journal that this one replaced, under its lock; "" if there is none or it is unknown."""
     texts: tuple[bytes, ...] = ()
     """Updates of the texts' document, in order of appending."""
+    archive_head: bytes = b""
+    """The head of the last archive batch; empty if there was none."""
 
 
 class Journal(Protocol):
@@ -69,8 +73,11 @@ class Journal(Protocol):
     Rows whose `durable` was not yet called may be there at the next start all the same.
     """
 
-    def append(self, rows: Sequence[Row], durable: Callable[[], None]) -> None:
-        """Queue `rows`; never blocks. With no rows `durable` follows that of the append before. Engine's thread."""
+    def append(self, rows: Sequence[Row], durable: Callable[[], None], archive: ArchiveBatch | None = None) -> None:
+        """Queue `rows`, and archive changes that are committed with them. Never blocks. Engine's thread.
+
+        With nothing to write, `durable` follows that of the append before.
+        """
         ...
 
     def snapshot(self, update: bytes, durable: Callable[[], None], beside: Sequence[Row] = ()) -> None:

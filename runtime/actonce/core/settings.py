@@ -11,7 +11,7 @@ inequality are measured on two machines, and `clock_rate_error_max` is the slack
 """
 
 import math
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 
 from actonce.core.errors import ConfigError
 
@@ -63,6 +63,13 @@ class Settings:
     as late. Finished tasks are kept this much longer than their retention, and up to twice that.
     """
 
+    compact_after_entries: int = 512
+    """A replica compacts its log once it holds this many entries, or twice as many as after the last compaction.
+    Compaction moves finished tasks and memory to the archive."""
+    archive_after_s: float = 1.0
+    """How long a compaction waits before it removes entries, so that tasks in progress can finish first."""
+    compact_absent_after_s: float = 600.0
+    """How long a replica may be away before another one moves the finished tasks in its log to the archive."""
     slots: int = 32
     """Number of handlers that run at once on this replica."""
 
@@ -127,6 +134,9 @@ def _as_float(value: float) -> float:
 LAN = Settings()
 WAN = Settings(heartbeat_s=0.3, contact_window_s=3.0, suspicion_s=3.0, grace_s=2.0, ask_again_s=1.0)
 LAPTOP = Settings(heartbeat_s=0.25, contact_window_s=2.0, suspicion_s=4.0, grace_s=2.0, start_alone_after_s=15.0)
+
+EAGER_ARCHIVE = replace(LAN, compact_after_entries=4, archive_after_s=0.05, compact_absent_after_s=2.0)
+"""For simulations: tasks are archived moments after they finish, so that a short run exercises the archive."""
 
 PRESETS = {"lan": LAN, "wan": WAN, "laptop": LAPTOP}
 """lan: one site, failover by silence in two seconds. wan: round trips of up to a second, failover in six. laptop:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, Protocol
 
+from actonce.core.archive import ArchiveReader
 from actonce.core.journal import Journal
 from actonce.core.lock_service import LockError, Register
 from actonce_transports import Transport
@@ -99,6 +100,9 @@ class World(Protocol):
 
     @property
     def journal(self) -> Journal: ...
+
+    @property
+    def archive(self) -> ArchiveReader: ...
 
     @property
     def transport(self) -> Transport: ...

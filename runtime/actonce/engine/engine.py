@@ -163,6 +163,7 @@ class Engine(Parts):
             self.gossip.beat()
             self.routes.beat()
             self.close_outdated_links()
+        self.archive_sync.tick()
         self.quotas.tick()
         self._pump()
         self.compactor.tick(acting=now < self.gate.until and self.claims.enabled)

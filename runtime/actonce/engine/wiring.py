@@ -38,6 +38,7 @@ from actonce.guards.fenced import Fenced
 from actonce.guards.guard import Available, Guards
 from actonce.guards.majority import Majority
 from actonce.guards.voting import Voting
+from actonce.mesh.archive_sync import ArchiveSync
 from actonce.mesh.catch_up import Settled
 from actonce.mesh.compaction import Compactor
 from actonce.mesh.followers.dissemination import Dissemination
@@ -53,7 +54,10 @@ from actonce.mesh.wire.messages import unpack_view
 from actonce.model.agent import Agent
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Gate, Run
+from actonce.storage.archive import Archive
+from actonce.storage.archive_rows import subject
 from actonce.storage.ledger import Ledger
+from actonce.storage.retention import RetentionRules
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import Children
 from actonce.tasks.claims import Claims
@@ -100,7 +104,12 @@ class Parts:
         self._guarded = any(self._needs_grants(kind) for kind in agent.tasks)
 
         self.ledger = Ledger(
-            world=world, name=me.name, client_id=world.rng.getrandbits(53), highest_version=highest_version
+            world=world,
+            name=me.name,
+            client_id=world.rng.getrandbits(53),
+            archive=Archive(world, recovered.archive_head, recovered.incarnation),
+            rules=RetentionRules(settings, agent),
+            highest_version=highest_version,
         )
         self._build_mesh(recovered, new=new, address=address, witness=witness)
         self._build_guards(journal=recovered.journal_id, roster=roster)
@@ -110,7 +119,6 @@ class Parts:
         self.compactor = Compactor(
             world=world,
             settings=settings,
-            agent=agent,
             ledger=self.ledger,
             membership=self.membership,
             keeper=f"{me.name}/{recovered.journal_id}",
@@ -155,7 +163,11 @@ class Parts:
         )
         self.versions = Versions(now=self.world.now, ledger=self.ledger, membership=self.membership, note=self.note)
         self.texts = Texts(ledger=self.ledger)
+        self.archive_sync = ArchiveSync(
+            world=self.world, settings=self.settings, ledger=self.ledger, membership=self.membership, note=self.note
+        )
         self.gossip = Gossip(
+            archive_sync=self.archive_sync,
             world=self.world,
             settings=self.settings,
             metadata=self.metadata,
@@ -404,6 +416,7 @@ class Parts:
         self.ledger.holdout_source.register(self.versions)
         if self.follow:
             self.ledger.write_ban.register(self.dissemination)
+        self.membership.archive_state.register(self.archive_sync)
         self.gossip.load.register(self.claims)
         self.gossip.add_heartbeat_filter(self.voting)
         self.gossip.add_heartbeat_filter(self.quotas.leases)
@@ -423,6 +436,9 @@ class Parts:
         self.ledger.persisted.subscribe(lambda update: wake())
         self.ledger.version_raised.subscribe(self.versions.raised)
         self.ledger.version_raised.subscribe(lambda version: self.world.call_soon(self.close_outdated_links))
+        self.ledger.archive.damage_found.subscribe(self.ledger.residency.restore)
+        self.ledger.archive.damage_found.subscribe(self._note_damaged_row)
+        self.ledger.archive.read_failed.subscribe(fail)
 
         # Mesh
         self.membership.view_changed.subscribe(self.versions.view_changed)
@@ -504,6 +520,9 @@ class Parts:
         parts = (self.claims, self.barrier, self.inbox, self.control, self.majority, self.fenced)
         if self.world.now() >= self.gate.until or any(part.waits for part in parts):
             wake()
+
+    def _note_damaged_row(self, key: str) -> None:
+        self.note(f"the archived row of {subject(key)!r} failed its checksum: fetching it from a peer")
 
     def _note_takeover(self, task: str, claim: Claim) -> None:
         name, incarnation = claim.claimant

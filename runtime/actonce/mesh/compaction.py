@@ -6,7 +6,8 @@ absent for `forget_after_s` is truncated by the replica ranked first for it. Two
 only waste work.
 
 A log is processed in a *pass*: from its front, `FRONT` entries per turn, with live entries copied to the end of our own
-log. A pass starts when the log has doubled in entries or bytes since the last one, or `forget_after_s` after it. Each
+log. From mesh version 2 on, finished tasks are not copied: every replica archives them as they leave its document.
+ A pass starts when the log has doubled in entries or bytes since the last one, or `forget_after_s` after it. Each
 entry is thus copied a bounded number of times, and a log stays within about twice its live size, or four times while it
 grows fast. A turn blocks the loop only for `FRONT` entries, or `KEEP_UP` times the number that arrived meanwhile.
 
@@ -18,18 +19,18 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
+from functools import cache
 from itertools import islice
 
 from actonce.core.ownership import owner
 from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.mesh.membership import Membership
-from actonce.model.agent import Agent
-from actonce.model.reclaim import RECLAIM
 from actonce.storage.ledger import Ledger
-from actonce_crdt import AUTHORS_MAX, Cell, CellState, Cut, Rules, TaskState, Unfinished, next_floor
+from actonce.storage.retention import is_reclaim, to_stamp
+from actonce_crdt import AUTHORS_MAX, Cell, CellState, Cut, Record, Rules, TaskState, Unfinished, next_floor
 
 FRONT = 256
 """Entries of a log that one turn goes through, at least."""
@@ -40,8 +41,12 @@ A pass that admitted half as many entries as it processed would leave the log as
 """
 FRONT_MAX = 2048
 """At most, so that no turn takes long."""
-PASS_MIN = 512
-"""Shorter logs are compacted only when the floor has risen."""
+FRONT_BYTES_MAX = 2 * 1024 * 1024
+"""A turn takes fewer entries when, at their average size, they would exceed this."""
+READ_WAIT_S = 30.0
+"""How long a pass waits for the members in play to read its entries."""
+REVIEW_S = 10.0
+"""The least time between two passes that only finished tasks call for."""
 PASS_BYTES_MIN = 4 * 1024 * 1024
 """Minimum bytes written before the size of our own log triggers a pass."""
 STEPS_A_FORGET = 8
@@ -66,6 +71,11 @@ class Pass:
     """Entries in it after the last turn."""
     written: int
     """Bytes that we had written when it began."""
+    begun_at: float
+    copied: int = 0
+    copied_bytes: int = 0
+    unread: dict[int, int] = field(default_factory=dict)
+    """The clocks that the members in play must have read before the pass removes anything."""
 
 
 class Compactor:
@@ -75,13 +85,12 @@ class Compactor:
         self,
         world: World,
         settings: Settings,
-        agent: Agent,
         ledger: Ledger,
         membership: Membership,
         keeper: str,
         *,
         wall: Callable[[], float],
-        unfinished: Callable[[], Iterable[str]],
+        unfinished: Callable[[], Collection[str]],
     ) -> None:
         """
         Args:
@@ -91,12 +100,13 @@ class Compactor:
         """
         self._world = world
         self._settings = settings
-        self._agent = agent
+        self._retention = ledger.retention
         self._ledger = ledger
         self._membership = membership
         self._keeper = keeper
         self._wall = wall
         self._unfinished = unfinished
+        self._scan_s = min(60.0, settings.forget_after_s / STEPS_A_FORGET / 4, settings.compact_absent_after_s / 4)
         self._scan_at = world.now()
         self._pass: Pass | None = None
         self._size: dict[str, int] = {}
@@ -119,21 +129,30 @@ class Compactor:
     @property
     def until(self) -> int:
         """The stamp of the lowest floor that counts; 0 for none."""
-        return min((floor.until for floor in self._ledger.state.floors), default=0)
+        return self._retention.horizon
+
+    @property
+    def pass_min(self) -> int:
+        """A log with fewer entries is compacted only for another reason."""
+        return self._settings.compact_after_entries
 
     def tick(self, *, acting: bool) -> None:
         """Time passed. `acting`: we are in contact with all in play."""
         now = self._world.now()
         if self._pass is not None:
-            self._go_on(self._pass)
+            if self._may_remove(self._pass, now):
+                self._go_on(self._pass)
         elif now >= self._scan_at:
-            self._scan_at = now + min(60.0, self._settings.forget_after_s / STEPS_A_FORGET / 4)
+            self._scan_at = now + self._scan_s
             self._watch(now)
             if acting:
                 time = self._time(now)
                 self._raise_floor(time)
                 self._take_expired_away(time)
             self._pass = self._next_pass(now, acting)
+        elif self._ledger.archives:
+            self._pass = self._next_pass(now, acting=False)
+        self._ledger.expiry.step()
         if self._ledger.journal_bytes > max(SNAPSHOT_BYTES_MIN, 2 * self._ledger.snapshot_bytes):
             self._ledger.snapshot()
 
@@ -154,15 +173,15 @@ class Compactor:
     def _raise_floor(self, time: float) -> None:
         if not self._is_ours("floor"):
             return
-        until = self._stamp(time - self._settings.forget_after_s)
-        if until < self._highest() + self._stamp(self._settings.forget_after_s / STEPS_A_FORGET):
+        until = to_stamp(time - self._settings.forget_after_s)
+        if until < self._highest() + to_stamp(self._settings.forget_after_s / STEPS_A_FORGET):
             return
         if not self._is_anything_older(until):
             return
         ledger = self._ledger
         tasks = (_unfinished(ledger.state.tasks[task]) for task in self._unfinished())
         floor = next_floor(
-            stamp=self._stamp(time),
+            stamp=to_stamp(time),
             author=ledger.name,
             keeper=self._keeper,
             until=until,
@@ -174,6 +193,8 @@ class Compactor:
 
     def _is_anything_older(self, until: int) -> bool:
         """Whether any log begins with an entry below it: a floor under all that there is would change nothing."""
+        if not self._ledger.archive.is_empty:
+            return True
         state = self._ledger.state
         document = self._ledger.document
         first = (state.get(entry) for log in document.logs() for entry in document.front(log, 1))
@@ -185,9 +206,6 @@ class Compactor:
     def _is_ours(self, what: str) -> bool:
         members = self._membership.in_play()
         return owner(what, members, lambda member: True) == self._membership.me
-
-    def _stamp(self, seconds: float) -> int:
-        return max(0, int(seconds * 1000)) << 16
 
     # Memory
 
@@ -222,19 +240,58 @@ class Compactor:
             logs += sorted(log for log in gone if self._is_ours(f"log/{log}"))
         for log in logs:
             count = self._ledger.document.count(log)
-            heavy = log == self._ledger.name and self._ledger.written_bytes >= self._heavy_at
-            grown = heavy or count >= max(PASS_MIN, 2 * self._size.get(log, 0))
-            floor, at = self._passed.get(log, (0, -math.inf))
-            raised = self.until > floor and now - at >= self._settings.forget_after_s
-            if count and (grown or raised):
-                self._passed[log] = (self.until, now)
-                self._needed = frozenset(self._named_by_others())
-                self.passes += 1
-                return Pass(log, count, count, self._ledger.written_bytes)
+            if count and self._is_due(log, count, now):
+                return self._begin_pass(log, count, now)
         return None
+
+    def _is_due(self, log: str, count: int, now: float) -> bool:
+        floor, passed_at = self._passed.get(log, (0, -math.inf))
+        if count >= max(self.pass_min, 2 * self._size.get(log, 0)):
+            return True
+        if self.until > floor and now - passed_at >= self._settings.forget_after_s:
+            return True
+        if log != self._ledger.name:
+            return self._ledger.archives
+        if self._ledger.written_bytes >= self._heavy_at:
+            return True
+        # Tasks that were copied forward can finish on other replicas, which does not make our log grow.
+        return self._ledger.archives and now - passed_at >= REVIEW_S and self._has_many_finished()
+
+    def _has_many_finished(self) -> bool:
+        unfinished = len(self._unfinished())
+        finished = len(self._ledger.state.tasks) - unfinished
+        return finished >= max(self.pass_min, unfinished)
+
+    def _begin_pass(self, log: str, count: int, now: float) -> Pass:
+        self._passed[log] = (self.until, now)
+        self._needed = frozenset(self._retention.dependencies(self._ledger.state.tasks.values()))
+        self.passes += 1
+        begun = Pass(log=log, left=count, seen=count, written=self._ledger.written_bytes, begun_at=now)
+        if self._ledger.archives:
+            begun.unread = {client: clock + 1 for client, clock in self._ledger.document.last(log)}
+        return begun
+
+    def _may_remove(self, under_way: Pass, now: float) -> bool:
+        """Whether every member in play has read the entries of this pass.
+
+        One that has not would have to copy their rows from our archive, and could not act meanwhile. That is safe, so
+        a member that never reads them does not hold the pass up for good.
+        """
+        if not under_way.unread:
+            return True
+        waited_s = now - under_way.begun_at
+        if waited_s < self._settings.archive_after_s:
+            return False
+        peers = (self._membership.peers.get(one.name) for one in self._membership.in_play() - {self._membership.me})
+        if waited_s < READ_WAIT_S and not all(peer is not None and peer.covers(under_way.unread) for peer in peers):
+            return False
+        under_way.unread = {}
+        return True
 
     def _is_gone(self, log: str, absent_s: float) -> bool:
         """For `forget_after_s`: while we were there, or by what it wrote last, as we may be restarted each day."""
+        if self._ledger.archives and absent_s >= self._settings.compact_absent_after_s:
+            return True
         if absent_s < self._settings.forget_after_s / STEPS_A_FORGET:
             return False
         last = (self._ledger.state.get(entry) for entry in self._ledger.document.last(log))
@@ -242,74 +299,63 @@ class Compactor:
         return silent or absent_s >= self._settings.forget_after_s
 
     def _go_on(self, under_way: Pass) -> None:
-        present = self._ledger.document.count(under_way.log)
+        ledger = self._ledger
+        present = ledger.document.count(under_way.log)
         keep_up = min(KEEP_UP * max(0, present - under_way.seen), FRONT_MAX)
-        count = min(max(FRONT, keep_up), under_way.left, present)
+        count = min(max(FRONT, keep_up), under_way.left, present, self._entries_per_turn())
         if count:
-            rules = Rules(self._retention, self._is_needed)
-            cut = Cut(under_way.log, self._ledger.stamp(), self._ledger.name)
-            self.forgotten += len(self._ledger.compact(under_way.log, count, rules, cut))
+            rules = Rules(self._retention.of_task, self._is_needed, self._archived_rule())
+            cut = Cut(under_way.log, ledger.stamp(), ledger.name)
+            clock = ledger.next_clock
+            written = ledger.written_bytes
+            self.forgotten += len(ledger.compact(under_way.log, count, rules, cut))
+            under_way.copied += ledger.next_clock - clock
+            under_way.copied_bytes += ledger.written_bytes - written
             under_way.left -= count
-            under_way.seen = self._ledger.document.count(under_way.log)
+            under_way.seen = ledger.document.count(under_way.log)
         if not count or not under_way.left:
-            self._size[under_way.log] = self._ledger.document.count(under_way.log)
-            if under_way.log == self._ledger.name:  # what is alive in it was written anew meanwhile
-                written = self._ledger.written_bytes
-                self._heavy_at = written + max(PASS_BYTES_MIN, written - under_way.written)
-            self._pass = None
+            self._end_pass(under_way)
+
+    def _end_pass(self, ended: Pass) -> None:
+        """The next pass is due when as much again has been added as this one had to keep."""
+        self._pass = None
+        # Without an archive, the entries that came during the pass will be kept too.
+        archives = self._ledger.archives
+        self._size[ended.log] = ended.copied if archives else self._ledger.document.count(ended.log)
+        if ended.log == self._ledger.name:
+            kept_bytes = ended.copied_bytes if archives else self._ledger.written_bytes - ended.written
+            self._heavy_at = ended.written + kept_bytes + max(PASS_BYTES_MIN, kept_bytes)
+
+    def _entries_per_turn(self) -> int:
+        ledger = self._ledger
+        average = (ledger.snapshot_bytes + ledger.journal_bytes) / max(1, ledger.document.entry_count)
+        return max(FRONT // 16, int(FRONT_BYTES_MAX / max(1.0, average)))
 
     # What may be forgotten
 
-    def _retention(self, task: str) -> int:
-        spec = self._agent.tasks.get(_kind(self._ledger.state.tasks.get(task), task))
-        kept_s = spec.retention_s if spec is not None else None
-        kept_s = self._settings.retention_s if kept_s is None else kept_s
-        return self._stamp(kept_s) if kept_s != math.inf else 1 << 63
-
     def _is_needed(self, task: str) -> bool:
-        """Whether an unfinished or retryable task needs this task's outcome, or would start it again."""
-        state = self._ledger.state.tasks.get(task)
-        if task in self._needed or task.startswith(f"{RECLAIM}/"):  # these tasks number the permit sessions
+        """Whether a task must stay in the document beyond its retention."""
+        if task in self._needed or self._ledger.is_blocked(task):
             return True
-        if self._ledger.is_blocked(task):
-            return True
-        parent = state.task.parent if state is not None and state.task is not None else ""
-        over = self._ledger.state.tasks.get(parent) if parent else None
-        if over is not None and over.task is not None and (over.done is None or not over.done.ok):
-            return True
-        return self._is_above_mark(task)
+        return self._retention.is_pinned(task, self._ledger.task(task), self._ledger.task)
 
-    def _named_by_others(self) -> Iterable[str]:
-        """The predecessors of unfinished or retryable tasks.
+    def _archived_rule(self) -> Callable[[Record], bool] | None:
+        """Says which entries go to the archive instead of being copied forward; None in a mesh without archives."""
+        if not self._ledger.archives:
+            return None
+        ledger = self._ledger
 
-        Retryable ones count only for their retention. Otherwise a chain of failed tasks would never be forgotten.
-        """
-        for key, state in self._ledger.state.tasks.items():
-            if state.task is None or not state.task.after:
-                continue
-            done = state.done
-            if done is None or (not done.ok and done.stamp + self._retention(key) > self.until):
-                yield from state.task.after
+        @cache
+        def is_archivable(task: str) -> bool:
+            return ledger.residency.is_finished(task) and not is_reclaim(task) and not ledger.is_blocked(task)
 
-    def _is_above_mark(self, task: str) -> bool:
-        """Whether this is an occurrence above its schedule's mark. Without its task it would rerun after a restart."""
-        for name, schedule in self._agent.schedules.items():
-            if task.startswith(f"{schedule.kind}:"):
-                mark = self._ledger.state.marks.get(name)
-                return mark is None or task > schedule.task(mark.slot)
-        return False
+        return lambda record: is_archivable(ledger.state.task_of(record))
 
 
 def _has_expired(state: CellState, now_ms: int) -> bool:
     """Whether all that is there has expired, or was taken away, and something still takes room."""
     expired = any(cell.value and 0 < cell.expires_ms <= now_ms for cell in state.live)
     return expired and not state.values(now_ms) and len(state.context()) <= AUTHORS_MAX
-
-
-def _kind(state: TaskState | None, task: str) -> str:
-    if state is not None and state.task is not None:
-        return state.task.kind
-    return task.partition("/")[0]
 
 
 def _unfinished(state: TaskState) -> Unfinished | None:

@@ -19,6 +19,7 @@ from actonce.core.ownership import Member
 from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.mesh.anti_entropy import AntiEntropy
+from actonce.mesh.archive_sync import ArchiveSync
 from actonce.mesh.discovery import Discovery
 from actonce.mesh.membership import Membership
 from actonce.mesh.peer_metadata import PeerMetadata
@@ -29,6 +30,7 @@ from actonce.mesh.text_sync import TextSync
 from actonce.mesh.texts import Texts
 from actonce.mesh.versions import Versions
 from actonce.mesh.wire.anti_entropy_messages import Rows, Sums
+from actonce.mesh.wire.archive_messages import ArchiveNews, ArchiveRows, Changes, FetchRows, ListChanges
 from actonce.mesh.wire.messages import (
     BEAT_DIGEST_BYTES,
     Ack,
@@ -47,7 +49,7 @@ from actonce.mesh.wire.messages import (
 )
 from actonce.mesh.wire.transfer_messages import Offer, Part, Take
 from actonce.storage.ledger import Ledger
-from actonce_crdt import DocumentPoisoned, UpdateGap, UpdateInvalid
+from actonce_crdt import DocumentPoisoned, UpdateGap, UpdateInvalid, UpdateSkips
 from actonce_transports import End, Identity, Link, Reach
 
 
@@ -84,6 +86,7 @@ class Gossip:
         ledger: Ledger,
         membership: Membership,
         texts: Texts,
+        archive_sync: ArchiveSync,
         *,
         versions: Versions,
         note: Callable[[str], None],
@@ -94,6 +97,7 @@ class Gossip:
         self._ledger = ledger
         self._membership = membership
         self.versions = versions
+        self.archive_sync = archive_sync
         self._note = note
         self.peer_silent: Event[[str]] = Event()
         """The named peer does not answer; emitted at each heartbeat."""
@@ -173,6 +177,7 @@ class Gossip:
             self.discovery.moved(before.address, session.metadata.address)
         self.discovery.named([session.metadata.address])
         self.sessions[link.peer.name] = session
+        self.archive_sync.link_up(session)
         self._announce(session, self._world.now())
         self._send_heartbeat(session)
         self.ask(link.peer.name)
@@ -277,6 +282,9 @@ class Gossip:
             case Sums() | Rows():
                 membership.hear(name)
                 self.anti_entropy.take(session, message)
+            case ArchiveNews() | ListChanges() | Changes() | FetchRows() | ArchiveRows():
+                membership.hear(name)
+                self.archive_sync.take(session, message, self._refuse)
             case Bye():
                 membership.died(membership.hear(name).member, "it said goodbye")
                 self.contacted.emit()
@@ -310,13 +318,17 @@ class Gossip:
         """Ask a peer for all that we lack, unless we just did."""
         session = self.sessions[name]
         now = self._world.now()
-        if now - session.asked_at >= self._settings.ask_again_s and not self.transfer.busy:
+        busy = self.transfer.busy or self.archive_sync.holds(session)
+        if now - session.asked_at >= self._settings.ask_again_s and not busy:
             session.asked_at = now
             self.counts["asks"] += 1
             self.anti_entropy.ask(session)
 
     def _arrived(self, session: PeerSession, message: Message) -> None:
         self._take(session.name, session, message)
+        self._ask_everybody()
+
+    def _ask_everybody(self) -> None:
         for other in list(self.sessions.values()):
             other.asked_at = -math.inf  # what was written meanwhile
             self.ask(other.name)
@@ -327,12 +339,18 @@ class Gossip:
         peer.stated(equal, rest, self._ledger.reach, self._world.now())
         self._has_read(peer)
 
-    def _integrate(self, name: str, session: PeerSession, update: bytes, text: bytes = b"") -> None:
+    def _integrate(
+        self, name: str, session: PeerSession, update: bytes, text: bytes = b"", *, archive_read: bool = False
+    ) -> None:
         try:
             if text:
                 self.text_sync.texts.integrate(update, text)
             else:
-                self._ledger.integrate(update)
+                self._ledger.integrate(update, may_skip=archive_read or not self.archive_sync.has_archive(session))
+        except UpdateSkips:
+            if not text:  # else it is a push that overtook others, and anti-entropy brings it again
+                self.archive_sync.hold(session, lambda: self._release(session, update))
+            return
         except UpdateGap:
             self.counts["gaps"] += 1
             if not session.receiving:  # else what is missing is just coming in
@@ -349,6 +367,11 @@ class Gossip:
         if not self._acks:
             self._world.call_soon(self._send_acks)
         self._acks[name] = None
+
+    def _release(self, session: PeerSession, update: bytes) -> None:
+        """We have read the sender's archive: apply its held update, and ask for what was written meanwhile."""
+        self._integrate(session.name, session, update, archive_read=True)
+        self._ask_everybody()
 
     def _send_acks(self) -> None:
         acks = self._acks

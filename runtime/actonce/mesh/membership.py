@@ -13,8 +13,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from typing import Protocol
 
-from actonce.core.events import Event
+from actonce.core.events import Event, Port
 from actonce.core.ownership import Member, View, in_play, required
 from actonce.core.settings import Settings
 from actonce.mesh import suspicion
@@ -25,6 +26,19 @@ from actonce.mesh.wire.messages import Announce, Heartbeat
 
 HEARD_NUMBER_MAX = 2**39
 """A faulty peer that announces a higher number must not drive ours, or our epochs, beyond what others accept."""
+
+
+class ArchiveState(Protocol):
+    """Knows who still has to copy archived rows."""
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether we know that we lack archived rows."""
+        ...
+
+    def is_caught_up(self, peer: Peer) -> bool:
+        """Whether the peer needs nothing from our archive."""
+        ...
 
 
 class Membership:
@@ -44,6 +58,7 @@ class Membership:
         self.me = me
         self.settings = settings
         self.kinds = kinds
+        self.archive_state: Port[ArchiveState] = Port()
         self.peers: dict[str, Peer] = {}
         self.settled: Settled | None = None
         self.vouches = False
@@ -306,6 +321,9 @@ class Membership:
         for peer in self._unfinished():
             peer.remember(self.me)
         if self.settled is None:
+            if (archive := self.archive_state.provider) is not None and archive.is_catching_up:
+                self.denied_at = now  # somebody is there and knows more: the wait to start alone begins again
+                return
             waited = Waited.by(now - self._started, now - self.denied_at, self.settings)
             # Whoever said goodbye before it admitted us has no view with us on its disk: it could come back alone.
             alive = [peer for peer in self.peers.values() if peer.member not in self._dead]
@@ -346,7 +364,10 @@ class Membership:
         if not peer.linked or not peer.settled or peer.member in self._dead:
             return False
         has_tasks = peer.member in self.view.lingering and peer.member not in self._accused
-        return suspicion.may_return(self.settings, peer, now, has_tasks=has_tasks)
+        if not suspicion.may_return(self.settings, peer, now, has_tasks=has_tasks):
+            return False
+        archive = self.archive_state.provider
+        return archive is None or archive.is_caught_up(peer)
 
     def _change(self, members: frozenset[Member], lingering: frozenset[Member]) -> None:
         heard_of = [p.view.number for p in self.peers.values() if p.view and p.view.number <= HEARD_NUMBER_MAX]

@@ -11,6 +11,7 @@ from actonce.core.errors import MessageInvalid
 from actonce.core.world import World
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.wire.anti_entropy_messages import Rows
+from actonce.mesh.wire.archive_messages import ArchiveRows, Changes
 from actonce.mesh.wire.compatibility import encode_for_version_1
 from actonce.mesh.wire.messages import Append, Chunk, Edit, Message, Push, decode, encode, is_unknown
 from actonce.mesh.wire.transfer_messages import MESSAGE_BYTES_MAX
@@ -24,7 +25,16 @@ CHUNK_BYTES = FRAME_BYTES_MAX - 1024
 DRAIN_AGAIN_S = 0.02
 """Interval between checks whether a link has room for more of a large message."""
 
-LARGE_HEADS = tuple(encode(one)[:2] for one in (Push(b""), Edit(b"", b""), Rows(1, 1, b"", False)))
+LARGE_HEADS = tuple(
+    encode(message)[:2]
+    for message in (
+        Push(b""),
+        Edit(b"", b""),
+        Rows(1, 1, b"", False),
+        Changes(1, b"", False, 0, False, False),
+        ArchiveRows(1, b"", 1, 0),
+    )
+)
 """How large messages begin."""
 
 SCALARS = {0xC2: 0, 0xC3: 0, 0xCC: 1, 0xCD: 2, 0xCE: 4, 0xCF: 8}

@@ -8,9 +8,9 @@ import random
 import time
 from collections.abc import Callable
 
-from actonce.core.journal import Journal
 from actonce.core.world import Cancel, HandlerRunner, Locks, ProcessId
 from actonce.server import host
+from actonce.storage.sqlite.journal import SqliteJournal
 from actonce_transports import Transport
 
 _CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
@@ -34,11 +34,14 @@ _CLOCK = steady_clock(time)
 class RealWorld:
     """Made inside the engine's running loop."""
 
-    def __init__(self, journal: Journal, transport: Transport, runner: HandlerRunner, locks: Locks | None) -> None:
+    def __init__(
+        self, journal: SqliteJournal, transport: Transport, runner: HandlerRunner, locks: Locks | None
+    ) -> None:
         self.journal = journal
         self.transport = transport
         self.runner = runner
         self.locks = locks
+        self.archive = journal.archive
         self.rng = random.Random(os.urandom(32))
         self.process = host.this_process()
         self._loop = asyncio.get_running_loop()

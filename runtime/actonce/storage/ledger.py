@@ -13,11 +13,17 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
+from actonce.core.archive import ARCHIVE_VERSION
 from actonce.core.errors import ActonceError, NeedsUpgrade, PayloadInvalid
 from actonce.core.events import Event, Port
 from actonce.core.journal import Row
 from actonce.core.world import World, nothing
 from actonce.storage import gc_pause
+from actonce.storage.archive import Archive
+from actonce.storage.archive_rows import check_belongs, is_task_key, read_contents, subject
+from actonce.storage.expiry import Expiry
+from actonce.storage.residency import AllTasks, Residency
+from actonce.storage.retention import Retention, RetentionRules
 from actonce.storage.unreadable import UnreadableEntries
 from actonce_crdt import (
     EMPTY_UPDATE,
@@ -32,6 +38,7 @@ from actonce_crdt import (
     HybridClock,
     MeshVersion,
     Record,
+    Reopen,
     Rules,
     State,
     TaskState,
@@ -42,7 +49,8 @@ from actonce_crdt import (
 )
 from actonce_crdt.buckets import Standing
 
-_NO_STATE = TaskState()
+_SPREAD = (1 << 65) + 1
+"""Repeats the archive's 63-bit fingerprint in both halves of the digest, since people compare only its start."""
 
 
 class SideRows(Protocol):
@@ -81,6 +89,8 @@ class Ledger:
         world: World,
         name: str,
         client_id: int,
+        archive: Archive,
+        rules: RetentionRules,
         highest_version: int = VERSION,
     ) -> None:
         """
@@ -109,6 +119,12 @@ class Ledger:
         self.document = Document(name, client_id)
         self.reach = Reach(self)
         self.state = State()
+        """The join of the document and the archive, for the resident tasks: see `residency`."""
+        self.archive = archive
+        self.retention = Retention(rules=rules, state=self.state)
+        self.residency = Residency(state=self.state, archive=archive, retention=self.retention)
+        self.expiry = Expiry(state=self.state, archive=archive, residency=self.residency, retention=self.retention)
+        self.tasks = AllTasks(self.residency)
         self.clock = HybridClock()
         self.next_clock = 0
         """Clock of our next entry; entries below it are written."""
@@ -151,7 +167,12 @@ class Ledger:
         except EntryInvalid as error:
             raise PayloadInvalid(f"this cannot be stored: {error}") from None
         self._declare_version()
+        self.residency.prepare(record)
         self._add(record, data)
+        if type(record) is Reopen and record.key in self.residency.rows:
+            # An open task lives in the document. Another replica's row of it may expire before this entry arrives.
+            for archived in self.residency.only_archived(record.key):
+                self._add(archived, encode(archived))
         self.changed.emit([record.key, *self.state.take_flipped()])
         return self.next_clock
 
@@ -182,7 +203,19 @@ class Ledger:
 
     def task(self, task: str) -> TaskState:
         """What is known of a task: nothing, of one that was forgotten while we thought that it is open."""
-        return self.state.tasks.get(task, _NO_STATE)
+        return self.residency.task(task)
+
+    def view_of(self, task: str) -> State:
+        """A state that holds the task with its effects and steps: `state`, or a copy made from the archive."""
+        return self.residency.view_of(task)
+
+    def task_if_intact(self, task: str) -> TaskState:
+        """As `task`, for a caller that would take a damaged row for an unknown task.
+
+        Raises:
+            ArchiveDamaged: the task's row is damaged, and no peer has repaired it yet.
+        """
+        return self.residency.task(task, intact=True)
 
     def when_durable(self, call: Callable[[], None]) -> None:
         """Run `call` once everything written so far is on disk; at once when it is."""
@@ -226,7 +259,23 @@ class Ledger:
         if (side := self.side_rows.provider) is not None:
             rows += side.rows_for_update(change.update)
         self.journal_bytes += sum(len(row.data) for row in rows[1:])
-        self._world.journal.append(rows, lambda: self._durable(clock, change.update))
+        self._append(rows, lambda: self._durable(clock, change.update))
+
+    def _append(self, rows: Sequence[Row], durable: Callable[[], None]) -> None:
+        """Append rows, and in the same commit whatever the archive has taken over from the document."""
+        if self.archives:
+            self.archive.create()
+        taken = self.archive.take_batch()
+        if taken is None:
+            self._world.journal.append(rows, durable)
+            return
+        batch, committed = taken
+
+        def both() -> None:
+            committed()
+            durable()
+
+        self._world.journal.append(rows, both, batch)
 
     def _durable(self, clock: int, update: bytes) -> None:
         self.durable_clock = clock
@@ -283,7 +332,12 @@ class Ledger:
 
     def is_blocked(self, task: str) -> bool:
         """Whether the task has an entry that this replica cannot read, and so must not run here."""
-        return task in self.unreadable.blocked
+        return task in self.unreadable.blocked or self.residency.is_incomplete(task)
+
+    @property
+    def archives(self) -> bool:
+        """Whether entries that leave the document go to the archive."""
+        return self.mesh_version >= ARCHIVE_VERSION
 
     # Staying small
 
@@ -323,35 +377,60 @@ class Ledger:
         with gc_pause.put_off(sum(map(len, updates))):
             for update in updates:
                 self.journal_bytes += len(update)
-                self._fold(self.document.integrate(update))
+                self._fold(self.document.integrate(update), replayed=True)
         self.document.warm()
+        self.archive.recover()
+        self.residency.recover()
+        self.archive.commit()
 
-    def integrate(self, update: bytes, beside: Sequence[Row] = ()) -> None:
+    def merge_rows(self, rows: Iterable[tuple[str, bytes]], horizon: int) -> None:
+        """Join a peer's archive rows, as (key, data), with ours, and send the result to the journal.
+
+        Raises:
+            RowInvalid: one of them is malformed; nothing changed.
+        """
+        parsed = [(key, read_contents(data)) for key, data in rows]
+        for key, contents in parsed:
+            check_belongs(key, contents)
+        self.expiry.review_pins()
+        keys: list[str] = []
+        for key, contents in parsed:
+            repairs = key in self.archive.incomplete
+            if repairs or not (is_task_key(key) and self.expiry.may_forget(subject(key), contents)):
+                keys += self.residency.merge(key, contents, horizon)
+        keys += self.residency.drop_superseded()
+        self.clock.observe(max((contents.newest for _, contents in parsed), default=0), self._world.wall())
+        self.archive.commit()
+        self.changed.emit(keys)
+
+    def integrate(self, update: bytes, beside: Sequence[Row] = (), *, may_skip: bool = False) -> None:
         """Take an update of a peer; what came `beside` it goes to the disk together with it.
 
         Raises:
             UpdateInvalid: hostile or malformed; nothing changed.
             UpdateGap: it starts beyond what we know of its author; nothing changed; ask the sender for the rest.
+            UpdateSkips: without `may_skip`, its sender has removed entries that we never read; nothing changed.
+                Read the sender's archive first.
             DocumentPoisoned: the library failed inside; the document must be thrown away.
         """
         with gc_pause.put_off(len(update)):
-            self._integrate(update, beside)
+            self._integrate(self.document.integrate(update, may_skip=may_skip), beside)
 
-    def _integrate(self, update: bytes, beside: Sequence[Row]) -> None:
-        change = self.document.integrate(update)
+    def _integrate(self, change: Change, beside: Sequence[Row]) -> None:
+        keys = self._fold(change) if change else []
         rows = [*([Row("update", change.update)] if change else ()), *beside]
         if rows:
-            self._world.journal.append(rows, nothing)
+            self._append(rows, nothing)
         self.journal_bytes += sum(len(row.data) for row in beside)
         if not change:
             return
         self.journal_bytes += len(change.update)
-        keys = self._fold(change)
         self.forgotten += sum(entry.log == self.name for entry in change.added)
         self.integrated.emit(change.update, change.advanced)
         self.changed.emit(keys)
 
-    def _fold(self, change: Change) -> list[str]:
+    def _fold(self, change: Change, *, replayed: bool = False) -> list[str]:
+        """Apply a change to the state. A `replayed` one is from the journal, so the archive has it already."""
         keys: dict[str, None] = {}
         wall = self._world.wall()
         add = self.state.add
@@ -372,21 +451,38 @@ class Ledger:
                 newest = stamp
             if stamp > limit:
                 self.drifted[record.author] = max(stamp, self.drifted.get(record.author, 0))
+            if not replayed:
+                self.residency.prepare(record)
             add(entry.id, record)
             keys[record.key] = None
         self.clock.observe(newest, wall)
+        removed: dict[EntryId, Record] = {}
         for entry_id in change.removed:
             gone = self.state.get(entry_id)
             if gone is not None:
-                self.state.remove(entry_id)
+                removed[entry_id] = gone
                 keys[gone.key] = None
             self._unread.pop(entry_id, None)
             if self.unreadable.headers:
                 keys.update(dict.fromkeys(self.unreadable.remove(entry_id)))
+        if self.archives and not replayed:
+            if removed:
+                self.residency.evict(removed, (entry_id for entry_id, _ in self.unflushed))
+            keys.update(dict.fromkeys(self.residency.drop_superseded()))
+        else:
+            for entry_id in removed:
+                self.state.remove(entry_id)
         if self.state.mesh_version > version:
             self.version_raised.emit(self.state.mesh_version)
         keys.update(dict.fromkeys(self.state.take_flipped()))
         return list(keys)
+
+    @property
+    def digest(self) -> bytes:
+        """A fingerprint of the document and the archive. It is the document's own while the archive is empty."""
+        digest = self.document.digest
+        combined = int.from_bytes(digest) + self.archive.head.fingerprint * _SPREAD
+        return (combined % (1 << 8 * len(digest))).to_bytes(len(digest))
 
     def state_vector(self) -> dict[int, int]:
         """What we have integrated, as others may know it: of our own entries only those on disk. A copy."""

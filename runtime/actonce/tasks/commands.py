@@ -89,8 +89,8 @@ class TaskCommands:
         return state, state.done
 
     def _state(self, task: str) -> TaskState:
-        state = self.ledger.state.tasks.get(task)
-        if state is None or state.task is None:
+        state = self.ledger.task_if_intact(task)
+        if state.task is None:
             raise NoSuchTask(f"no task {task!r} is known here")
         return state
 

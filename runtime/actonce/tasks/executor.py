@@ -173,7 +173,7 @@ class Executor:
         assert state.task is not None
         if state.cancel is not None:
             return Finished(None, "it was cancelled"), "cancelled"
-        before = failed_before(state.task, self._ledger.state.tasks)
+        before = failed_before(state.task, self._ledger.tasks)
         if before is not None:
             return Finished(None, f"{before}, which it comes after, failed"), ""
         if state.deaths >= DEATHS_MAX:

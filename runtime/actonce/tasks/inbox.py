@@ -101,8 +101,8 @@ class Inbox:
         task = task_id(kind, key if key is not None else self._world.new_id())
         if self._agent.tasks[kind].placement.way is Way.LOCAL:
             task = f"{task}@{self._membership.me.name}"
-        known_task = self._ledger.state.tasks.get(task)
-        if known_task is not None and (known_task.task is not None or known_task.done is not None):
+        known_task = self._ledger.task_if_intact(task)
+        if known_task.task is not None or known_task.done is not None:
             if known_task.task is not None and known_task.task.payload != payload and not first_counts:
                 raise KeyReused(f"key {key!r} was used before with another payload for {kind!r}")
             # Perhaps from a peer, and on its way to our disk: wait for all that is queued there.
@@ -111,8 +111,20 @@ class Inbox:
         elif not self._controls.accepts(kind):
             raise Draining(f"{kind} takes no new tasks: somebody ordered to drain; submit it after `actonce resume`")
         else:
-            clock = self.add(task, kind, payload, terms or Terms())
-            self.when_kept(clock, lambda: reply(Submitted(task, new=True)))
+            self._accept(task, kind, payload, terms or Terms(), reply)
+
+    def _accept(self, task: str, kind: str, payload: bytes, terms: Terms, reply: Callable[[Submitted], None]) -> None:
+        caught_up = self._membership.settled is not None
+        first_stamp = self._ledger.clock.last
+        clock = self._write(task, kind, payload, terms)
+
+        def confirm() -> None:
+            # A replica that was still catching up learns only now whether the mesh had the task already.
+            known = None if caught_up else self._ledger.task(task).task
+            is_new = known is None or (known.author == self._membership.me.name and known.stamp > first_stamp)
+            reply(Submitted(task, new=is_new))
+
+        self.when_kept(clock, confirm)
 
     def check_begun(self, kind: str) -> None:
         """
@@ -125,9 +137,12 @@ class Inbox:
 
     def add(self, task: str, kind: str, payload: bytes, terms: Terms) -> int:
         """Write a task down, unless it is known; returns the clock that must be durable for it to be so."""
-        state = self._ledger.state.tasks.get(task)
-        if state is not None and (state.task is not None or state.done is not None):
+        state = self._ledger.task(task)
+        if state.task is not None or state.done is not None:
             return self._ledger.next_clock
+        return self._write(task, kind, payload, terms)
+
+    def _write(self, task: str, kind: str, payload: bytes, terms: Terms) -> int:
         me = self._membership.me.name
         stamp = self._ledger.stamp()
         return self._ledger.write(
@@ -153,8 +168,7 @@ class Inbox:
 
     def outcome(self, task: str) -> Done | None:
         """That of `task`, if there is one. It may not be on disk yet: for what comes after it in our own log only."""
-        state = self._ledger.state.tasks.get(task)
-        return state.done if state is not None else None
+        return self._ledger.task(task).done
 
     def result(self, task: str, reply: Callable[[Done], None]) -> Callable[[], None]:
         """Reply with the outcome of `task` once there is one, and on disk: a crash before that could make another.
@@ -177,10 +191,9 @@ class Inbox:
         """Entries of these keys came: an outcome is told once it is on disk, or came from a peer's disk."""
         if self._waiting:
             for key in keys:
-                state = self._ledger.state.tasks.get(key)
-                if key in self._waiting and state is not None and state.done is not None:
+                if key in self._waiting and (done := self.outcome(key)) is not None:
                     for reply in self._waiting.pop(key):
-                        self._ledger.when_durable(_telling(reply, state.done))
+                        self._ledger.when_durable(_telling(reply, done))
 
     @property
     def waits(self) -> bool:

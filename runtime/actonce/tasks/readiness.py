@@ -7,10 +7,10 @@ that clock's error. Priorities order only the tasks of *one* replica and promise
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from actonce.core.errors import ConfigError, PayloadInvalid
 from actonce.core.naming import parse_duration_s
@@ -45,6 +45,12 @@ class Wait(NamedTuple):
 
     until_ms: int = 0
     on: str = ""
+
+
+class TaskLookup(Protocol):
+    """Finds a task wherever it is kept."""
+
+    def get(self, task: str, /) -> TaskState | None: ...
 
 
 def make_terms(
@@ -90,7 +96,7 @@ def make_terms(
     return Terms(priority, int(begin_s * 1000), tuple(after))
 
 
-def waits(state: TaskState, tasks: Mapping[str, TaskState], wall_ms: float) -> Wait | None:
+def waits(state: TaskState, tasks: TaskLookup, wall_ms: float) -> Wait | None:
     """What an open task waits for; None when it may begin, if only to be given up."""
     task = state.task
     assert task is not None
@@ -105,7 +111,7 @@ def waits(state: TaskState, tasks: Mapping[str, TaskState], wall_ms: float) -> W
     return None
 
 
-def failed_before(task: Task, tasks: Mapping[str, TaskState]) -> str | None:
+def failed_before(task: Task, tasks: TaskLookup) -> str | None:
     """A task that this one comes after and whose result it will never get."""
     for key in task.after if task.needs_ok else ():
         other = tasks.get(key)
@@ -199,6 +205,10 @@ class Readiness:
     def _due(self, task: str) -> None:
         del self._timers[task]
         self._rescan([task])
+
+    def is_awaited(self, task: str) -> bool:
+        """Whether another task waits for this one."""
+        return task in self._on
 
     def ended(self, task: str) -> None:
         """Rescan the tasks that waited for this one, which now has an outcome."""

@@ -109,7 +109,7 @@ def test_replaced_values_go_before_the_log_has_twice_as_many_entries(monkeypatch
         engine = await lab.form()
         for number in range(50):
             assert (await lab.outcome("talk", number, str(number)))[0]
-        assert engine.ledger.document.count("a") < compaction.PASS_MIN
+        assert engine.ledger.document.count("a") < engine.compactor.pass_min
         await lab.lapse(65.0)
         return len(engine.ledger.document.diff({}))
 

@@ -304,13 +304,13 @@ def test_a_journal_of_another_replica_or_agent_is_refused(engine: Engine, tmp_pa
 
 def test_a_journal_of_a_later_format_is_refused(engine: Engine, tmp_path: Path) -> None:
     engine.open(tmp_path)[0].close()
-    data = b'{"agent": "kevin", "format": 2, "id": "x", "replica": "a", "more": []}'
+    data = b'{"agent": "kevin", "format": 3, "id": "x", "replica": "a", "more": []}'
     database = sqlite3.connect(tmp_path / "journal.db")
     database.execute("UPDATE rows SET data = ?, sum = ? WHERE seq = 1", (data, checksum(1, "journal", data)))
     database.execute("DROP TABLE head")  # a later format need not have it
     database.commit()
     database.close()
-    with pytest.raises(JournalTooNew, match="format 2"):
+    with pytest.raises(JournalTooNew, match="format 3"):
         engine.open(tmp_path)
 
 
@@ -359,7 +359,7 @@ def test_a_failing_write_is_told_once_and_close_returns(
     journal, _ = engine.open(tmp_path)
     genuine = Store.append
 
-    def fail(self: Store, rows: list[Row], state: str = "open") -> None:
+    def fail(self: Store, rows: list[Row], state: str = "open", batches=()) -> None:
         monkeypatch.setattr(Store, "append", genuine)
         raise sqlite3.OperationalError("disk I/O error")
 

@@ -4,14 +4,15 @@ import math
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import cast
 
 import pytest
 from tests.marks import first_is_quick
 
+from actonce import LAN, Agent
 from actonce.core.journal import Row
-from actonce.core.world import World
+from actonce.storage.archive import Archive
 from actonce.storage.ledger import Ledger
+from actonce.storage.retention import RetentionRules
 from actonce_crdt import Claim, Limits, State, Task, UpdateGap, UpdateInvalid, decode, stamp_wall_s
 
 WALL_S = 1_700_000_000.0
@@ -63,7 +64,7 @@ class Made:
         self.changed: list[list[str]] = []
         self.integrated: list[tuple[int, ...]] = []
         self.pushed: list[bytes] = []
-        self.it = Ledger(cast(World, self.bench), name, client)
+        self.it = Ledger(self.bench, name, client, Archive(self.bench), RetentionRules(LAN, Agent("kevin")))
         self.it.changed.subscribe(self.changed.append)
         self.it.integrated.subscribe(lambda update, clients: self.integrated.append(clients))
         self.it.persisted.subscribe(self.pushed.append)

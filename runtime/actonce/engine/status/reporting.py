@@ -172,7 +172,7 @@ def status(engine: Engine) -> Status:
             }
             for key, slot in sorted(engine.quotas.slots.items())
         },
-        "document": {"entries": ledger.document.entry_count, "digest": ledger.document.digest.hex()},
+        "document": {"entries": ledger.document.entry_count, "digest": ledger.digest.hex()},
         "locks": engine.fenced.facts(),
         "sources": engine.listeners.facts() | engine.services.polls.facts(),
         "gossip": dict(sorted(engine.gossip.counts.items())),

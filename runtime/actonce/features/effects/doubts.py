@@ -102,7 +102,7 @@ class Doubts:
         if effect.receipt is not None or effect.intent is None:
             return ""
         resolution = effect.doubt.settled if effect.doubt is not None else None
-        state = self._ledger.state.tasks.get(effect.intent.task)
+        state = self._ledger.tasks.get(effect.intent.task)
         over = state is not None and state.done is not None
         if resolution == "resend":
             return "retry" if over else "sending"
@@ -117,14 +117,14 @@ class Doubts:
             NoSuchTask: no such effect is known here.
             WrongState: it is not in doubt, or a resend was requested for a task that has succeeded.
         """
-        effect = self._ledger.state.effects.get(key)
+        effect = self._ledger.residency.view_of_effect(key).effects.get(key)
         if effect is None or effect.intent is None:
             raise NoSuchTask(f"no effect {key!r} is known here: see `actonce doubts list`")
         waits = self._waits(effect)
         task = effect.intent.task
         if waits != "person" and not (waits and answer != "resend"):
             raise WrongState(f"effect {key!r} is not in doubt: {described(effect)}")
-        state = self._ledger.state.tasks.get(task)
+        state = self._ledger.tasks.get(task)
         if answer == "resend" and state is not None and state.done is not None and state.done.ok:
             raise WrongState(f"task {task!r} is done: nobody would send its effect {key!r}")
         known = effect.doubt

@@ -102,7 +102,7 @@ class Outbox:
 
     def prepare(self, run: Run, key: str, sink: str, body: bytes, reply: Callable[[Plan], None]) -> None:
         """What to do about this effect; `reply` comes when it may be done."""
-        effect = self._ledger.state.effects.get(key)
+        effect = self._ledger.residency.view_of_effect(key).effects.get(key)
         resolution = effect.doubt.settled if effect is not None and effect.doubt is not None else None
         recorded = effect.intent.body if effect is not None and effect.intent is not None else None
         if run.revoked:

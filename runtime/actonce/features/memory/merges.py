@@ -173,7 +173,7 @@ class Merges:
         if merge is None or dispute is None or self._open.get(place):
             return True
         task = dispute.task(merge)
-        if task in state.tasks:
+        if task in self._ledger.tasks:
             return True
         able = self._membership.able(merge.kind)
         if owner(task, self._membership.in_play(), able) != self._membership.me:

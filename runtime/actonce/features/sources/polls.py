@@ -98,7 +98,7 @@ class Polls:
         self._suspended = [waiting for waiting in self._suspended if waiting not in resumed]
         for run, poll, reply in resumed:
             self.begin(run=run, poll=poll, reply=reply)
-        tasks = self._ledger.state.tasks
+        tasks = self._ledger.tasks
         for _, poll in sorted(self._agent.polls.items()):
             state = tasks.get(poll.task)
             # Cancelled while undeclared, late, or quarantined for other tasks' crashes: see `begin`.
@@ -177,7 +177,7 @@ class Polls:
         """For `status`: by name, who polls, how far, and how many calls in a row failed here."""
         rows: dict[str, Any] = {}
         for name, poll in sorted(self._agent.polls.items()):
-            state = self._ledger.state.tasks.get(poll.task)
+            state = self._ledger.tasks.get(poll.task)
             known = self._ledger.state.cursors.get(name)
             claim = state.standing if state is not None and state.done is None else None
             rows[name] = {

@@ -112,7 +112,7 @@ class Scheduler:
         del progress.open[: bisect(progress.open, mark.slot)]
         progress.unknown = [occurrence for occurrence in progress.unknown if occurrence > mark.slot]
         self._advance(progress, wall)
-        tasks = self._ledger.state.tasks
+        tasks = self._ledger.tasks
         progress.unknown = [occurrence for occurrence in progress.unknown if schedule.task(occurrence) not in tasks]
         for occurrence in list(progress.unknown):
             overlap, busy = self._overlap(progress, occurrence)
@@ -127,7 +127,7 @@ class Scheduler:
         if progress.ahead is None:
             progress.ahead = progress.schedule.rhythm.slots(progress.cursor)
             progress.next_occurrence = next(progress.ahead)
-        tasks = self._ledger.state.tasks
+        tasks = self._ledger.tasks
         for _ in range(SCAN_MAX):
             occurrence = progress.next_occurrence
             if occurrence > wall:
@@ -169,7 +169,7 @@ class Scheduler:
             self._ledger.write(Done(task, stamp, me, 0, True, NOTHING, "skipped"))
 
     def _is_over(self, progress: _Progress, occurrence: int) -> bool:
-        state = self._ledger.state.tasks.get(progress.schedule.task(occurrence))
+        state = self._ledger.tasks.get(progress.schedule.task(occurrence))
         return state.done is not None if state is not None else occurrence not in progress.unknown
 
     def _advance_mark(self, progress: _Progress, mark: Mark, marks: bool) -> None:

@@ -27,6 +27,7 @@ from threading import Thread
 from typing import Any
 
 from actonce.core.errors import ConfigError
+from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.features.steps.api import inside
 from actonce.lab.sim import plan as faults
 from actonce.lab.sim.adopt import Adopted, due, importing, left_out, work_of
@@ -66,6 +67,7 @@ class Order:
     patience_s: float = 0.0
     payloads: dict[str, Json] = field(default_factory=dict)
     plan: str | None = None
+    eager_archive: bool = False
 
 
 @dataclass(slots=True)
@@ -127,6 +129,7 @@ def scenario(order: Order) -> tuple[Scenario, Adopted, Plan | None]:
         loss=order.loss,
         work=work,
         patience_s=order.patience_s,
+        settings=EAGER_ARCHIVE if order.eager_archive else LAN,
     )
     return made, Adopted(agent, order.target), from_json(order.plan) if order.plan is not None else None
 

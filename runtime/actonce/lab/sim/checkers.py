@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 
+from actonce.lab.sim.archive_checkers import state_violations, whole_state
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.feed import Posted
 from actonce.lab.sim.history import Event, Runner
-from actonce_crdt import State, TaskState, decode
+from actonce_crdt import TaskState
 
 Checker = Callable[[Cluster], Iterator[str]]
 
@@ -224,12 +225,9 @@ def _reaches(cluster: Cluster, third: str, pair: tuple[str, str], since: float, 
 
 
 def fold_from_scratch(cluster: Cluster) -> Iterator[str]:
-    """The state that is kept incrementally equals the fold of the entries in the document."""
+    """The state that is kept incrementally equals the fold of the entries in the document and the archive."""
     for engine in cluster.live():
-        written = [(entry.id, entry.data) for entry in engine.ledger.document.entries()]
-        entries = ((entry_id, decode(data)) for entry_id, data in [*written, *engine.ledger.unflushed])
-        if State.fold(entries).canonical() != engine.ledger.state.canonical():
-            yield f"{engine.me.name}: the state is not the fold of its entries"
+        yield from state_violations(engine)
 
 
 def nothing_failed(cluster: Cluster) -> Iterator[str]:
@@ -241,10 +239,14 @@ def acknowledged_done(cluster: Cluster) -> Iterator[str]:
     """Every acknowledged task has an outcome on every replica."""
     begun = runs(cluster)
     for engine in cluster.live():
-        tasks = engine.ledger.state.tasks
+        tasks = engine.ledger.tasks
         for task in dict.fromkeys(cluster.acknowledged):
             state = tasks.get(task)
-            if (state is None or state.task is None) and task in cluster.history.outcomes:
+            if (
+                (state is None or state.task is None)
+                and task in cluster.history.outcomes
+                and engine.ledger.state.floors
+            ):
                 continue  # over, and forgotten
             if state is None or state.task is None:
                 yield f"{task}: acknowledged, and lost on {engine.me.name}"
@@ -265,7 +267,7 @@ def everything_posted(cluster: Cluster) -> Iterator[str]:
     """Every effect with a receipt reached the feed, and none was skipped although its sink has a lookup."""
     keys = set(cluster.feed.keys())
     for engine in cluster.live()[:1]:
-        for key, effect in engine.ledger.state.effects.items():
+        for key, effect in whole_state(engine).effects.items():
             if effect.receipt is not None and key not in keys:
                 yield f"{key}: has a receipt, and the feed never saw it"
             sink = engine.agent.sinks.get(effect.intent.sink) if effect.intent is not None else None
@@ -276,14 +278,14 @@ def everything_posted(cluster: Cluster) -> Iterator[str]:
 def never_posted(cluster: Cluster) -> list[str]:
     """Effects that were about to be made, and that the feed never saw. By rule, where their sink cannot be asked."""
     keys = set(cluster.feed.keys())
-    return [key for engine in cluster.live()[:1] for key in engine.ledger.state.effects if key not in keys]
+    return [key for engine in cluster.live()[:1] for key in whole_state(engine).effects if key not in keys]
 
 
 def converged(cluster: Cluster) -> Iterator[str]:
     """Equal digests of entries and of texts, and equal decoded state vectors, on all replicas."""
     if not cluster.converged():
         digests = {
-            one.me.name: f"{one.ledger.document.digest.hex()[:8]} {one.memory.texts.document.digest.hex()[:8]}"
+            one.me.name: f"{one.ledger.digest.hex()[:8]} {one.memory.texts.document.digest.hex()[:8]}"
             for one in cluster.live()
         }
         yield f"not converged: {digests}"
@@ -305,7 +307,7 @@ def effect_tasks(cluster: Cluster) -> dict[str, str]:
     """Effect key -> task, from the intents."""
     found: dict[str, str] = {}
     for engine in cluster.live():
-        for key, effect in engine.ledger.state.effects.items():
+        for key, effect in whole_state(engine).effects.items():
             if effect.intent is not None:
                 found[key] = effect.intent.task
     return found

@@ -19,6 +19,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.job import run_handler
 from actonce.engine.services import HandlerServices
 from actonce.lab.sim import disk_faults, watching
+from actonce.lab.sim.archive_checkers import OutcomeWitness
 from actonce.lab.sim.disk import Disk
 from actonce.lab.sim.feed import Feed
 from actonce.lab.sim.history import History, Reachability
@@ -95,6 +96,7 @@ class Cluster:
         self.feed.on_publish = self._published
         self.acknowledged: list[str] = []
         self.failures: list[str] = []
+        self._outcomes = OutcomeWitness(self.failures)
         self.loop.set_exception_handler(self._broken)
         self.damaged: dict[str, tuple[bool, int]] = {}
         """Replicas whose disk was damaged since they ended; whether a durable row is gone or changed; which journal."""
@@ -166,6 +168,7 @@ class Cluster:
             watching.damage(self.history, self.failures, name, lossy=lossy, replaced=replaced)
         world.transport.begin(engine.routes.me, engine.link_router)
         world.guard(engine.start)
+        self._outcomes.watch(engine)
         self.failures += watching.unrecorded_permits(before, engine)
         engine.link_router.join(node.join or [other for other in sorted(self.nodes) if not self.nodes[other].follow])
         return engine
@@ -322,7 +325,7 @@ class Cluster:
     def cancel(self, name: str, task: str) -> None:
         """Cancel the task at this replica, if it knows the task."""
         node = self.nodes[name]
-        if node.world is None or node.engine is None or task not in node.engine.ledger.state.tasks:
+        if node.world is None or node.engine is None or task not in node.engine.ledger.tasks:
             return
         orders = node.engine.commands
 
@@ -360,7 +363,7 @@ class Cluster:
         documents = [engine.ledger.document for engine in self.live()]
         texts = {engine.memory.texts.document.digest for engine in self.live()}
         return (
-            len({document.digest for document in documents}) <= 1
+            len({engine.ledger.digest for engine in self.live()}) <= 1
             and len(texts) <= 1
             and len({tuple(sorted(document.state_vector().items())) for document in documents}) <= 1
         )
@@ -370,7 +373,7 @@ def _due_later(engine: Engine, wall_ms: float) -> bool:
     """Whether something is open, and all of it waits for a time, or for what does."""
     tasks = engine.ledger.state.tasks
     left = engine.claims.open
-    found = [waits(tasks[task], tasks, wall_ms) for task in left]
+    found = [waits(tasks[task], engine.ledger.tasks, wall_ms) for task in left]
     return bool(found) and all(wait is not None and (not wait.on or wait.on in left) for wait in found)
 
 

@@ -6,9 +6,18 @@ import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+from actonce.core.archive import ArchiveBatch
 from actonce.core.journal import TEXT, UPDATE, VIEW, Recovered, Row
+from actonce.lab.sim.archive import SimArchive
 from actonce.lab.sim.process import Process
 from actonce.storage.recovery import SNAPSHOT, StoredRow, only_own, salvaged, verify_rows
+
+
+@dataclass(frozen=True, slots=True)
+class CommitRow(Row):
+    """The first row of an append that also changes the archive."""
+
+    batch: ArchiveBatch
 
 
 @dataclass(slots=True)
@@ -31,6 +40,7 @@ class Disk:
     replaced: str = ""
     scanned: int = 0
     """Rows that `prune` need not scan again: a journal is pruned at each sync, and may hold thousands of rows."""
+    archive: SimArchive = field(default_factory=SimArchive)
 
     def open(self, name: str) -> Recovered:
         """As opening a journal: the incarnation is counted durably."""
@@ -48,6 +58,7 @@ class Disk:
             damage="" if views else self.damage,
             replaces=self.replaced,
             texts=tuple(row.data for row in self.rows[self._newest() :] if row.kind == TEXT),
+            archive_head=self.archive.head,
         )
 
     def _journal_id(self, name: str) -> str:
@@ -64,6 +75,7 @@ class Disk:
             self.damage = f"the journal was damaged: {verdict.lost} lost"
             self.replaced = self._journal_id(name)
             self.journal += 1
+            self.archive.salvage(self.rng)
         self.synced = len(self.rows)
         self.mark = len(self.rows)
         self.scanned = 0
@@ -71,6 +83,7 @@ class Disk:
     def wipe(self) -> None:
         """Everything is lost. The next journal counts its incarnations above those of the lost one, as a real one."""
         self.rows.clear()
+        self.archive.clear()
         self.synced = 0
         self.mark = 0
         self.scanned = 0
@@ -98,13 +111,20 @@ class Disk:
         """What its rows hold."""
         return sum(len(row.data) for row in self.rows)
 
+    def sync_to(self, count: int) -> None:
+        """The first `count` rows have reached the disk, each with the archive batch of its commit."""
+        for row in self.rows[self.synced : count]:
+            if isinstance(row, CommitRow):
+                self.archive.commit(row.batch)
+        self.synced = max(self.synced, count)
+
     def crash(self) -> None:
         """Power loss for what is not synced: some prefix of it survives."""
         keep = self.rng.randint(self.synced, len(self.rows))
         while self.synced < keep < len(self.rows) and self.rows[keep].kind == TEXT:
             keep -= 1  # it came in one append with the row before it: both, or neither
         del self.rows[keep:]
-        self.synced = keep
+        self.sync_to(keep)
         self.prune()
 
 
@@ -122,13 +142,16 @@ class SimJournal:
         self.unsynced: set[bytes] = set()
         """Rows that a loss of power may still take."""
 
-    def append(self, rows: Sequence[Row], durable: Callable[[], None]) -> None:
+    def append(self, rows: Sequence[Row], durable: Callable[[], None], archive: ArchiveBatch | None = None) -> None:
         if self._world.dead:
             return
         self._world.point()
         if self.full:
             self._world.call_soon(self.on_error)
             return
+        if archive is not None:
+            first, *rest = rows or [Row("archived", b"archived")]
+            rows = [CommitRow(first.kind, first.data, archive), *rest]
         self._disk.rows += rows
         self.unsynced |= {row.data for row in rows}
         self._waiting.append(durable)
@@ -152,7 +175,7 @@ class SimJournal:
 
     def _synced(self, upto: int, unsynced: set[bytes], waiting: list[Callable[[], None]]) -> None:
         self._world.point()
-        self._disk.synced = max(self._disk.synced, upto - self._pruned)
+        self._disk.sync_to(upto - self._pruned)
         self._pruned += self._disk.prune()
         self._disk.mark = self._disk.synced
         self.unsynced -= unsynced

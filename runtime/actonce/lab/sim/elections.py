@@ -15,8 +15,9 @@ from typing import Literal
 
 from actonce.core.ownership import Member
 from actonce.guards.voting import holder
+from actonce.lab.sim.archive_checkers import all_records
 from actonce.lab.sim.cluster import Cluster
-from actonce_crdt import Grant, Roster, decode
+from actonce_crdt import Grant, Roster
 
 Register = tuple[str, int]
 """Task and epoch."""
@@ -86,8 +87,7 @@ def majorities(cluster: Cluster) -> dict[Register, set[Member]]:
     grants: set[Grant] = set()
     voters: dict[int, set[tuple[tuple[str, str], ...]]] = defaultdict(set)
     for engine in cluster.live():
-        for entry in engine.ledger.document.entries():
-            record = decode(entry.data)
+        for record in all_records(engine):
             if isinstance(record, Grant):
                 grants.add(record)
             elif isinstance(record, Roster) and record.act == "active":
@@ -113,8 +113,7 @@ def one_roster(cluster: Cluster) -> Iterator[str]:
     """Every version of the roster is the same for all."""
     voters: dict[str, set[tuple[tuple[str, str], ...]]] = defaultdict(set)
     for engine in cluster.live():
-        for entry in engine.ledger.document.entries():
-            record = decode(entry.data)
+        for record in all_records(engine):
             if isinstance(record, Roster) and record.act == "active":
                 voters[record.key].add(record.voters)
     for version, found in sorted(voters.items()):

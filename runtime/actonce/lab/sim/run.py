@@ -19,6 +19,7 @@ from actonce.core.errors import RosterRefused
 from actonce.core.settings import LAN, Settings
 from actonce.lab.sim import ordering, watching
 from actonce.lab.sim import plan as faults
+from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.checkers import MISSING, longest_wait, never_posted
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.disk_faults import Damage
@@ -171,11 +172,11 @@ class Run:
         for name in self.names:
             cluster.count(name)
         keys = Counter(cluster.feed.keys())
-        effects = [engine.ledger.state.effects for engine in cluster.live()[:1]]
+        effects = [whole_state(engine).effects for engine in cluster.live()[:1]]
         doubts = [effect.doubt.settled for found in effects for effect in found.values() if effect.doubt]
         cluster.history.sometimes.update(f"doubts {settled}" for settled in doubts)
         cluster.history.sometimes[MISSING] = len(never_posted(cluster))
-        states = [state for engine in cluster.live()[:1] for state in engine.ledger.state.tasks.values()]
+        states = [state for engine in cluster.live()[:1] for state in whole_state(engine).tasks.values()]
         cluster.history.sometimes["delegated"] = sum(bool(state.claim and state.claim.holder) for state in states)
         return Outcome(
             self.seed,

@@ -121,6 +121,9 @@ def count(history: History, engine: Engine) -> None:
     for name, times in engine.gossip.counts.items():
         if name in ("gaps", "overflows", "refused", "asks", "state_transfers_resumed"):
             sometimes[name] += times
+    if engine.ledger.archive.head.number:
+        sometimes["archive catch-ups"] += engine.archive_sync.counts["updates_held"]
+        sometimes["archive rows fetched"] += engine.archive_sync.counts["rows_fetched"]
     for slot in engine.quotas.slots.values():
         sometimes["transfers"] += slot.account.transfers
     if engine.quotas.slots:

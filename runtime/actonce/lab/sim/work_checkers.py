@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from actonce.lab.sim import checkers
+from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.checkers import Checker, long_apart
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.history import Event, Runner
@@ -33,7 +34,7 @@ def steps_ran(cluster: Cluster) -> Iterator[str]:
     """What the document calls a step's result is what its function returned, on the replica that says so."""
     ran = {(str(event.facts[0]), *_step(event)) for event in cluster.history.of("step ran")}
     for engine in cluster.live()[:1]:
-        for step in engine.ledger.state.steps.values():
+        for step in whole_state(engine).steps.values():
             if step.name and (step.author, step.task, step.name) not in ran:
                 yield f"{step.task}: step {step.name!r} is remembered by {step.author}, where it never ran"
 
@@ -44,7 +45,7 @@ def cancelled_quiet(cluster: Cluster) -> Iterator[str]:
     read: dict[tuple[int, str], float] = {}
     for event in cluster.history.of("cancel read"):
         read.setdefault((event.pid, str(event.facts[1])), event.at)
-    known = [item for engine in cluster.live() for item in engine.ledger.state.tasks.items()]
+    known = [item for engine in cluster.live() for item in whole_state(engine).tasks.items()]
     reopened = {task for task, state in known if state.reopen is not None}
     for event in cluster.history.of("publish"):
         task = tasks.get(str(event.facts[1]), "")
@@ -67,7 +68,7 @@ def _runner(event: Event) -> Runner:
 
 def _started_over(cluster: Cluster) -> set[str]:
     """Tasks whose steps were all voided, by the rule of their kind."""
-    return {step.task for engine in cluster.live() for step in engine.ledger.state.steps.values() if not step.name}
+    return {step.task for engine in cluster.live() for step in whole_state(engine).steps.values() if not step.name}
 
 
 SAFETY: tuple[Checker, ...] = (*checkers.SAFETY, steps_once, steps_ran, cancelled_quiet)

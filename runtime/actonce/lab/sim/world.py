@@ -90,6 +90,7 @@ class SimWorld(Process):
         self._gone = gone
         self._ids = 0
         self.journal = SimJournal(self, disk)
+        self.archive = disk.archive
         self.transport = SimTransport(network, self, name)
         self.runner = SimRunner(self)
         self.locks = SimLocks(self, SimLockService(locks, name))

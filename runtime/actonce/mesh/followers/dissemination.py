@@ -31,11 +31,12 @@ from actonce.mesh.session import PeerSession, frames
 from actonce.mesh.state_transfer import StateTransfer
 from actonce.mesh.text_sync import TextSync
 from actonce.mesh.wire.anti_entropy_messages import Rows, Sums
+from actonce.mesh.wire.archive_messages import ArchiveNews, ArchiveRows, Changes, FetchRows, ListChanges
 from actonce.mesh.wire.messages import Ask, Edit, Message, Push, TextAsk, TextDigest
 from actonce.mesh.wire.overlay_messages import Contact, Elsewhere, Graft, Have, Hello, Prune, Pulse, Swap, Walk
 from actonce.mesh.wire.transfer_messages import Offer, Part, Take
 from actonce.storage.ledger import Ledger
-from actonce_crdt import DocumentPoisoned, UpdateGap, UpdateInvalid
+from actonce_crdt import DocumentPoisoned, UpdateGap, UpdateInvalid, UpdateSkips
 from actonce_transports import End, Identity, Link, Reach, TransportError
 
 JITTER = 0.2
@@ -65,6 +66,7 @@ class Dissemination:
         self._pulse_s = settings.pulse_s
         self._membership = membership
         self._gossip = gossip
+        self._archive_sync = gossip.archive_sync
         self._note = note
         self.denied: Event[[str, str]] = Event()
         """The replica at this address refused us for this reason."""
@@ -118,6 +120,7 @@ class Dissemination:
         name = link.peer.name
         about = PeerMetadata.of(link)
         self.lines[name] = PeerSession(self._world, link, about, self.counts, self._is_live)
+        self._archive_sync.link_up(self.lines[name])
         contact = Contact(name, about.address, not about.follows_only)
         self._do(self.views.up(contact, link.address if link.dialed else "", self._world.now()))
 
@@ -184,6 +187,8 @@ class Dissemination:
                 self.transfer.asked(session, state_vector)
             case Offer() | Take() | Part():
                 self.transfer.take(session, message)
+            case ArchiveNews() | ListChanges() | Changes() | FetchRows() | ArchiveRows():
+                self._archive_sync.take(session, message, self._refuse)
             case Sums() | Rows():
                 self.anti_entropy.take(session, message)
             case Pulse(digest):
@@ -205,7 +210,9 @@ class Dissemination:
             self.counts["sent Push"] += 1
             self.lines[name].send_frames(parts)
 
-    def _integrate(self, name: str, session: PeerSession, update: bytes, text: bytes = b"") -> None:
+    def _integrate(
+        self, name: str, session: PeerSession, update: bytes, text: bytes = b"", *, archive_read: bool = False
+    ) -> None:
         now = self._world.now()
         before = self._ledger.document.digest
         self._source = name
@@ -213,12 +220,16 @@ class Dissemination:
             if text:
                 self.text_sync.texts.integrate(update, text)
             else:
-                self._ledger.integrate(update)
+                self._ledger.integrate(update, may_skip=archive_read or not self._archive_sync.has_archive(session))
+        except UpdateSkips:
+            if not text:
+                self._archive_sync.hold(session, lambda: self._integrate(name, session, update, archive_read=True))
+            return
         except UpdateGap:
             self.counts["gaps"] += 1
             if text:
                 self.text_sync.ask(session)
-            if not session.receiving and not self.transfer.busy:
+            if not session.receiving and not self._is_busy:
                 self._act(self.tree.gap(name, now))
             return
         except UpdateInvalid as error:
@@ -235,6 +246,11 @@ class Dissemination:
         self.counts["doubles"] += not fresh
         self._act(self.tree.pushed(name, fresh=fresh, now=now, mine=self._ledger.state_vector()))
 
+    @property
+    def _is_busy(self) -> bool:
+        """Whether much of what we lack is on its way, so that asking again would be wasted."""
+        return self.transfer.busy or any(map(self._archive_sync.holds, self.lines.values()))
+
     def _arrived(self, session: PeerSession, message: Message) -> None:
         self._take(session.name, session, message)
 
@@ -247,7 +263,7 @@ class Dissemination:
             self._beats_at = now + self._pulse_s * (1 - JITTER / 2 + JITTER * self._world.rng.random())
             self._beat(now)
         if self.tree.neighbours:
-            busy = self.transfer.busy or any(session.receiving for session in self.lines.values())
+            busy = self._is_busy or any(session.receiving for session in self.lines.values())
             acts, announcements = self.tree.tick(now, self._ledger.reach, busy=busy)
             self._act(acts)
             for name, clocks in announcements.items():

@@ -17,6 +17,7 @@ from actonce.core.errors import ConfigError, MessageInvalid
 from actonce.core.ownership import Member, View
 from actonce.core.placement import Traits
 from actonce.mesh.wire.anti_entropy_messages import CompareMessage
+from actonce.mesh.wire.archive_messages import ArchiveMessage
 from actonce.mesh.wire.base import Address, Count, Digest, MessageBase, Name
 from actonce.mesh.wire.overlay_messages import OverlayMessage
 from actonce.mesh.wire.transfer_messages import TransferMessage
@@ -169,7 +170,7 @@ class TextDigest(MessageBase, frozen=True, tag=34):
 _Plain: TypeAlias = (
     Heartbeat | Push | Append | Ack | Ask | Chunk | Bye | Kept | Want | Edit | TextAsk | TextDigest
 )  # fmt: skip
-Message: TypeAlias = Announce | _Plain | CompareMessage | OverlayMessage | TransferMessage
+Message: TypeAlias = Announce | _Plain | CompareMessage | OverlayMessage | TransferMessage | ArchiveMessage
 
 
 class _Announced(MessageBase, frozen=True, tag=2):
@@ -187,7 +188,7 @@ class _Announced(MessageBase, frozen=True, tag=2):
 
 _write: Final[Callable[[object], bytes]] = Encoder().encode
 _read: Final[Callable[[bytes], Any]] = Decoder(
-    _Announced | _Plain | CompareMessage | OverlayMessage | TransferMessage
+    _Announced | _Plain | CompareMessage | OverlayMessage | TransferMessage | ArchiveMessage
 ).decode
 TAGS: Final = frozenset((_Announced if kind is Announce else kind).__struct_config__.tag for kind in get_args(Message))
 """The tags of all messages of this release."""

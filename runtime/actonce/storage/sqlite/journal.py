@@ -19,11 +19,14 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from queue import Empty, SimpleQueue
+from typing import NamedTuple
 
+from actonce.core.archive import ArchiveBatch
 from actonce.core.errors import JournalDamaged, JournalError, JournalFailed, JournalInUse, JournalUnreadable
 from actonce.core.journal import Recovered, Row
 from actonce.storage.sqlite import quarantine
 from actonce.storage.sqlite import store as journal_store
+from actonce.storage.sqlite.archive import SqliteArchive
 from actonce.storage.sqlite.high_water_mark import make_mark, read_mark
 from actonce.storage.sqlite.store import FILE_NAME, Store
 
@@ -52,6 +55,14 @@ class PendingSnapshot:
     beside: tuple[Row, ...]
 
 
+class _Queued(NamedTuple):
+    """One call of `append` or `snapshot`."""
+
+    content: Sequence[Row] | PendingSnapshot
+    durable: Durable
+    archive: ArchiveBatch | None = None
+
+
 class SqliteJournal:
     """A `Journal` in a folder. Made by `open_journal`; its thread owns the database from opening to closing."""
 
@@ -61,7 +72,8 @@ class SqliteJournal:
         _locks.add(lock)
         self._post = post
         self._on_error = on_error
-        self._queue = SimpleQueue[tuple[Sequence[Row] | PendingSnapshot, Durable] | None]()
+        self._queue = SimpleQueue[_Queued | None]()
+        self.archive = SqliteArchive(folder / FILE_NAME)
         self._thread = threading.Thread(name="actonce-journal", daemon=True, target=self._run)
         self._opened = SimpleQueue[Recovered | BaseException]()
         self._names = ("", "")
@@ -78,16 +90,17 @@ class SqliteJournal:
             raise recovered
         return recovered
 
-    def append(self, rows: Sequence[Row], durable: Durable) -> None:
-        self._queue.put((rows, durable))
+    def append(self, rows: Sequence[Row], durable: Durable, archive: ArchiveBatch | None = None) -> None:
+        self._queue.put(_Queued(rows, durable, archive))
 
     def snapshot(self, update: bytes, durable: Durable, beside: Sequence[Row] = ()) -> None:
-        self._queue.put((PendingSnapshot(update, tuple(beside)), durable))
+        self._queue.put(_Queued(PendingSnapshot(update, tuple(beside)), durable))
 
     def close(self) -> None:
         if self._closed:
             return
         self._closed = True
+        self.archive.close()
         self._queue.put(None)
         self._thread.join()
         _locks.discard(self._lock)
@@ -118,22 +131,26 @@ class SqliteJournal:
         closing = False
         while not closing:
             rows: list[Row] = []
+            batches: list[ArchiveBatch] = []
             durables: list[Durable] = []
             item = self._queue.get()
             with contextlib.suppress(Empty):
                 while item is not None:
-                    if isinstance(item[0], PendingSnapshot):
-                        store.append(rows)
-                        store.snapshot(item[0].update, item[0].beside)
+                    if isinstance(item.content, PendingSnapshot):
+                        store.append(rows, batches=batches)
+                        store.snapshot(item.content.update, item.content.beside)
                         rows = []
+                        batches = []
                     else:
-                        rows += item[0]
-                    durables.append(item[1])
+                        rows += item.content
+                    if item.archive is not None:
+                        batches.append(item.archive)
+                    durables.append(item.durable)
                     item = self._queue.get_nowait()
                 closing = True
                 self._queue.put(None)  # for `_run`, should the last commit fail
-            if rows:
-                store.append(rows)
+            if rows or batches:
+                store.append(rows, batches=batches)
             if durables:
                 store.record_durable()
                 self._notify(partial(call_each, durables))

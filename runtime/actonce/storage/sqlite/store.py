@@ -4,6 +4,7 @@
       row 1, "journal"            JSON: format, id, agent, replica. Its shape stays the same in all later formats
       "opened"                    the incarnation number, once for each opening
       "update", "view", "text"    what the replica appended
+      "archived"                  empty; stands for a commit that changed only the archive
       "snapshot"                  follows row 1, with a gap in seq: the incarnation number. All rows between were
                                   replaced by the "view", the "update" and the "text" after it, in one transaction
     head(one, seq, state, sum)    the last seq, and "open" or "closed": a row that damage hides is missed
@@ -25,13 +26,18 @@ from errno import EIO
 from pathlib import Path
 from typing import Any
 
+from actonce.core.archive import ArchiveBatch
 from actonce.core.errors import JournalDamaged, JournalForeign, JournalTooNew, JournalTooOld, JournalUnreadable
 from actonce.core.journal import TEXT, UPDATE, VIEW, Recovered, Row, checksum
 from actonce.storage.recovery import SNAPSHOT, only_own
+from actonce.storage.sqlite import archive
 from actonce.storage.sqlite.high_water_mark import HighWaterMark, read_mark
 from actonce.storage.sqlite.wal import wal_is_damaged
 
 FORMAT = 1
+"""The format of a new journal, which release 0.1.0 can open."""
+ARCHIVE_FORMAT = 2
+"""The format after the first archive batch: the same tables, and those of `archive.py`."""
 FILE_NAME = "journal.db"
 FILE_HEADER_BYTES = 100
 MAGIC = b"SQLite format 3\x00"
@@ -43,6 +49,9 @@ NO_INDEX = {sqlite3.SQLITE_IOERR_SHMOPEN, sqlite3.SQLITE_IOERR_SHMSIZE, sqlite3.
 OPEN = "open"
 CLOSED = "closed"
 OPENED = "opened"
+ARCHIVED = "archived"
+ARCHIVE_HEAD = "archive head"
+"""The kind under which `read_rows` returns the head of the archive. It is not stored among the rows."""
 
 SCHEMA = """
     CREATE TABLE rows (seq INTEGER PRIMARY KEY, kind TEXT NOT NULL, data BLOB NOT NULL, sum BLOB NOT NULL);
@@ -58,14 +67,21 @@ class Store:
         self._seq = seq
         self._mark = HighWaterMark(path.parent, journal_id)
         self._db = connect(path)
+        self._has_archive = read_format(self._db) >= ARCHIVE_FORMAT
         self._consistent = True
 
-    def append(self, rows: Sequence[Row], state: str = OPEN) -> None:
-        """Write `rows` in one transaction; they are on disk when this returns. After an error, only `close`."""
+    def append(self, rows: Sequence[Row], state: str = OPEN, batches: Sequence[ArchiveBatch] = ()) -> None:
+        """Write `rows` and `batches` in one transaction, on disk when this returns. After an error, only `close`."""
         self._consistent = False
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
-            self._insert(rows, state)
+            if batches and not self._has_archive:
+                add_archive(self._db)
+                self._has_archive = True
+            for batch in batches:
+                archive.write_batch(self._db, batch)
+            # A row for each commit, so that the high-water mark shows when such a commit is lost.
+            self._insert(rows or ([Row(ARCHIVED, b"")] if batches else []), state)
         self._consistent = True
 
     def _insert(self, rows: Sequence[Row], state: str) -> None:
@@ -119,6 +135,20 @@ def connect(path: Path) -> sqlite3.Connection:
     db.execute("PRAGMA journal_mode=WAL").fetchall()  # that it failed is said only after its row
     db.execute("PRAGMA synchronous=FULL")
     return db
+
+
+def read_format(db: sqlite3.Connection) -> int:
+    """The format that row 1 states."""
+    written: int = json.loads(db.execute("SELECT data FROM rows WHERE seq = 1").fetchone()[0])["format"]
+    return written
+
+
+def add_archive(db: sqlite3.Connection) -> None:
+    """Migrate a journal from format 1 to format 2, inside the caller's transaction."""
+    identity = json.loads(db.execute("SELECT data FROM rows WHERE seq = 1").fetchone()[0])
+    data = json.dumps(identity | {"format": ARCHIVE_FORMAT}, sort_keys=True).encode()
+    db.execute("UPDATE rows SET data = ?, sum = ? WHERE seq = 1", (data, checksum(1, "journal", data)))
+    archive.create_tables(db)
 
 
 def log_of(path: Path) -> Path:
@@ -180,6 +210,7 @@ def read(path: Path, *, agent: str, replica: str) -> tuple[Recovered, int]:
         damage=damage,
         replaces=after.get("journal", ""),
         texts=tuple(row.data for row in rows if row.kind == TEXT),
+        archive_head=rows[-1].data if rows[-1].kind == ARCHIVE_HEAD else b"",
     )
     return recovered, seq
 
@@ -263,24 +294,35 @@ def read_rows(path: Path, db: sqlite3.Connection, has_log: bool) -> tuple[int, l
         raise damaged(path, f"row {expected + 1} is missing, or the head is wrong")
     if state == OPEN and not has_log:
         raise damaged(path, f"it was not closed, and its last rows are gone with {log_of(path).name}")
-    if (verdict := db.execute("PRAGMA quick_check(1)").fetchone()[0]) != "ok":
+    if read_format(db) < ARCHIVE_FORMAT:
+        _check_structure(path, db, "1")
+        return seq, rows
+    # Checking the archive would make a start cost as much as all history. Its rows are verified when they are read.
+    _check_structure(path, db, "rows")
+    archive_head = archive.read_head(db)
+    if archive_head is None:
+        raise damaged(path, "the head of its archive is missing or fails its checksum")
+    return seq, [*rows, Row(ARCHIVE_HEAD, archive_head)]
+
+
+def _check_structure(path: Path, db: sqlite3.Connection, scope: str) -> None:
+    if (verdict := db.execute(f"PRAGMA quick_check({scope})").fetchone()[0]) != "ok":
         raise damaged(path, str(verdict))
-    return seq, rows
 
 
 def check_format(path: Path, kind: str, data: bytes) -> None:
     """Row 1, as soon as it is read: later formats may differ in all the rest."""
     written = json.loads(data)["format"] if kind == "journal" else 0
-    if written > FORMAT:
+    if written > ARCHIVE_FORMAT:
         raise JournalTooNew(
-            f"the journal {path} has format {written}, this version of Actonce reads up to {FORMAT}: upgrade it"
+            f"the journal {path} has format {written}, this version of Actonce reads up to {ARCHIVE_FORMAT}: upgrade it"
         )
     if kind != "journal":
         raise damaged(path, "row 1 does not say what it is")
-    if written != FORMAT:
+    if written < FORMAT:
         raise JournalTooOld(
-            f"the journal {path} has format {written}, this version of Actonce reads only {FORMAT}: export it with the "
-            "version that wrote it (actonce journal export), and import that file"
+            f"the journal {path} has format {written}, this version of Actonce reads from {FORMAT} on: export it with "
+            "the version that wrote it (actonce journal export), and import that file"
         )
 
 

@@ -1,0 +1,118 @@
+"""The contract of the archive: finished tasks and memory, on disk in the journal's database.
+
+Rows are written through `Journal.append`, in the commit that removes their entries from the document, and read through
+an `ArchiveReader`. `actonce.storage.archive` adds checksums, totals and the rows that are not yet committed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import IntFlag
+from typing import NamedTuple, Protocol
+
+ARCHIVE_VERSION = 2
+"""The first mesh version that has an archive."""
+
+LIVE = "live"
+"""The state of a memory row that holds a value. Only these rows are listed by `ArchiveReader.live_rows`."""
+
+
+class RowFlag(IntFlag):
+    """Marks the few rows that reports and maintenance need to find without a full scan."""
+
+    INCOMPLETE = 1
+    """The row was damaged, here or on the peer it came from, so entries may be missing."""
+    DISPUTED = 2
+    """More than one claim recorded something for the task, or one of its effects was in doubt."""
+    PINS = 4
+    """A failed task that depends on others. It can be retried, so their outcomes are still needed."""
+    CONFLICT = 8
+    """A memory key with concurrent values."""
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveRow:
+    """All archived entries of one task or one memory key. Every field but `key` is derived from `data`."""
+
+    key: str
+    kind: str
+    """The task kind; empty for memory."""
+    state: str
+    stamp: int
+    """For a task, the stamp of its submission. For memory, when its values expire in unix milliseconds, or 0."""
+    flags: int
+    effects: str
+    """The state of each of the task's effects, separated by commas."""
+    checksum: bytes
+    data: bytes
+
+
+Position = tuple[int, str]
+"""The stamp and key of a row: its place in a listing."""
+
+
+class RowChange(NamedTuple):
+    """One line of the change feed. A row gets a higher number whenever it is written."""
+
+    number: int
+    key: str
+    checksum: bytes
+
+
+class RowWrite(NamedTuple):
+    """A row to insert or replace, with the digests of the blobs that it refers to."""
+
+    number: int
+    row: ArchiveRow
+    blobs: tuple[bytes, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveBatch:
+    """Changes that are committed together. No key is both written and deleted."""
+
+    writes: tuple[RowWrite, ...]
+    deletes: tuple[str, ...]
+    head: bytes
+    """The archive's totals and cursors after these changes. It is read back as `Recovered.archive_head`."""
+
+
+class ArchiveReader(Protocol):
+    """Reads committed rows, from any thread, without verifying them. Each call costs what it returns, by an index.
+
+    It may be called only after a first batch was committed. Every call raises `JournalDamaged` if the database itself
+    is unreadable.
+    """
+
+    def get(self, key: str) -> ArchiveRow | None:
+        """The row with this key."""
+        ...
+
+    def checksums(self, keys: Sequence[str]) -> dict[str, bytes]:
+        """The stored checksum of each of these keys that has a row."""
+        ...
+
+    def changes(self, after: int, limit: int) -> list[RowChange]:
+        """The rows whose change number is above `after`, in that order."""
+        ...
+
+    def by_state(self, kind: str, state: str, after: Position | None, limit: int, *, reverse: bool) -> list[ArchiveRow]:
+        """Rows of this kind and state, ordered by position, starting behind `after`."""
+        ...
+
+    def flagged(self, flags: int, after: Position | None, limit: int, *, reverse: bool) -> list[ArchiveRow]:
+        """Rows with any of these flags, ordered by position, starting behind `after`."""
+        ...
+
+    def live_rows(self, above: str, below: str, limit: int, *, reverse: bool) -> list[ArchiveRow]:
+        """Rows in the state `LIVE` whose key lies strictly between the bounds, ordered by key."""
+        ...
+
+    def refers_to(self, digest: bytes) -> bool:
+        """Whether any row refers to this blob."""
+        ...
+
+    def blob_refs(self, after: bytes, limit: int) -> list[bytes]:
+        """The digests above `after` that rows refer to, sorted and distinct."""
+        ...

@@ -1,0 +1,272 @@
+"""The archive of one replica: the committed rows, and on top of them the rows that are on their way to the disk.
+
+The engine writes; any thread may read. A row that fails its checksum never reads as absent. It reads as an incomplete
+row without entries, and is replaced by one, until a peer's row repairs it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, TypeVar
+
+from actonce.core.archive import LIVE, ArchiveBatch, ArchiveRow, Position, RowChange, RowFlag, RowWrite
+from actonce.core.errors import ActonceError
+from actonce.core.events import Event
+from actonce.core.world import World
+from actonce.storage.archive_head import ArchiveHead
+from actonce.storage.archive_rows import Contents, is_intact, make_row
+from actonce.storage.retention import to_stamp
+
+PAGE_ROWS = 64
+"""Rows that a listing reads from the disk at a time."""
+
+NUMBER_BITS = 20
+"""Change numbers start at the incarnation shifted by this much. Peers keep cursors into our feed, so a disk that was
+rolled back must not give out a number twice."""
+
+_Result = TypeVar("_Result")
+
+
+@dataclass(frozen=True, slots=True)
+class _Uncommitted:
+    """A write, or without a row a deletion, that has not reached the disk yet."""
+
+    row: ArchiveRow | None
+    number: int = 0
+    blobs: tuple[bytes, ...] = ()
+
+
+class Archive:
+    """Rows by key, with totals."""
+
+    def __init__(self, world: World, head: bytes = b"", incarnation: int = 0) -> None:
+        self._world = world
+        self.head = ArchiveHead.decode(head)
+        self._first_number = incarnation << NUMBER_BITS
+        self.exists = bool(head)
+        """Whether a batch was ever handed to the journal."""
+        self._on_disk = bool(head)
+        self._uncommitted: dict[str, _Uncommitted] = {}
+        self._batch: dict[str, _Uncommitted] = {}
+        self._head_changed = False
+        self.committed_number = self.head.number
+        """The highest change number on disk."""
+        self.incomplete: set[str] = set()
+        """The keys of the rows that wait for a repair."""
+        self.damage_found = Event[[str]]()
+        """A row with this key failed its checksum."""
+        self.read_failed = Event[[ActonceError]]()
+        """The database is unreadable, so the replica must stop."""
+        self.referenced = Event[[Sequence[bytes]]]()
+        """Rows that refer to these blobs came from a peer."""
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether it has no rows."""
+        return not self.head.rows
+
+    @property
+    def has_uncommitted(self) -> bool:
+        """Whether any row is on its way to the disk."""
+        return bool(self._uncommitted)
+
+    def create(self) -> None:
+        """Make sure that a batch is written: the first one moves the journal to the format that has an archive."""
+        if not self.exists:
+            self.exists = self._head_changed = True
+
+    def recover(self) -> None:
+        """Find the rows that still wait for a repair. Call it once, at the start."""
+        self.incomplete.update(row.key for row in self.flagged(RowFlag.INCOMPLETE))
+
+    # Reading, on any thread
+
+    def get(self, key: str) -> ArchiveRow | None:
+        """The row with this key."""
+        pending = self._uncommitted.get(key)
+        if pending is not None:
+            return pending.row
+        row = self._read(self._world.archive.get, key) if self._on_disk else None
+        return self._verified(row) if row is not None else None
+
+    def by_state(
+        self, kind: str, state: str, after: Position | None = None, *, reverse: bool = False
+    ) -> Iterator[ArchiveRow]:
+        """The rows of this kind and state in the order of their positions, starting behind `after`."""
+        return self._scan(
+            read_page=lambda start: self._world.archive.by_state(kind, state, start, PAGE_ROWS, reverse=reverse),
+            matches=lambda row: row.kind == kind and row.state == state,
+            order=_position,
+            after=after,
+            reverse=reverse,
+        )
+
+    def flagged(self, flags: int, after: Position | None = None, *, reverse: bool = False) -> Iterator[ArchiveRow]:
+        """The rows with any of these flags in the order of their positions, starting behind `after`."""
+        return self._scan(
+            read_page=lambda start: self._world.archive.flagged(flags, start, PAGE_ROWS, reverse=reverse),
+            matches=lambda row: bool(row.flags & flags),
+            order=_position,
+            after=after,
+            reverse=reverse,
+        )
+
+    def live_rows(self, above: str, below: str, *, reverse: bool = False) -> Iterator[ArchiveRow]:
+        """The memory rows with a value whose key lies strictly between the bounds, in the order of their keys."""
+
+        def read_page(start: str) -> list[ArchiveRow]:
+            bounds = (above, start) if reverse else (start, below)
+            return self._world.archive.live_rows(*bounds, PAGE_ROWS, reverse=reverse)
+
+        return self._scan(
+            read_page=read_page,
+            matches=lambda row: row.state == LIVE and above < row.key < below,
+            order=lambda row: row.key,
+            after=below if reverse else above,
+            reverse=reverse,
+        )
+
+    def _scan(
+        self,
+        *,
+        read_page: Callable[[Any], list[ArchiveRow]],
+        matches: Callable[[ArchiveRow], bool],
+        order: Callable[[ArchiveRow], Any],
+        after: Any,
+        reverse: bool,
+    ) -> Iterator[ArchiveRow]:
+        """Page through the disk, and merge the uncommitted rows into each page."""
+
+        def is_behind(row: ArchiveRow, bound: Any) -> bool:
+            return bool(order(row) < bound if reverse else order(row) > bound)
+
+        while True:
+            # Copied before the disk is read: a row that is committed in between is then found in both places.
+            uncommitted = self._uncommitted.copy()
+            page = self._read(read_page, after) if self._on_disk else []
+            end = order(page[-1]) if len(page) == PAGE_ROWS else None
+            rows = [self._verified(row) for row in page if row.key not in uncommitted]
+            for row in (pending.row for pending in uncommitted.values()):
+                in_page = row is not None and matches(row) and (after is None or is_behind(row, after))
+                if row is not None and in_page and (end is None or not is_behind(row, end)):
+                    rows.append(row)
+            yield from sorted(rows, key=order, reverse=reverse)
+            if end is None:
+                return
+            after = end
+
+    def refers_to(self, digest: bytes) -> bool:
+        """Whether a row refers to this blob, counting a committed row until its replacement is committed too."""
+        if any(digest in pending.blobs for pending in self._uncommitted.copy().values()):
+            return True
+        return self._on_disk and self._read(self._world.archive.refers_to, digest)
+
+    def blob_refs(self, after: bytes, limit: int) -> list[bytes]:
+        """The digests above `after` that committed rows refer to, sorted."""
+        return self._read(self._world.archive.blob_refs, after, limit) if self._on_disk else []
+
+    def changes(self, after: int, limit: int) -> list[RowChange]:
+        """The change feed of the committed rows."""
+        return self._read(self._world.archive.changes, after, limit) if self._on_disk else []
+
+    def differing(self, changes: Sequence[RowChange]) -> list[str]:
+        """The keys in a peer's feed for which we have no row or another one."""
+        keys = [change.key for change in changes]
+        ours = self._read(self._world.archive.checksums, keys) if self._on_disk else {}
+        for key in self._uncommitted.keys() & keys:
+            row = self._uncommitted[key].row
+            ours[key] = row.checksum if row is not None else b""
+        return [change.key for change in changes if ours.get(change.key) != change.checksum]
+
+    def _read(self, query: Callable[..., _Result], *arguments: Any) -> _Result:
+        try:
+            return query(*arguments)
+        except ActonceError as error:
+            failure = error
+            self._world.runner.engine(lambda: self.read_failed.emit(failure))
+            raise
+
+    def _verified(self, row: ArchiveRow) -> ArchiveRow:
+        if is_intact(row):
+            return row
+        self._world.runner.engine(lambda: self.check(row.key))
+        # The columns stay, since the totals count the row by them.
+        return replace(row, flags=row.flags | RowFlag.INCOMPLETE, data=self._placeholder(row.key).data)
+
+    def _placeholder(self, key: str) -> ArchiveRow:
+        return make_row(key, Contents(damaged_at=max(1, to_stamp(self._world.wall()))))
+
+    # Writing, on the engine
+
+    def check(self, key: str) -> None:
+        """Replace the row by an incomplete one if it is damaged, so that a peer is asked for it."""
+        if key in self._uncommitted:
+            return
+        row = self._read(self._world.archive.get, key)
+        if row is not None and not is_intact(row):
+            self.put(self._placeholder(key), replaces=row)
+            self.commit()
+            self.damage_found.emit(key)
+
+    def put(self, row: ArchiveRow, *, replaces: ArchiveRow | None, blobs: tuple[bytes, ...] = ()) -> None:
+        """Write a row in place of the one that `get` returned. It reaches the disk with the next batch."""
+        if replaces is not None:
+            self.head.count(replaces, -1)
+        self.head.count(row, 1)
+        self.head.number = max(self.head.number, self._first_number) + 1
+        if row.flags & RowFlag.INCOMPLETE:
+            self.incomplete.add(row.key)
+        else:
+            self.incomplete.discard(row.key)
+        self._batch[row.key] = self._uncommitted[row.key] = _Uncommitted(row, self.head.number, blobs)
+
+    def delete(self, row: ArchiveRow) -> None:
+        """Delete a row that `get` returned, with the next batch."""
+        self.head.count(row, -1)
+        self.incomplete.discard(row.key)
+        self._batch[row.key] = self._uncommitted[row.key] = _Uncommitted(None)
+
+    def move_cursor(self, journal: str, number: int) -> None:
+        """Record how far we hold a peer's rows. It is saved with the next batch; losing it only repeats a listing."""
+        self.head.move_cursor(journal, number)
+
+    def mark_complete(self) -> None:
+        """Record, with the next batch, that a peer has supplied the rows that a salvage may have lost."""
+        self.head.complete = True
+        self._head_changed = True
+
+    def take_batch(self) -> tuple[ArchiveBatch, Callable[[], None]] | None:
+        """The changes since the last batch, and what to call once the journal has committed them."""
+        if not self._batch and not self._head_changed:
+            return None
+        taken = self._batch
+        number = self.head.number
+        self._batch = {}
+        self._head_changed = False
+        self.exists = True
+        batch = ArchiveBatch(
+            writes=tuple(RowWrite(one.number, one.row, one.blobs) for one in taken.values() if one.row is not None),
+            deletes=tuple(key for key, one in taken.items() if one.row is None),
+            head=self.head.encode(),
+        )
+
+        def committed() -> None:
+            self._on_disk = True  # first, or another thread would find the rows in neither place
+            self.committed_number = number
+            for key, one in taken.items():
+                if self._uncommitted.get(key) is one:
+                    del self._uncommitted[key]
+
+        return batch, committed
+
+    def commit(self) -> None:
+        """Send the changes since the last batch to the journal on their own."""
+        taken = self.take_batch()
+        if taken is not None:
+            batch, committed = taken
+            self._world.journal.append([], committed, batch)
+
+
+def _position(row: ArchiveRow) -> Position:
+    return row.stamp, row.key

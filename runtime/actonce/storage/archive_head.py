@@ -1,0 +1,65 @@
+"""The archive's head: its totals, its fingerprint and how far it has read each peer. Saved with every batch."""
+
+from __future__ import annotations
+
+from msgspec import Struct, field
+from msgspec.msgpack import Decoder, Encoder
+
+from actonce.core.archive import ArchiveRow
+
+FINGERPRINT_MODULUS = 1 << 63
+
+CURSORS_MAX = 128
+"""Peers whose cursor is kept. Without a cursor, a peer's feed is listed again from its start."""
+
+
+class ArchiveHead(Struct):
+    """Kept up to date row by row, so that no count or digest needs a scan."""
+
+    number: int = 0
+    """The highest change number that was given out."""
+    fingerprint: int = 0
+    """The sum of the checksums of all rows. Equal archives have equal fingerprints."""
+    size: int = 0
+    """Bytes of row data."""
+    rows: dict[tuple[str, str], int] = field(default_factory=dict)
+    """The number of rows by kind and state."""
+    effects: dict[str, int] = field(default_factory=dict)
+    """The number of effects by state."""
+    cursors: dict[str, int] = field(default_factory=dict)
+    """By a peer's journal id, the change number up to which we hold its rows. The most recently used is last."""
+    complete: bool = True
+    """False after a damaged journal was salvaged: whole rows may be missing until a peer's archive was read."""
+
+    def count(self, row: ArchiveRow, sign: int) -> None:
+        """Add a row to the totals (`sign` 1), or take it out (-1)."""
+        self.fingerprint = (self.fingerprint + sign * int.from_bytes(row.checksum)) % FINGERPRINT_MODULUS
+        self.size = max(0, self.size + sign * len(row.data))
+        group = (row.kind, row.state)
+        self.rows[group] = self.rows.get(group, 0) + sign
+        if self.rows[group] <= 0:
+            del self.rows[group]
+        for state in row.effects.split(",") if row.effects else ():
+            self.effects[state] = self.effects.get(state, 0) + sign
+            if self.effects[state] <= 0:
+                del self.effects[state]
+
+    def move_cursor(self, journal: str, number: int) -> None:
+        """Record how far we hold the rows of a peer's journal."""
+        self.cursors.pop(journal, None)
+        self.cursors[journal] = number
+        if len(self.cursors) > CURSORS_MAX:
+            del self.cursors[next(iter(self.cursors))]
+
+    def encode(self) -> bytes:
+        """For `ArchiveBatch.head`."""
+        return _encode(self)
+
+    @classmethod
+    def decode(cls, data: bytes) -> ArchiveHead:
+        """The head in `Recovered.archive_head`; a new one for no bytes."""
+        return _decode(data) if data else cls()
+
+
+_encode = Encoder().encode
+_decode = Decoder(ArchiveHead).decode

@@ -1,0 +1,266 @@
+"""What an archive row holds, and how two rows are joined. Pure.
+
+A row's data is the msgpack array `[damaged_at, *entries]`, with the encoded entries in sorted order, so replicas that
+hold the same entries hold the same bytes. A task's row is the set of all its entries, including those that lost: they
+are its history. A memory row holds only the entries that make up the joined state of its key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from hashlib import blake2b
+
+from msgspec import MsgspecError
+from msgspec.msgpack import Decoder, Encoder
+
+from actonce.core.archive import LIVE, ArchiveRow, RowFlag
+from actonce_crdt import (
+    Claim,
+    Done,
+    Doubt,
+    EffectState,
+    EntryId,
+    EntryInvalid,
+    Intent,
+    MemoryRecord,
+    Receipt,
+    Record,
+    State,
+    TaskState,
+    Unknown,
+    decode,
+    encode,
+    fold_task,
+    is_settled,
+)
+
+CHECKSUM_BYTES = 8
+
+TASK_PREFIX = "t"
+MEMORY_PREFIX = "m"
+
+OPEN = "open"
+"""The state of a task row that has no outcome yet, or an unresolved effect. Its task stays in RAM."""
+PARTIAL = "partial"
+"""The state of a task row that lacks the task's submission."""
+DONE = "done"
+FAILED = "failed"
+"""With `DONE`, the state of a task that its handler ended. Any other outcome's state is its `Done.how`."""
+REMOVED = "removed"
+"""The state of a memory row without a value: a tombstone."""
+
+POSTED = "posted"
+"""In `ArchiveRow.effects`, an effect with a receipt. Any other is listed by its `Doubt.settled`, or as "sending"."""
+
+NO_CLIENT = 0
+"""The client id of entries that come from the archive. No process has it."""
+
+_EMPTY = State()
+_pack = Encoder().encode
+_unpack = Decoder(tuple[int | bytes, ...]).decode
+
+
+class RowInvalid(ValueError):
+    """The data is not what `make_row` writes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Contents:
+    """The entries of one row."""
+
+    entries: Mapping[bytes, Record | None] = field(default_factory=dict)
+    """Each encoded entry with its record; None where this version cannot read it."""
+    damaged_at: int = 0
+    """The stamp at which the row was found damaged; 0 if no entry is missing."""
+
+    @property
+    def incomplete(self) -> bool:
+        """Whether entries may be missing."""
+        return self.damaged_at > 0
+
+    @property
+    def newest(self) -> int:
+        """A stamp that no entry exceeds, including the missing ones."""
+        return max([self.damaged_at, *(record.stamp for record in self.records)])
+
+    @classmethod
+    def of(cls, records: Iterable[Record]) -> Contents:
+        """The contents for these records."""
+        return cls({encode(record): record for record in records})
+
+    @property
+    def records(self) -> list[Record]:
+        """The entries that this version can read."""
+        return [record for record in self.entries.values() if record is not None]
+
+    def with_records(self, records: Iterable[Record]) -> Contents:
+        """These contents and more entries from our own document, which say nothing about missing ones."""
+        return Contents({**self.entries, **Contents.of(records).entries}, self.damaged_at)
+
+    def join(self, other: Contents) -> Contents:
+        """The union with another replica's row. A complete row repairs an incomplete one."""
+        return Contents({**self.entries, **other.entries}, min(self.damaged_at, other.damaged_at))
+
+    def view(self) -> State:
+        """The entries folded into a state of their own."""
+        ids: Iterable[EntryId] = ((NO_CLIENT, index) for index in range(len(self.entries)))
+        return State.fold(zip(ids, self.records, strict=False))
+
+
+def task_key(task: str) -> str:
+    """The key of a task's row."""
+    return TASK_PREFIX + task
+
+
+def memory_key(place: str) -> str:
+    """The key of the row for an entry key in memory."""
+    return MEMORY_PREFIX + place
+
+
+def is_task_key(key: str) -> bool:
+    """Whether this is the key of a task's row."""
+    return key.startswith(TASK_PREFIX)
+
+
+def subject(key: str) -> str:
+    """The task id or memory key of a row."""
+    return key[1:]
+
+
+def row_checksum(key: str, data: bytes) -> bytes:
+    """Detects accidental damage, and tells two replicas whether their rows differ."""
+    name = key.encode()
+    digest = blake2b(len(name).to_bytes(2) + name, digest_size=CHECKSUM_BYTES)
+    digest.update(data)
+    return digest.digest()
+
+
+def is_intact(row: ArchiveRow) -> bool:
+    """Whether the row passes its checksum."""
+    return row.checksum == row_checksum(row.key, row.data)
+
+
+def is_incomplete(row: ArchiveRow) -> bool:
+    """Whether entries may be missing from the row, because it was damaged."""
+    return bool(row.flags & RowFlag.INCOMPLETE)
+
+
+def read_contents(data: bytes) -> Contents:
+    """The entries in a row's data.
+
+    Raises:
+        RowInvalid: the data is malformed.
+    """
+    try:
+        damaged_at, *items = _unpack(data)
+    except (MsgspecError, ValueError) as error:
+        raise RowInvalid(f"not an archive row: {error}") from None
+    entries = {item: _decode(item) for item in items if isinstance(item, bytes)}
+    if not isinstance(damaged_at, int) or not 0 <= damaged_at < 2**63 or len(entries) != len(items):
+        raise RowInvalid("an archive row is a stamp followed by distinct entries")
+    return Contents(entries, damaged_at)
+
+
+def _decode(data: bytes) -> Record | None:
+    try:
+        record = decode(data)
+    except EntryInvalid:
+        return None
+    return None if isinstance(record, Unknown) else record
+
+
+def make_row(key: str, contents: Contents) -> ArchiveRow:
+    """The row with these contents, and its index columns."""
+    return _task_row(key, contents) if is_task_key(key) else _memory_row(key, contents)
+
+
+def _task_row(key: str, contents: Contents) -> ArchiveRow:
+    records = contents.records
+    task, effects = fold_task(records)
+    flags = RowFlag.INCOMPLETE if contents.incomplete else 0
+    if _is_disputed(records):
+        flags |= RowFlag.DISPUTED
+    if task.task is not None and task.task.after and task.done is not None and not task.done.ok:
+        flags |= RowFlag.PINS
+    data = _pack([contents.damaged_at, *sorted(contents.entries)])
+    return ArchiveRow(
+        key=key,
+        kind=task.task.kind if task.task is not None else "",
+        state=task_label(task, effects.values()),
+        stamp=task.task.stamp if task.task is not None else contents.newest,
+        flags=int(flags),
+        effects=",".join(effect_label(effects[name]) for name in sorted(effects)),
+        checksum=row_checksum(key, data),
+        data=data,
+    )
+
+
+def task_label(task: TaskState, effects: Iterable[EffectState]) -> str:
+    """The state of a task's row."""
+    if task.task is None:
+        return PARTIAL
+    if task.done is None or not all(map(is_settled, effects)):
+        return OPEN
+    return task.done.how or (DONE if task.done.ok else FAILED)
+
+
+def effect_label(effect: EffectState) -> str:
+    """How an effect is listed in `ArchiveRow.effects`."""
+    if effect.receipt is not None:
+        return POSTED
+    return effect.doubt.settled if effect.doubt is not None else "sending"
+
+
+def _is_disputed(records: Iterable[Record]) -> bool:
+    """True at least whenever `State.disputes` would name the task or one of its effects."""
+    claimants = set()
+    writers = set()
+    for record in records:
+        if isinstance(record, Claim):
+            claimants.add(record.claimant)
+        elif isinstance(record, Done | Intent | Receipt):
+            writers.add((record.author, record.epoch))
+        elif isinstance(record, Doubt):
+            return True
+    return len(claimants) > 1 or len(writers) > 1
+
+
+def _memory_row(key: str, contents: Contents) -> ArchiveRow:
+    view = contents.view()
+    unreadable = [data for data, record in contents.entries.items() if record is None]
+    joined = {encode(record) for record in view.all_joined()}
+    data = _pack([contents.damaged_at, *sorted(joined.union(unreadable))])
+    cells = view.cells.get(subject(key))
+    values = [cell for cell in cells.live if cell.value] if cells is not None else []
+    flags = RowFlag.INCOMPLETE if contents.incomplete else 0
+    if len({cell.value for cell in values}) > 1:
+        flags |= RowFlag.CONFLICT
+    expiries = [cell.expires_ms for cell in values]
+    return ArchiveRow(
+        key=key,
+        kind="",
+        state=REMOVED if cells is not None and not values and not contents.incomplete else LIVE,
+        stamp=0 if 0 in expiries else max(expiries, default=0),
+        flags=int(flags),
+        effects="",
+        checksum=row_checksum(key, data),
+        data=data,
+    )
+
+
+def check_belongs(key: str, contents: Contents) -> None:
+    """Check that a peer's row holds only entries of its own task or memory key.
+
+    Raises:
+        RowInvalid: it does not.
+    """
+    for record in contents.records:
+        if is_task_key(key):
+            belongs = isinstance(record, Receipt | Doubt) or _EMPTY.task_of(record) == subject(key)
+        else:
+            belongs = isinstance(record, MemoryRecord) and memory_key(record.key) == key
+        if not belongs:
+            raise RowInvalid(f"the row {key!r} holds an entry for {record.key!r}")
+    if not key.startswith((TASK_PREFIX, MEMORY_PREFIX)):
+        raise RowInvalid(f"{key!r} is not the key of a row")

@@ -1,0 +1,342 @@
+"""Moves entries between the state in RAM and the archive, so that the state is the join of document and archive.
+
+A task is *resident* while the document holds any of its entries, or while it is unfinished. The state then holds all
+of the task, including entries that only the archive still has; those get ids of `NO_CLIENT`. So no part of the engine
+ever sees a submission without the outcome that was archived before it. Every other task is read from its row.
+
+Memory has no residency: entries that leave the document are joined into their row, and readers join the two.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import count
+
+from actonce.core.archive import ArchiveRow
+from actonce.core.errors import ArchiveDamaged
+from actonce.storage.archive import Archive
+from actonce.storage.archive_rows import (
+    NO_CLIENT,
+    OPEN,
+    Contents,
+    is_incomplete,
+    is_task_key,
+    make_row,
+    memory_key,
+    read_contents,
+    subject,
+    task_key,
+)
+from actonce.storage.retention import Retention
+from actonce_crdt import (
+    Doubt,
+    EntryId,
+    Floor,
+    MemoryRecord,
+    Receipt,
+    Record,
+    State,
+    Task,
+    TaskState,
+    fold_task,
+    is_settled,
+)
+
+_MEMORY = MemoryRecord.__args__
+_NO_STATE = TaskState()
+
+
+class Residency:
+    """Loads, evicts and merges archive rows for one state."""
+
+    def __init__(self, *, state: State, archive: Archive, retention: Retention) -> None:
+        self._state = state
+        self._archive = archive
+        self._retention = retention
+        self.rows: dict[str, ArchiveRow] = {}
+        """The rows of those resident tasks that have one."""
+        self._ids = count()
+        self._resubmitted: dict[str, None] = {}
+        self._floors: tuple[Floor, ...] = ()
+
+    # Reading
+
+    def task(self, task: str, *, intact: bool = False) -> TaskState:
+        """The state of a task, resident or archived. Empty if it is unknown.
+
+        Raises:
+            ArchiveDamaged: with `intact`, entries may be missing.
+        """
+        known = self._state.tasks.get(task)
+        row = self.rows.get(task)
+        if known is None and row is None and not self._archive.is_empty:
+            row = self._archive.get(task_key(task))
+            records = read_contents(row.data).records if row is not None else []
+            known = fold_task(records)[0] if records else None
+        if intact and row is not None and is_incomplete(row):
+            raise ArchiveDamaged(f"the archived task {task!r} is damaged and is being fetched from a peer: try again")
+        return _NO_STATE if known is None else known
+
+    def view_of(self, task: str) -> State:
+        """A state that holds everything known about the task: the live one, or a copy made from its row."""
+        row = None if self._state.knows(task) else self._archive.get(task_key(task))
+        return read_contents(row.data).view() if row is not None else self._state
+
+    def view_of_effect(self, key: str) -> State:
+        """The same for the task of an effect."""
+        if key not in self._state.effects:
+            for task in _possible_tasks(key):
+                view = self.view_of(task)
+                if key in view.effects:
+                    return view
+        return self._state
+
+    def is_incomplete(self, task: str) -> bool:
+        """Whether the row of a resident task was damaged and no peer has repaired it yet."""
+        row = self.rows.get(task)
+        return row is not None and is_incomplete(row)
+
+    def is_finished(self, task: str) -> bool:
+        """Whether a resident task has its submission, a recorded outcome, and no unresolved effect."""
+        state = self._state
+        known = state.tasks.get(task)
+        if known is None or known.task is None or known.done is None or task in state.late:
+            return False
+        return all(is_settled(state.effects[key]) for key in state.effects_of(task))
+
+    # Loading
+
+    def recover(self) -> None:
+        """Load the rows of the tasks in the recovered document, and of the unfinished tasks outside it."""
+        if self._archive.is_empty:
+            return
+        for task in self._state.known_tasks():
+            self._load(task)
+        for kind, label in list(self._archive.head.rows):
+            for row in self._archive.by_state(kind, label) if label == OPEN else ():
+                if subject(row.key) not in self.rows:
+                    self._adopt(row, read_contents(row.data))
+        self.drop_superseded()
+
+    def prepare(self, record: Record) -> None:
+        """Make the task of a new entry resident. Call this before adding the entry to the state."""
+        if self._archive.is_empty:
+            return
+        task = self._state.task_of(record)
+        if task:
+            if not self._state.knows(task):
+                self._load(task)
+            if task in self.rows and isinstance(record, Task):
+                self._resubmitted[task] = None
+        elif isinstance(record, Receipt | Doubt):
+            effect = self.view_of_effect(record.key).effects.get(record.key)
+            if effect is not None and effect.intent is not None:
+                self._load(effect.intent.task)
+
+    def _load(self, task: str) -> None:
+        row = self._archive.get(task_key(task))
+        if row is not None:
+            self._adopt(row, read_contents(row.data))
+
+    def _adopt(self, row: ArchiveRow, contents: Contents) -> list[Record]:
+        """Add the entries of a row to the state. Returns those that were new to it."""
+        task = subject(row.key)
+        self.rows[task] = row
+        present = self._state.entries_about(task)
+        known = set(present.values())
+        archived = {record for entry_id, record in present.items() if entry_id[0] == NO_CLIENT}
+        for record in contents.records:
+            if record not in archived:
+                self._state.add((NO_CLIENT, next(self._ids)), record)
+        return [record for record in contents.records if record not in known]
+
+    def drop_superseded(self) -> list[str]:
+        """Delete the rows of tasks that were submitted again after they had expired. Returns those tasks.
+
+        Every replica expires rows in its own time. One that still has the row must not join it with the new
+        submission, or it would take the task for finished while the others wait for it to run.
+        """
+        tasks = list(self._resubmitted if self._state.floors == self._floors else self.rows)
+        self._floors = self._state.floors
+        self._resubmitted.clear()
+        superseded = [task for task in tasks if task in self.rows and self._is_superseded(task)]
+        for task in superseded:
+            self._forget_row(task)
+        return superseded
+
+    def _is_superseded(self, task: str) -> bool:
+        present = self._state.entries_about(task)
+        archived = {record for entry_id, record in present.items() if entry_id[0] == NO_CLIENT}
+        gossiped = [record for entry_id, record in present.items() if entry_id[0] != NO_CLIENT]
+        if not archived or not archived.isdisjoint(gossiped) or not any(isinstance(one, Task) for one in gossiped):
+            return False
+        row = self.rows[task]
+        return row.state != OPEN and self._retention.has_expired(task, read_contents(row.data), self._retention.horizon)
+
+    def _forget_row(self, task: str) -> None:
+        self._archive.delete(self.rows.pop(task))
+        for entry_id in self._state.entries_about(task):
+            if entry_id[0] == NO_CLIENT:
+                self._state.remove(entry_id)
+
+    def only_archived(self, task: str) -> list[Record]:
+        """The entries of a resident task that the document does not hold."""
+        present = self._state.entries_about(task)
+        gossiped = {record for entry_id, record in present.items() if entry_id[0] != NO_CLIENT}
+        return [record for record in present.values() if record not in gossiped]
+
+    # Evicting
+
+    def evict(self, removed: Mapping[EntryId, Record], unflushed: Iterable[EntryId]) -> None:
+        """Take entries that have left the document out of the state, and archive what would be lost with them.
+
+        Args:
+            unflushed: our own entries that are not on their way to the disk yet. They are not archived, since an
+                outcome must not reach the disk before its memory writes.
+        """
+        tasks: dict[str, dict[EntryId, Record]] = {}
+        places: dict[str, list[Record]] = {}
+        others: list[EntryId] = []
+        for entry_id, record in removed.items():
+            if task := self._state.task_of(record):
+                tasks.setdefault(task, {})[entry_id] = record
+                continue
+            others.append(entry_id)
+            if isinstance(record, _MEMORY) and not self._has_copy(record, removed):
+                places.setdefault(memory_key(record.key), []).append(record)
+            elif isinstance(record, Receipt | Doubt) and not self._has_copy(record, removed):
+                # Its intent has not arrived. If the guess is wrong, the change feed brings the right row.
+                places.setdefault(task_key(record.key.rpartition("/")[0]), []).append(record)
+        # Written before the state loses them, because handlers read the state first and the archive second.
+        for key, records in places.items():
+            self._extend(key, records)
+        for entry_id in others:
+            self._state.remove(entry_id)
+        held_back = frozenset(unflushed)
+        for task, gone in tasks.items():
+            self._evict_task(task, gone, held_back)
+
+    def _has_copy(self, record: Record, removed: Mapping[EntryId, Record]) -> bool:
+        return any(other == record and one not in removed for one, other in self._state.beside(record).items())
+
+    def _extend(self, key: str, records: Iterable[Record]) -> ArchiveRow:
+        """Join entries of our document into a row."""
+        before = self._archive.get(key)
+        contents = read_contents(before.data) if before is not None else Contents()
+        row = self._write(key, contents.with_records(records), before)
+        if is_task_key(key) and self._state.knows(subject(key)):
+            self._adopt(row, read_contents(row.data))
+        return row
+
+    def _write(self, key: str, contents: Contents, before: ArchiveRow | None) -> ArchiveRow:
+        row = make_row(key, contents)
+        if row != before:
+            self._archive.put(row, replaces=before)
+        return row
+
+    def _evict_task(self, task: str, gone: Mapping[EntryId, Record], unflushed: frozenset[EntryId]) -> None:
+        state = self._state
+        present = {**state.entries_about(task), **gone}
+        staying = {record for one, record in present.items() if one not in gone and one not in unflushed}
+        lost = [record for record in gone.values() if record not in staying]
+        in_document = any(one[0] != NO_CLIENT and one not in gone for one in present)
+        if lost and self._is_worth_archiving(task, lost):
+            records = {record for one, record in present.items() if one not in unflushed}
+            self._archive_task(task, records, stays=in_document)
+        row = self.rows.get(task)
+        if in_document or (row is not None and row.state == OPEN):
+            for entry_id in gone:
+                state.remove(entry_id)
+        else:
+            self._unload(task, present)
+
+    def _is_worth_archiving(self, task: str, lost: list[Record]) -> bool:
+        """Of a finished task we keep the history too; of an unfinished one only what its state depends on."""
+        if task in self._state.late:
+            return False  # a late task is copied forward, unless the others have finished it and forgotten it
+        return self.is_finished(task) or any(record in self._state.joined(record) for record in lost)
+
+    def _archive_task(self, task: str, records: set[Record], *, stays: bool) -> None:
+        before = self.rows.get(task)
+        contents = (read_contents(before.data) if before is not None else Contents()).with_records(records)
+        row = self.rows[task] = self._write(task_key(task), contents, before)
+        if stays or row.state == OPEN:
+            self._adopt(row, contents)
+
+    def _unload(self, task: str, present: Mapping[EntryId, Record]) -> None:
+        self.rows.pop(task, None)
+        self._state.remove_keys(present.values())
+
+    # Rows of peers
+
+    def merge(self, key: str, theirs: Contents, horizon: int) -> list[str]:
+        """Join a peer's row with ours. Returns the entry keys that changed.
+
+        Args:
+            horizon: the peer's horizon. Our row may have expired there before we have read the floor that says so.
+        """
+        task = subject(key) if is_task_key(key) else ""
+        resident = bool(task) and self._state.knows(task)
+        before = self.rows.get(task) if resident else self._archive.get(key)
+        ours = read_contents(before.data) if before is not None else None
+        if task and ours is not None and self._is_earlier_run(task, ours, theirs, horizon):
+            ours = None
+            if resident:
+                self._forget_row(task)
+                before = None
+        elif task and ours is not None and self._is_earlier_run(task, theirs, ours, horizon):
+            return []
+        contents = theirs if ours is None else ours.join(theirs)
+        row = self._write(key, contents, before)
+        if row == before:
+            return []
+        if not task or not (resident or row.state == OPEN):
+            return [subject(key)]
+        added = self._adopt(row, contents)
+        self._resubmitted[task] = None
+        present = self._state.entries_about(task)
+        if row.state != OPEN and all(entry_id[0] == NO_CLIENT for entry_id in present):
+            self._unload(task, present)
+        return [task, *(record.key for record in added)]
+
+    def _is_earlier_run(self, task: str, old: Contents, new: Contents, horizon: int) -> bool:
+        """Whether `new` is the same key submitted again after `old` had expired."""
+        horizon = max(horizon, self._retention.horizon)
+        if not old.entries or not old.entries.keys().isdisjoint(new.entries):
+            return False
+        if not self._retention.has_expired(task, old, horizon):
+            return False
+        resubmitted = any(isinstance(record, Task) for record in new.records)
+        return resubmitted and not self._retention.has_expired(task, new, horizon)
+
+    def restore(self, key: str) -> None:
+        """The archive has replaced a damaged row. If its task is resident, what we hold in RAM restores the row."""
+        task = subject(key)
+        loaded = self.rows.get(task) if is_task_key(key) else None
+        if loaded is not None:
+            self.rows[task] = self._write(key, read_contents(loaded.data), self._archive.get(key))
+            self._archive.commit()
+
+
+class AllTasks:
+    """Looks up resident and archived tasks alike. It cannot be iterated: there may be millions."""
+
+    def __init__(self, residency: Residency) -> None:
+        self._residency = residency
+
+    def get(self, task: str, /) -> TaskState | None:
+        """The state of the task; None if it is unknown."""
+        state = self._residency.task(task)
+        return None if state is _NO_STATE else state
+
+    def __contains__(self, task: str) -> bool:
+        return self.get(task) is not None
+
+
+def _possible_tasks(effect: str) -> Iterator[str]:
+    """An effect's key is its task's id, a slash, and the key of the post. Both parts may hold slashes."""
+    task = effect.rpartition("/")[0]
+    while task:
+        if "/" in task or ":" in task:  # as in every task id
+            yield task
+        task = task.rpartition("/")[0]

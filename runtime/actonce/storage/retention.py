@@ -1,0 +1,101 @@
+"""How long a finished task is remembered, and what keeps it beyond that time."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+
+from actonce.core.settings import Settings
+from actonce.model.agent import Agent
+from actonce.model.reclaim import RECLAIM
+from actonce.storage.archive_rows import Contents
+from actonce_crdt import State, Task, TaskState, is_kept
+
+FOREVER = 1 << 63
+
+
+def to_stamp(seconds: float) -> int:
+    """A unix time or a duration, as a stamp or a difference of stamps."""
+    return max(0, int(seconds * 1000)) << 16
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionRules:
+    """Where the retention of each kind, and the schedules, are declared."""
+
+    settings: Settings
+    agent: Agent
+
+
+class Retention:
+    """The retention rules of one agent, measured against the floors in the document."""
+
+    def __init__(self, *, rules: RetentionRules, state: State) -> None:
+        self._settings = rules.settings
+        self._agent = rules.agent
+        self._state = state
+
+    @property
+    def horizon(self) -> int:
+        """The stamp of the lowest floor that counts; 0 for none."""
+        return min((floor.until for floor in self._state.floors), default=0)
+
+    def of_kind(self, kind: str) -> int:
+        """How long after its last entry a task of this kind is kept, as a difference of stamps."""
+        spec = self._agent.tasks.get(kind)
+        kept_s = spec.retention_s if spec is not None else None
+        kept_s = self._settings.retention_s if kept_s is None else kept_s
+        return to_stamp(kept_s) if kept_s != math.inf else FOREVER
+
+    def of_task(self, task: str) -> int:
+        """The same for a task in the document."""
+        state = self._state.tasks.get(task)
+        return self.of_kind(state.task.kind if state is not None and state.task is not None else _kind_in(task))
+
+    def has_expired(self, task: str, contents: Contents, horizon: int) -> bool:
+        """Whether the retention of a task with these entries has ended at this horizon. It may still be pinned."""
+        if not horizon:
+            return False
+        kind = next((record.kind for record in contents.records if isinstance(record, Task)), _kind_in(task))
+        return contents.newest + self.of_kind(kind) <= horizon and not is_kept(task, self._state.floors)
+
+    def dependencies(self, tasks: Iterable[TaskState]) -> Iterator[str]:
+        """The tasks whose outcomes these need, if they are unfinished or can be retried.
+
+        A failed task counts only for its own retention. Otherwise a chain of failures would never be forgotten.
+        """
+        horizon = self.horizon
+        for state in tasks:
+            if state.task is None or not state.task.after:
+                continue
+            done = state.done
+            if done is None or (not done.ok and done.stamp + self.of_kind(state.task.kind) > horizon):
+                yield from state.task.after
+
+    def is_pinned(self, task: str, state: TaskState, lookup: Callable[[str], TaskState]) -> bool:
+        """Whether the task would run again, or a count would be wrong, if it were forgotten."""
+        if is_reclaim(task):
+            return True
+        if state.task is not None and state.task.parent:
+            parent = lookup(state.task.parent)
+            if parent.task is not None and (parent.done is None or not parent.done.ok):
+                return True
+        return self._is_unsettled_occurrence(task)
+
+    def _is_unsettled_occurrence(self, task: str) -> bool:
+        """An occurrence above its schedule's mark would start again after a restart."""
+        for name, schedule in self._agent.schedules.items():
+            if task.startswith(f"{schedule.kind}:"):
+                mark = self._state.marks.get(name)
+                return mark is None or task > schedule.task(mark.slot)
+        return False
+
+
+def is_reclaim(task: str) -> bool:
+    """Whether it takes back a dead replica's permits. Quota sessions are counted by these tasks, so they stay."""
+    return task.startswith(f"{RECLAIM}/")
+
+
+def _kind_in(task: str) -> str:
+    return task.partition("/")[0]

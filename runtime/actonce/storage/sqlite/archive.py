@@ -1,0 +1,203 @@
+"""The archive tables in the journal's SQLite database.
+
+    archive(number, key, ..., data)     one row per task or memory key; `number` is its place in the change feed
+    archive_blobs(digest, key)          the blobs that each row refers to
+    archive_head(one, data, sum)        totals and cursors, replaced by every batch
+
+The journal's thread writes them. Readers use read-only connections of their own, which WAL mode never blocks.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import threading
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from actonce.core.archive import LIVE, ArchiveBatch, ArchiveRow, Position, RowChange
+from actonce.core.errors import JournalDamaged, JournalFailed
+from actonce.core.journal import checksum
+
+SCHEMA = (
+    """CREATE TABLE archive (
+        number INTEGER PRIMARY KEY, key BLOB NOT NULL UNIQUE, kind TEXT NOT NULL, state TEXT NOT NULL,
+        stamp INTEGER NOT NULL, flags INTEGER NOT NULL, effects TEXT NOT NULL, sum BLOB NOT NULL, data BLOB NOT NULL
+    )""",
+    "CREATE INDEX archive_by_state ON archive (kind, state, stamp)",
+    "CREATE INDEX archive_flagged ON archive (stamp, flags) WHERE flags != 0",
+    f"CREATE INDEX archive_live ON archive (key) WHERE state = '{LIVE}'",
+    "CREATE TABLE archive_blobs (digest BLOB, key BLOB, PRIMARY KEY (digest, key)) WITHOUT ROWID",
+    "CREATE INDEX archive_blobs_by_key ON archive_blobs (key)",
+    "CREATE TABLE archive_head (one INTEGER PRIMARY KEY, data BLOB NOT NULL, sum BLOB NOT NULL)",
+)
+
+# Damage can change the type of a value. The casts turn that into a row that fails its checksum.
+COLUMNS = """CAST(key AS BLOB), CAST(kind AS BLOB), CAST(state AS BLOB), CAST(stamp AS INTEGER),
+    CAST(flags AS INTEGER), CAST(effects AS BLOB), CAST(sum AS BLOB), CAST(data AS BLOB)"""
+
+KEYS_PER_QUERY = 500
+"""Below the limit on parameters of every SQLite version."""
+
+
+def create_tables(db: sqlite3.Connection) -> None:
+    """Add the archive tables, inside the caller's transaction."""
+    for statement in SCHEMA:
+        db.execute(statement)
+
+
+def write_batch(db: sqlite3.Connection, batch: ArchiveBatch) -> None:
+    """Apply a batch, inside the caller's transaction."""
+    deleted = [(key.encode(),) for key in batch.deletes]
+    db.executemany("DELETE FROM archive WHERE key = ?", deleted)
+    if db.execute("SELECT 1 FROM archive_blobs LIMIT 1").fetchone():
+        replaced = [(write.row.key.encode(),) for write in batch.writes]
+        db.executemany("DELETE FROM archive_blobs WHERE key = ?", deleted + replaced)
+    db.executemany(
+        "INSERT OR REPLACE INTO archive VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)",
+        [
+            (number, row.key.encode(), row.kind, row.state, row.stamp, row.flags, row.effects, row.checksum, row.data)
+            for number, row, _ in batch.writes
+        ],
+    )
+    db.executemany(
+        "INSERT OR IGNORE INTO archive_blobs VALUES (?, ?)",
+        [(digest, write.row.key.encode()) for write in batch.writes for digest in write.blobs],
+    )
+    db.execute("INSERT OR REPLACE INTO archive_head VALUES (1, ?, ?)", (batch.head, _head_checksum(batch.head)))
+
+
+def read_head(db: sqlite3.Connection) -> bytes | None:
+    """The head of the last batch: empty if there was none, and None if it is damaged."""
+    found = db.execute("SELECT data, sum FROM archive_head").fetchall()
+    if not found:
+        return None if db.execute("SELECT 1 FROM archive LIMIT 1").fetchone() else b""
+    data, stated = found[0]
+    return data if len(found) == 1 and isinstance(data, bytes) and stated == _head_checksum(data) else None
+
+
+def _head_checksum(head: bytes) -> bytes:
+    return checksum(0, "archive", head)
+
+
+def to_row(values: Sequence[Any]) -> ArchiveRow:
+    """The row for one result of `COLUMNS`."""
+    key, kind, state, stamp, flags, effects, stated, data = values
+    return ArchiveRow(
+        key=_text(key),
+        kind=_text(kind),
+        state=_text(state),
+        stamp=stamp or 0,
+        flags=flags or 0,
+        effects=_text(effects),
+        checksum=stated or b"",
+        data=data or b"",
+    )
+
+
+def _text(value: bytes | None) -> str:
+    return value.decode(errors="replace") if value else ""
+
+
+class SqliteArchive:
+    """The `ArchiveReader` of a journal file. It keeps one connection for each thread that reads at the same time."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._idle: list[sqlite3.Connection] = []
+        self._lock = threading.Lock()
+        self._closed = False
+
+    def get(self, key: str) -> ArchiveRow | None:
+        found = self._query(f"SELECT {COLUMNS} FROM archive WHERE key = ?", [key.encode()])
+        return to_row(found[0]) if found else None
+
+    def checksums(self, keys: Sequence[str]) -> dict[str, bytes]:
+        found: dict[str, bytes] = {}
+        for start in range(0, len(keys), KEYS_PER_QUERY):
+            chunk = [key.encode() for key in keys[start : start + KEYS_PER_QUERY]]
+            marks = ",".join("?" * len(chunk))
+            rows = self._query(
+                f"SELECT CAST(key AS BLOB), CAST(sum AS BLOB) FROM archive WHERE key IN ({marks})", chunk
+            )
+            found.update((_text(key), stated or b"") for key, stated in rows)
+        return found
+
+    def changes(self, after: int, limit: int) -> list[RowChange]:
+        sql = "SELECT number, CAST(key AS BLOB), CAST(sum AS BLOB) FROM archive WHERE number > ? ORDER BY 1 LIMIT ?"
+        return [
+            RowChange(number, _text(key), stated or b"") for number, key, stated in self._query(sql, [after, limit])
+        ]
+
+    def by_state(self, kind: str, state: str, after: Position | None, limit: int, *, reverse: bool) -> list[ArchiveRow]:
+        source = "archive INDEXED BY archive_by_state WHERE kind = ? AND state = ?"
+        return self._by_position(source, [kind, state], after, limit, reverse=reverse)
+
+    def flagged(self, flags: int, after: Position | None, limit: int, *, reverse: bool) -> list[ArchiveRow]:
+        source = "archive INDEXED BY archive_flagged WHERE flags != 0 AND flags & ? != 0"
+        return self._by_position(source, [int(flags)], after, limit, reverse=reverse)
+
+    def _by_position(
+        self, source: str, parameters: list[Any], after: Position | None, limit: int, *, reverse: bool
+    ) -> list[ArchiveRow]:
+        beyond, direction = ("<", "DESC") if reverse else (">", "ASC")
+        if after is not None:
+            stamp, key = after
+            source += f" AND stamp {beyond}= ? AND (stamp != ? OR key {beyond} ?)"
+            parameters = [*parameters, stamp, stamp, key.encode()]
+        sql = f"SELECT {COLUMNS} FROM {source} ORDER BY stamp {direction}, key {direction} LIMIT ?"
+        return [to_row(values) for values in self._query(sql, [*parameters, limit])]
+
+    def live_rows(self, above: str, below: str, limit: int, *, reverse: bool) -> list[ArchiveRow]:
+        source = f"archive INDEXED BY archive_live WHERE state = '{LIVE}' AND key > ? AND key < ?"
+        sql = f"SELECT {COLUMNS} FROM {source} ORDER BY key {'DESC' if reverse else 'ASC'} LIMIT ?"
+        return [to_row(values) for values in self._query(sql, [above.encode(), below.encode(), limit])]
+
+    def refers_to(self, digest: bytes) -> bool:
+        return bool(self._query("SELECT 1 FROM archive_blobs WHERE digest = ? LIMIT 1", [digest]))
+
+    def blob_refs(self, after: bytes, limit: int) -> list[bytes]:
+        sql = "SELECT DISTINCT digest FROM archive_blobs WHERE digest > ? ORDER BY digest LIMIT ?"
+        return [digest for (digest,) in self._query(sql, [after, limit])]
+
+    def close(self) -> None:
+        """Close the connections. Call it before the writer closes, so that the writer can remove the log."""
+        with self._lock:
+            self._closed = True
+            while self._idle:
+                self._idle.pop().close()
+
+    def _query(self, sql: str, parameters: Sequence[Any]) -> list[Any]:
+        db = None
+        try:
+            db = self._acquire()
+            return db.execute(sql, parameters).fetchall()
+        except (sqlite3.Error, MemoryError) as error:  # MemoryError: a damaged length
+            raise self._failure(error) from None
+        finally:
+            if db is not None:
+                self._release(db)
+
+    def _failure(self, error: Exception) -> JournalDamaged | JournalFailed:
+        code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF
+        if code not in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_IOERR):
+            return JournalFailed(f"the archive in {self._path} cannot be read: {error}")
+        what = f"its archive cannot be read: {error}"
+        advice = "Start the replica with --join to refetch it, or see `actonce journal repair --help`."
+        return JournalDamaged(f"the journal {self._path} is damaged ({what}). {advice}", what)
+
+    def _acquire(self) -> sqlite3.Connection:
+        with self._lock:
+            if self._closed:
+                raise JournalFailed(f"the journal {self._path} is closed: its replica has stopped")
+            if self._idle:
+                return self._idle.pop()
+        address = self._path.resolve().as_uri() + "?mode=ro"
+        return sqlite3.connect(address, uri=True, isolation_level=None, check_same_thread=False)
+
+    def _release(self, db: sqlite3.Connection) -> None:
+        with self._lock:
+            if self._closed:
+                db.close()
+            else:
+                self._idle.append(db)
