@@ -41,10 +41,12 @@ class Chains:
         self.logs: dict[int, str] = {}  # client -> log name
         self.deleted: dict[int, int] = {}  # client -> length of the removed prefix
         self.hashes: dict[int, deque[int]] = {}  # client -> hashes of its entries, by clock; none of a spent chain
+        self._sizes: dict[int, deque[int]] = {}  # client -> lengths of its entries, parallel to `hashes`
         self.live: dict[str, dict[int, None]] = {}  # log -> its chains that are not spent, in order of arrival
         self._tails: dict[int, deque[bytes]] = {}  # client -> its last entries, without a gap
         self.sum = 0
         self.count = 0
+        self.entry_bytes = 0
         self.version = 0
         self.buckets = Buckets(self.known, self.deleted)
         self._changed: dict[int, int] = {}  # client -> version at which its row changed last, the latest at the end
@@ -74,6 +76,7 @@ class Chains:
         self.sum = (self.sum + sum(fresh)) % _DIGEST_MODULUS
         self.count += len(fresh)
         self._file(client, log, hashes, fresh)
+        self._count_bytes(client, gone, delta.entries)
         if fresh:
             self._keep_tail(client, delta.entries)
         self.known[client] = delta.end
@@ -99,6 +102,16 @@ class Chains:
         if fresh:
             self.hashes[client] = deque(fresh)
             live[client] = None
+
+    def _count_bytes(self, client: int, gone: int, entries: tuple[bytes, ...]) -> None:
+        """Subtract the first `gone` entries of a chain from `entry_bytes`, and add the new ones."""
+        sizes = self._sizes.pop(client, None) or deque()
+        for _ in range(min(gone, len(sizes))):
+            self.entry_bytes -= sizes.popleft()
+        sizes.extend(map(len, entries))
+        self.entry_bytes += sum(map(len, entries))
+        if sizes:
+            self._sizes[client] = sizes
 
     def _keep_tail(self, client: int, entries: tuple[bytes, ...]) -> None:
         tail = self._tails.setdefault(client, deque(maxlen=TAIL_ENTRIES))

@@ -85,6 +85,11 @@ class Document:
         return self._chains.count
 
     @property
+    def entry_bytes(self) -> int:
+        """Total length of the entries present."""
+        return self._chains.entry_bytes
+
+    @property
     def digest(self) -> bytes:
         """Fingerprint of the entries present, as a multiset of (log, data): equal content gives equal digests.
 

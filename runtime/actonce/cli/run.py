@@ -17,11 +17,12 @@ from actonce.cli.watching import watch, watch_leaving
 from actonce.core.errors import ActonceError
 from actonce.core.naming import parse_duration_s
 from actonce.core.placement import Traits
-from actonce.core.settings import LAN, PRESETS
+from actonce.core.settings import LAN, MIB, PRESETS
 from actonce.model.agent import Agent
 from actonce.model.loading import load_agent
 from actonce.server.process_exit import end_within
 from actonce.server.replica import DEFAULT_LISTEN, Replica
+from actonce.tasks.admission import DOCUMENT_BYTES_CAP
 
 THREADS_S = 5.0
 """How long the agent's threads may continue after its replica has ended."""
@@ -99,6 +100,39 @@ THREADS_S = 5.0
     "above 150 tasks a minute.",
 )
 @click.option(
+    "--disk-reserve",
+    type=click.IntRange(min=0),
+    default=LAN.disk_reserve_bytes // MIB,
+    show_default=True,
+    metavar="MIB",
+    help="Refuse new tasks when --data has less free space than this, plus three times the document. 0 turns the "
+    "check off.",
+)
+@click.option(
+    "--max-document",
+    type=click.IntRange(1, DOCUMENT_BYTES_CAP // MIB),
+    default=LAN.document_bytes_max // MIB,
+    show_default=True,
+    metavar="MIB",
+    help="Refuse new tasks while open and recent work takes this much. A replica needs about five times as much RAM.",
+)
+@click.option(
+    "--max-open-tasks",
+    type=click.IntRange(min=1),
+    default=LAN.open_tasks_max,
+    show_default=True,
+    metavar="N",
+    help="Refuse new tasks while this many in the mesh have no outcome.",
+)
+@click.option(
+    "--max-pending",
+    type=click.IntRange(min=1),
+    default=LAN.pending_submissions_max,
+    show_default=True,
+    metavar="N",
+    help="Refuse new tasks while this many submissions to this replica wait for its disk or for a peer.",
+)
+@click.option(
     "--weight",
     default=1,
     show_default=True,
@@ -148,6 +182,10 @@ def run(
     slots: int,
     preset: str,
     forget_after: str,
+    disk_reserve: int,
+    max_document: int,
+    max_open_tasks: int,
+    max_pending: int,
     weight: int,
     priority: int,
     region: str,
@@ -179,7 +217,15 @@ def run(
         advertise=advertise,
         secret=secret,
         new=new,
-        settings=replace(PRESETS[preset], slots=slots, forget_after_s=parse_duration_s(forget_after)),
+        settings=replace(
+            PRESETS[preset],
+            slots=slots,
+            forget_after_s=parse_duration_s(forget_after),
+            disk_reserve_bytes=disk_reserve * MIB,
+            document_bytes_max=max_document * MIB,
+            open_tasks_max=max_open_tasks,
+            pending_submissions_max=max_pending,
+        ),
         traits=Traits(weight=weight, priority=priority, region=region),
         roster=[voter.strip() for voter in roster.split(",")] if roster else [],
         witness=witness,

@@ -1,4 +1,4 @@
-"""`actonce submit`: submit one task to the mesh."""
+"""`actonce submit`: submit tasks to the mesh."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import anyio
 import click
 
-from actonce.cli.client import BrokenOff, Client
+from actonce.cli.client import BrokenOff, Client, Refused
 from actonce.cli.failure import Failure
 from actonce.cli.options import NumberRange, client_options
 from actonce.cli.show import cell, print_json
@@ -24,6 +25,12 @@ class NotOver(Failure):
     """The task was accepted, but its outcome is not known yet. Submitting it again may create a second task."""
 
     exit_code = 3
+
+
+class TryLater(Failure):
+    """The mesh is overloaded, and the task was not stored."""
+
+    exit_code = 4
 
 
 @click.command(
@@ -47,6 +54,12 @@ class NotOver(Failure):
     metavar="SECONDS",
     help="Wait for the outcome and print it, wherever the task runs.",
 )
+@click.option(
+    "--lines",
+    is_flag=True,
+    help='Submit each line of standard input as a task; give "-" as the payload. With --key, line N gets the key '
+    "KEY-N. While the mesh is overloaded, wait and then continue.",
+)
 @click.option("--priority", type=int, help="From -1000 to 1000. Each replica starts its highest-priority tasks first.")
 @click.option("--delay", metavar="DURATION", help="Start this much later, such as 30s or 2h.")
 @click.option("--not-before", metavar="TIME", help="Start no earlier than this, such as 2026-11-21T09:00:00+01:00.")
@@ -59,6 +72,7 @@ def submit(
     payload: str,
     key: str | None,
     wait_s: float,
+    lines: bool,
     at: str,
     secret_file: Path | None,
     as_json: bool,
@@ -71,16 +85,20 @@ def submit(
 
     Exit status 3: the task was accepted, but --wait ended before its outcome was known. The task continues. A script
     that resubmits it needs --key, or it creates a second task.
+
+    Exit status 4: the mesh is overloaded, and the task was not stored. Submit it again later.
     """
     client = Client(at, secret_file)
     wanted = {name: value for name, value in terms.items() if value is not None and value != ()}
-    try:
-        submitted = client.post("/submit", {"kind": kind, "payload": _parsed(payload), "key": key, **wanted})
-    except BrokenOff as error:
-        raise Failure(f"{error}; {NO_KEY}" if key is None else str(error)) from None
+    if lines:
+        if payload != "-" or wait_s:
+            raise click.UsageError('--lines needs "-" as the payload, and does not go with --wait')
+        _submit_lines(client, {"kind": kind, **wanted}, key=key, as_json=as_json)
+        return
+    submitted = _post(client, {"kind": kind, "payload": _parsed(payload), "key": key, **wanted}, patient=False)
     task = submitted["task"]
     if not as_json:
-        click.echo(f"{task} {'accepted' if submitted['new'] else 'was known already'}")
+        click.echo(_described(submitted))
     outcome = None
     try:
         outcome = _outcome(client, task, wait_s) if wait_s else None
@@ -95,6 +113,41 @@ def submit(
         click.echo(f"{task} is done: {json.dumps(outcome['result'], ensure_ascii=False)}")
     if wait_s and outcome is None:
         raise NotOver(f"task {task} has no outcome after {wait_s:g} s; it continues: see `actonce explain {task}`")
+
+
+def _submit_lines(client: Client, fields: dict[str, Any], *, key: str | None, as_json: bool) -> None:
+    for number, line in enumerate(sys.stdin, 1):
+        if not line.strip():
+            continue
+        try:
+            body = {**fields, "payload": _parsed(line + "\n"), "key": None if key is None else f"{key}-{number}"}
+            submitted = _post(client, body, patient=True)
+        except (Failure, ActonceError) as error:
+            raise Failure(f"stopped at line {number}: {error}") from None
+        click.echo(json.dumps(submitted, ensure_ascii=False) if as_json else _described(submitted))
+
+
+def _post(client: Client, body: dict[str, Any], *, patient: bool) -> Any:
+    """Submit one task. With `patient`, wait while the mesh is overloaded, and say so once."""
+    told = False
+    while True:
+        try:
+            return client.post("/submit", body)
+        except BrokenOff as error:
+            raise Failure(f"{error}; {NO_KEY}" if body["key"] is None else str(error)) from None
+        except Refused as refused:
+            if "retry_after_s" not in refused.answer:
+                raise
+            if not patient:
+                raise TryLater(f"overloaded: {refused}") from None
+            if not told:
+                click.echo(f"actonce: overloaded, waiting: {refused}", err=True)
+                told = True
+            anyio.run(anyio.sleep, refused.answer["retry_after_s"])
+
+
+def _described(submitted: dict[str, Any]) -> str:
+    return f"{submitted['task']} {'accepted' if submitted['new'] else 'was known already'}"
 
 
 def _parsed(payload: str) -> Any:

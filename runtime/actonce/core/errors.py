@@ -15,6 +15,7 @@
     ├── NoSuchTask             no task of this id is known here
     ├── NoSuchTarget           a control command names an unknown kind or replica
     ├── Draining               new tasks are refused during a drain
+    ├── Overloaded             new tasks are refused near a limit; retry after the delay that it carries
     ├── NotConfirmed           an emergency stop that not every replica has confirmed yet
     ├── WrongState             the state of the task or target does not allow the command
     ├── TaskFailed             the task ended without a result: its last error
@@ -106,6 +107,18 @@ class NoSuchTarget(ActonceError):
 
 class Draining(ActonceError):
     """New tasks are refused because the agent, or this task kind, is being drained."""
+
+
+class Overloaded(ActonceError):
+    """A new task was refused because a limit is reached. Nothing was stored: submit it again after `retry_after_s`.
+
+    `limit` is "disk", "document", "open_tasks" or "pending_submissions".
+    """
+
+    def __init__(self, reason: str, limit: str, retry_after_s: float) -> None:
+        super().__init__(reason)
+        self.limit = limit
+        self.retry_after_s = retry_after_s
 
 
 class NotConfirmed(ActonceError):

@@ -15,6 +15,8 @@ from dataclasses import dataclass, fields, replace
 
 from actonce.core.errors import ConfigError
 
+MIB = 1024 * 1024
+
 CONTACT_WINDOW_S_MAX = 3600.0
 """The longest contact window. Peers refuse a replica with a longer one, since they could never declare it dead."""
 
@@ -91,6 +93,22 @@ class Settings:
     effect_attempts_max: int = 5
     """Attempts of one effect inside one attempt of its handler, before the handler sees `EffectFailed`."""
 
+    disk_reserve_bytes: int = 128 * MIB
+    """New tasks are refused when the data folder has less free space than this, plus three times the document. Accepted
+    tasks use the reserve to finish. 0 turns the check off.
+    """
+
+    document_bytes_max: int = 24 * MIB
+    """New tasks are refused while the document, which holds open and recent work in RAM, has this many bytes. It is
+    capped at 240 MiB, which is also the limit of a mesh at version 1.
+    """
+
+    open_tasks_max: int = 100_000
+    """New tasks are refused while this many tasks in the mesh have no outcome, delayed ones included."""
+
+    pending_submissions_max: int = 20_000
+    """New tasks are refused while this many submissions to this replica wait for its disk or for a peer."""
+
     def __post_init__(self) -> None:
         for one in fields(self):
             self._check(one.name, one.type)
@@ -98,6 +116,9 @@ class Settings:
             raise ConfigError(
                 f"tick_s ({self.tick_s}) must be above zero, and no longer than heartbeat_s ({self.heartbeat_s})"
             )
+        for name in ("document_bytes_max", "open_tasks_max", "pending_submissions_max"):
+            if not getattr(self, name):
+                raise ConfigError(f"{name} must be above zero")
         if self.forget_after_s == math.inf:
             raise ConfigError("forget_after_s must be finite: how long somebody may be away cannot be for ever")
         if self.contact_window_s > CONTACT_WINDOW_S_MAX:

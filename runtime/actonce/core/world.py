@@ -136,6 +136,10 @@ class World(Protocol):
         """Run `call` after `delay_s`. Not earlier; perhaps much later."""
         ...
 
+    def disk_free_bytes(self) -> int | None:
+        """A recent reading of the free space on the journal's disk, or None if it is unknown. Never blocks."""
+        ...
+
     def process_gone(self, process: ProcessId) -> bool:
         """Whether it is *certain* that this process ended. False when it is not known."""
         ...

@@ -156,6 +156,7 @@ class Engine(Parts):
         self.dissemination.tick()
         self.membership.tick(now)
         self.versions.tick(in_contact=now < self.membership.act_until())
+        self.admission.tick()
         self.electorate.tick()
         self.voting.tick()
         if now >= self._beats_at:

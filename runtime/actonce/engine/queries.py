@@ -136,6 +136,8 @@ class Queries:
             slots_free=engine.executor.free,
             document_entries=ledger.document.entry_count,
             journal_bytes=ledger.journal_bytes + ledger.snapshot_bytes,
+            overloaded=engine.admission.reached() is not None,
+            admission=reporting.limits(engine),
             gossip=dict(sorted(engine.gossip.counts.items())),
         )
 

@@ -58,6 +58,7 @@ from actonce.storage.archive import Archive
 from actonce.storage.archive_rows import subject
 from actonce.storage.ledger import Ledger
 from actonce.storage.retention import RetentionRules
+from actonce.tasks.admission import Admission
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import Children
 from actonce.tasks.claims import Claims
@@ -277,8 +278,21 @@ class Parts:
             controls=self.controls,
             kinds=self.agent.tasks,
         )
+        self.admission = Admission(
+            world=self.world,
+            settings=self.settings,
+            ledger=self.ledger,
+            membership=self.membership,
+            open_tasks=self.claims.open,
+            note=self.note,
+        )
         self.inbox = Inbox(
-            world=self.world, agent=self.agent, ledger=self.ledger, membership=self.membership, controls=self.controls
+            world=self.world,
+            agent=self.agent,
+            ledger=self.ledger,
+            membership=self.membership,
+            controls=self.controls,
+            admission=self.admission,
         )
         self.commands = TaskCommands(ledger=self.ledger, membership=self.membership, inbox=self.inbox)
         self.control = Control(
@@ -338,6 +352,7 @@ class Parts:
             membership=self.membership,
             inbox=self.inbox,
             controls=self.controls,
+            admission=self.admission,
             note=self.note,
         )
         self.services = self._build_services()
@@ -359,6 +374,7 @@ class Parts:
             barrier=self.barrier,
             executor=self.executor,
             controls=self.controls,
+            admission=self.admission,
         )
         endpoints = EndpointPools()
         return HandlerServices(
@@ -418,6 +434,8 @@ class Parts:
             self.ledger.write_ban.register(self.dissemination)
         self.membership.archive_state.register(self.archive_sync)
         self.gossip.load.register(self.claims)
+        self.gossip.disk.register(self.admission)
+        self.admission.pending.register(self.inbox.pending_count)
         self.gossip.add_heartbeat_filter(self.voting)
         self.gossip.add_heartbeat_filter(self.quotas.leases)
         self.fenced.local_tasks.register(self.executor)

@@ -67,6 +67,15 @@ class LoadSource(Protocol):
         ...
 
 
+class DiskSource(Protocol):
+    """Reports this replica's disk space, which every heartbeat carries."""
+
+    @property
+    def disk_level(self) -> int:
+        """As `Heartbeat.disk`."""
+        ...
+
+
 class HeartbeatFilter(Protocol):
     """Withholds the echo of a peer's heartbeats, so that the peer's contact with us goes stale."""
 
@@ -114,6 +123,7 @@ class Gossip:
         self.want_received: Event[[str, Want]] = Event()
         """The named peer reported its demand for quota permits."""
         self.load: Port[LoadSource] = Port()
+        self.disk: Port[DiskSource] = Port()
         self._heartbeat_filters: list[HeartbeatFilter] = []
         self._silent: Counter[str] = Counter()
         """Heartbeats for which there was no link to a replica in play."""
@@ -474,6 +484,7 @@ class Gossip:
             basis=basis,
             first=first,
             throttled=tuple(sorted(load.throttled)),
+            disk=int(self.disk.get().disk_level),
         )
         if session.send(beat):
             self.anti_entropy.told(session, news)

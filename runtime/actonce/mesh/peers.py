@@ -47,6 +47,8 @@ class Peer:
 
     free: int = 0
     """Tasks that it could start at once, less those that we have delegated to it since it said so."""
+    disk: int = 0
+    """As `Heartbeat.disk`."""
     throttled: frozenset[str] = frozenset()
     """But for tasks of these kinds."""
     has_heard: int = 0
@@ -122,6 +124,7 @@ class Peer:
         self.throttled = frozenset(beat.throttled)
         self.has_heard = max(self.has_heard, beat.heard)
         self.free = beat.free
+        self.disk = beat.disk
         self.wall_s = beat.wall_s
         self.wall_at = now
         if self.echoed < beat.echo <= now:

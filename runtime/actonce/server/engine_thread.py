@@ -24,6 +24,7 @@ from actonce.engine.queries import Queries
 from actonce.engine.services import HandlerServices
 from actonce.model.agent import Agent
 from actonce.model.run import Run
+from actonce.server.disk_space import DiskSpace
 from actonce.server.locks import open_locks
 from actonce.server.real_world import RealWorld
 from actonce.server.thread_runner import ThreadRunner
@@ -185,13 +186,14 @@ class EngineThread:
             on_error=failed,
             rejoin=bool(setup.join),
         )
+        disk_space = DiskSpace(setup.data)
         try:
             http: list[HttpHandler] = []
             transport = WebsocketTransport(
                 setup.listen, setup.secret, lambda it: http[0](it), guard=self._guard, timings=setup.timings
             )
             locks = open_locks(setup.agent)
-            world = RealWorld(journal, transport, self._runner, locks)
+            world = RealWorld(journal, transport, self._runner, locks, disk_space)
             engine = Engine(
                 world,
                 setup.agent,
@@ -229,6 +231,7 @@ class EngineThread:
         except TransportError as error:
             raise ReplicaFailed(str(error)) from error
         finally:
+            disk_space.close()
             journal.close()
             loop.set_default_executor(ThreadPoolExecutor())  # the loop would wait for names that are still looked up
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from actonce.core.world import Cancel, HandlerRunner, Locks, ProcessId
 from actonce.server import host
+from actonce.server.disk_space import DiskSpace
 from actonce.storage.sqlite.journal import SqliteJournal
 from actonce_transports import Transport
 
@@ -35,8 +36,14 @@ class RealWorld:
     """Made inside the engine's running loop."""
 
     def __init__(
-        self, journal: SqliteJournal, transport: Transport, runner: HandlerRunner, locks: Locks | None
+        self,
+        journal: SqliteJournal,
+        transport: Transport,
+        runner: HandlerRunner,
+        locks: Locks | None,
+        disk_space: DiskSpace,
     ) -> None:
+        self._disk_space = disk_space
         self.journal = journal
         self.transport = transport
         self.runner = runner
@@ -62,6 +69,9 @@ class RealWorld:
 
     def call_later(self, delay_s: float, call: Callable[[], None]) -> Cancel:
         return self._loop.call_later(delay_s, call)
+
+    def disk_free_bytes(self) -> int | None:
+        return self._disk_space.free_bytes
 
     def process_gone(self, process: ProcessId) -> bool:
         return host.is_gone(process, self.process)

@@ -253,6 +253,7 @@ class Replica:
         Raises:
             UnknownKind, PayloadInvalid, PayloadTooLarge, KeyReused: the task was refused and nothing was stored.
             Draining: the same, because of a drain command, until it is resumed.
+            Overloaded: the same, because a limit is reached. Submit it again after `retry_after_s`.
             NotSettled: the task was not stored and replicated within `submit_timeout_s`; the message says why. It
                 may still be accepted, so submit it again with the same key.
         """

@@ -143,6 +143,7 @@ class Ledger:
         """Of all updates of our own since the start."""
         self._unread: dict[EntryId, bytes] = {}
         self._batch: list[bytes] = []
+        self._batch_bytes = 0
         self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
         self.client_id = client_id
 
@@ -180,6 +181,7 @@ class Ledger:
         if not self._batch:
             self._world.call_soon(self._flush)
         self._batch.append(data)
+        self._batch_bytes += len(data)
         self.state.add((self.client_id, self.next_clock), record)
         self.next_clock += 1
 
@@ -245,9 +247,15 @@ class Ledger:
         first = self.next_clock - len(self._batch)
         return [((self.client_id, clock), data) for clock, data in enumerate(self._batch, first)]
 
+    @property
+    def document_bytes(self) -> int:
+        """Total length of the entries in the document, and of those written in this turn."""
+        return self.document.entry_bytes + self._batch_bytes
+
     def _flush(self) -> None:
         batch = self._batch
         self._batch = []
+        self._batch_bytes = 0
         if batch:
             self._keep(self.document.append(batch))
 

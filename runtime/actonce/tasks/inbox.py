@@ -16,6 +16,7 @@ from actonce.core.world import World, nothing
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
 from actonce.storage.ledger import Ledger
+from actonce.tasks.admission import Admission
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.readiness import Terms
 from actonce_crdt import Done, Task
@@ -63,8 +64,15 @@ class Inbox:
     """Submissions that await replication, and callers that await outcomes."""
 
     def __init__(
-        self, world: World, agent: Agent, ledger: Ledger, membership: Membership, controls: ActiveControls
+        self,
+        world: World,
+        agent: Agent,
+        ledger: Ledger,
+        membership: Membership,
+        controls: ActiveControls,
+        admission: Admission,
     ) -> None:
+        self._admission = admission
         self._controls = controls
         self._world = world
         self._agent = agent
@@ -83,16 +91,19 @@ class Inbox:
         terms: Terms | None = None,
         *,
         first_counts: bool = False,
+        source: bool = False,
     ) -> None:
         """Accept a task. `reply` comes once it is replicated, which may be never, so the caller needs a timeout.
 
-        The terms of the first submission win; with `first_counts`, so does its payload.
+        The terms of the first submission win; with `first_counts`, so does its payload. `source` says that a
+        listener submits it: see `Admission.reached`.
 
         Raises:
             UnknownKind: the agent has no handler for it.
             KeyReused: the key was used with another payload, and `first_counts` is not set.
             PayloadInvalid: the key is invalid.
             Draining: a drain command refuses new tasks of this kind.
+            Overloaded: a limit is reached, and the key is new.
             NotAMember: this replica is a follower.
         """
         self._ledger.check_writes()
@@ -111,6 +122,7 @@ class Inbox:
         elif not self._controls.accepts(kind):
             raise Draining(f"{kind} takes no new tasks: somebody ordered to drain; submit it after `actonce resume`")
         else:
+            self._admission.check(source=source)
             self._accept(task, kind, payload, terms or Terms(), reply)
 
     def _accept(self, task: str, kind: str, payload: bytes, terms: Terms, reply: Callable[[Submitted], None]) -> None:
@@ -194,6 +206,10 @@ class Inbox:
                 if key in self._waiting and (done := self.outcome(key)) is not None:
                     for reply in self._waiting.pop(key):
                         self._ledger.when_durable(_telling(reply, done))
+
+    def pending_count(self) -> int:
+        """The number of submissions and commands that wait for their acknowledgement."""
+        return len(self._pending)
 
     @property
     def waits(self) -> bool:

@@ -59,6 +59,8 @@ def troubles(engine: Engine) -> Iterator[str]:
     yield from ids(engine.ledger)
     yield from memory(engine.ledger.state, engine.memory)
     yield from size(engine.ledger)
+    if not engine.follow:
+        yield from engine.admission.warnings()
 
 
 def minority(membership: Membership, views: Views) -> Iterator[str]:

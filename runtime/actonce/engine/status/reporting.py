@@ -11,7 +11,16 @@ from actonce.engine.engine import Engine
 from actonce.engine.status import control, counts, elections, followers, versions, wait_reasons
 from actonce.engine.status import quotas as quota_report
 from actonce.engine.status.health import refusals, troubles
-from actonce.engine.status.results import Explanation, PostRow, ReplicaRow, ScheduleRow, Status, TaskRow, ViewStatus
+from actonce.engine.status.results import (
+    AdmissionRow,
+    Explanation,
+    PostRow,
+    ReplicaRow,
+    ScheduleRow,
+    Status,
+    TaskRow,
+    ViewStatus,
+)
 from actonce.features.sources.scheduler import mesh_wall
 from actonce.mesh.peers import Peer
 from actonce.model.schedule import slot_text
@@ -173,10 +182,22 @@ def status(engine: Engine) -> Status:
             for key, slot in sorted(engine.quotas.slots.items())
         },
         "document": {"entries": ledger.document.entry_count, "digest": ledger.digest.hex()},
+        "admission": limits(engine),
         "locks": engine.fenced.facts(),
         "sources": engine.listeners.facts() | engine.services.polls.facts(),
         "gossip": dict(sorted(engine.gossip.counts.items())),
         "notes": [f"{moment(at)} {text}" for at, text in list(engine.notes)[-20:]],
+    }
+
+
+def limits(engine: Engine) -> dict[str, AdmissionRow]:
+    """The admission limits, as of the last tick."""
+    admission = engine.admission
+    return {
+        limit.value: AdmissionRow(
+            used=gauge.used, allowed=gauge.allowed, reached=gauge.reached, refused=admission.refused[limit]
+        )
+        for limit, gauge in admission.gauges.items()
     }
 
 

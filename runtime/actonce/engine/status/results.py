@@ -109,6 +109,15 @@ class DocumentStatus(TypedDict):
     digest: str
 
 
+class AdmissionRow(TypedDict):
+    """One admission limit. For the disk, `used` is the reserve and `allowed` the free space."""
+
+    used: int
+    allowed: int
+    reached: bool
+    refused: int
+
+
 class Status(TypedDict):
     """The overview behind `actonce status`. `degraded` holds the health warnings."""
 
@@ -130,6 +139,7 @@ class Status(TypedDict):
     slots: dict[str, int]
     quotas: dict[str, dict[str, int]]
     document: DocumentStatus
+    admission: dict[str, AdmissionRow]
     locks: dict[str, object] | None
     sources: dict[str, Any]
     gossip: dict[str, int]
@@ -266,4 +276,6 @@ class Counters(TypedDict):
     slots_free: int
     document_entries: int
     journal_bytes: int
+    overloaded: bool
+    admission: dict[str, AdmissionRow]
     gossip: dict[str, int]

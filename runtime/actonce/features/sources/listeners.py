@@ -17,7 +17,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from actonce.core.errors import printable, told
+import anyio
+
+from actonce.core.errors import Overloaded, printable, told
 from actonce.core.payloads import pack_payload
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.world import Cancel
@@ -68,7 +70,8 @@ class SourceContext:
     ) -> Submitted:
         """Submit a task. Return once it is on disk here and one live peer, if there is any, has read it.
 
-        The call waits as long as that takes, so a listener that acknowledges its message afterwards loses none.
+        The call waits as long as that takes, so a listener that acknowledges its message afterwards loses none. It
+        also waits while the mesh is overloaded, which slows the listener down.
 
         Args:
             key: the same on every replica, such as the message's external id. Equal kind and key are one task.
@@ -82,9 +85,14 @@ class SourceContext:
         services = self._services
         packed = pack_payload("the payload", payload)
         terms = make_terms(services.world.wall(), priority=priority, delay=delay, after=after)
-        submit = partial(services.inbox.submit, kind, packed, key, terms=terms, first_counts=True)
-        submitted: Submitted = await services.ask(lambda reply: submit(reply=reply))
-        return submitted
+        submit = partial(services.inbox.submit, kind, packed, key, terms=terms, first_counts=True, source=True)
+        while True:
+            try:
+                submitted: Submitted = await services.ask(lambda reply: submit(reply=reply))
+            except Overloaded as overloaded:
+                await anyio.sleep(overloaded.retry_after_s)
+            else:
+                return submitted
 
 
 async def run_listener(services: SourceServices, replica: str, source: Source, ended: Callable[[str], None]) -> None:

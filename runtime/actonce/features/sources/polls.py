@@ -6,7 +6,8 @@ other task. The other replicas are hot standbys and continue from the cursor on 
 Ordering prevents loss. Tasks are written first. The cursor is written only when they are on disk here and every member
 in play has read them, and the next call starts only when the cursor has been replicated in the same way. A source may
 therefore discard everything before the cursor it is given. If the poller dies in between, the next one fetches the same
-items and deduplicates them by key.
+items and deduplicates them by key. While admission control refuses new tasks, the rest of a batch waits here, and so
+does its cursor.
 
 Cursors are opaque. They are ordered by the epoch of their claim and then by number, so a late write from a paused
 poller changes nothing (`actonce_crdt.cursor`).
@@ -22,7 +23,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from actonce.core.ownership import owner
@@ -33,6 +34,7 @@ from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.model.sources import Poll
 from actonce.storage.ledger import Ledger
+from actonce.tasks.admission import Admission
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.commands import TaskCommands
 from actonce.tasks.control_state import ActiveControls
@@ -69,7 +71,9 @@ class Polls:
         barrier: ReplicationBarrier,
         executor: Executor,
         controls: ActiveControls,
+        admission: Admission,
     ) -> None:
+        self._admission = admission
         self._world = world
         self._agent = agent
         self._ledger = ledger
@@ -81,6 +85,8 @@ class Polls:
         self._commands = TaskCommands(ledger, membership, inbox)
         self._suspended: list[tuple[Run, Poll, Callable[[Cursor | None], None]]] = []
         """Runs that wait for a control command to be lifted."""
+        self._held: list[tuple[Run, Poll, Batch, Callable[[bool], None]]] = []
+        """The rest of batches that wait for admission."""
         self._failures: Counter[str] = Counter()
         """Source -> calls in a row that failed here."""
         self._errors: dict[str, str] = {}
@@ -98,6 +104,10 @@ class Polls:
         self._suspended = [waiting for waiting in self._suspended if waiting not in resumed]
         for run, poll, reply in resumed:
             self.begin(run=run, poll=poll, reply=reply)
+        held = self._held
+        self._held = []
+        for run, poll, batch, taken in held:
+            self.take(run, poll, batch, taken)
         tasks = self._ledger.tasks
         for _, poll in sorted(self._agent.polls.items()):
             state = tasks.get(poll.task)
@@ -141,7 +151,10 @@ class Polls:
         if run.revoked:
             reply(False)
             return
-        for task, kind, payload in batch.items:
+        for index, (task, kind, payload) in enumerate(batch.items):
+            if self._admission.holds_sources:
+                self._held.append((run, poll, replace(batch, items=batch.items[index:]), reply))
+                return
             self._inbox.add(task, kind, payload, Terms())
         # Also what others wrote: of an item that we found known, perhaps nobody else has read yet.
         self._barrier.when_all_read(run, lambda: self._move(run, poll, batch, reply))

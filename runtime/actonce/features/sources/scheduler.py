@@ -8,11 +8,12 @@ The replicas agree on the time (`mesh_wall`): of three clocks a wrong one is out
 occurrence starts early only if that time is ahead, and late if it is behind.
 
 An occurrence noticed more than `MISSED_AFTER_S` late was missed, because the mesh was down. A shorter delay is a
-takeover, and nothing is missed.
+takeover, and nothing is missed. Nor is an occurrence that admission control held back: those run afterwards, in order.
 """
 
 from __future__ import annotations
 
+import math
 from bisect import bisect, insort
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
@@ -24,6 +25,7 @@ from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
 from actonce.model.schedule import Overlap, Schedule, slot_text
 from actonce.storage.ledger import Ledger
+from actonce.tasks.admission import Admission
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.inbox import Inbox
 from actonce.tasks.readiness import Terms
@@ -58,6 +60,13 @@ class _Progress:
     unknown: list[int] = field(default_factory=list)
     """Of these the ones that nobody has begun, as far as we know, and that may yet begin."""
     marked_at: float = float("-inf")
+    held_from: float = math.inf
+    held_until: float = -math.inf
+    """Admission control held back the occurrences between these two unix times."""
+
+    def was_held(self, occurrence: int) -> bool:
+        """Whether admission control delayed this occurrence."""
+        return self.held_from <= occurrence <= self.held_until
 
 
 class Scheduler:
@@ -71,9 +80,11 @@ class Scheduler:
         membership: Membership,
         inbox: Inbox,
         controls: ActiveControls,
+        admission: Admission,
         note: Callable[[str], None],
     ) -> None:
         self._controls = controls
+        self._admission = admission
         self._specs = agent.tasks
         self._world = world
         self._ledger = ledger
@@ -105,6 +116,10 @@ class Scheduler:
             if marks:  # its first moment with these occurrences: those before it are not missed, only late at most
                 self._write_mark(progress, int(wall) if mark is None else max(mark.slot, int(wall - MISSED_AFTER_S)))
             return
+        if self._hold(progress, wall):
+            return
+        if mark.slot >= progress.held_until:
+            progress.held_from = math.inf
         if progress.cursor < mark.slot:
             progress.cursor = mark.slot
             progress.ahead = None
@@ -119,8 +134,18 @@ class Scheduler:
             if busy and overlap == "skip" and self._specs[schedule.kind].guard != "available":
                 progress.unknown.remove(occurrence)  # without an outcome: the other side of a partition may run it
             elif ours:
+                if self._hold(progress, wall):
+                    break
                 self._begin(schedule, occurrence, overlap, busy)
         self._advance_mark(progress, mark, marks)
+
+    def _hold(self, progress: _Progress, wall: float) -> bool:
+        """Whether new tasks are refused. If so, record that the occurrences up to now are late for that reason."""
+        if not self._admission.holds_sources:
+            return False
+        progress.held_from = min(progress.held_from, wall - MISSED_AFTER_S)
+        progress.held_until = wall
+        return True
 
     def _advance(self, progress: _Progress, wall: float) -> None:
         """See the occurrences that have become due."""
@@ -134,7 +159,8 @@ class Scheduler:
                 break
             progress.cursor = occurrence
             progress.next_occurrence = next(progress.ahead)
-            if wall - occurrence > MISSED_AFTER_S and progress.schedule.task(occurrence) not in tasks:
+            missed = wall - occurrence > MISSED_AFTER_S and not progress.was_held(occurrence)
+            if missed and progress.schedule.task(occurrence) not in tasks:
                 progress.missed.append(occurrence)
             else:
                 if progress.schedule.missed == "once":
@@ -152,7 +178,8 @@ class Scheduler:
         """The rule for this occurrence, and an earlier one that is not over: the last, if it is to queue."""
         schedule = progress.schedule
         overlap = progress.schedule.overlap
-        if overlap == "skip" and schedule.missed == "all" and occurrence <= progress.made_up_to:
+        made_up = schedule.missed == "all" and occurrence <= progress.made_up_to
+        if overlap == "skip" and (made_up or progress.was_held(occurrence)):
             overlap = "queue"  # they all come at once: the first would be the only one
         # One that runs for months is the first of them, and all others were skipped: so it is found at once.
         found: Iterable[int] = reversed(progress.open) if overlap == "queue" else progress.open

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
-from actonce.core.errors import Draining
+from actonce.core.errors import Draining, Overloaded
 from actonce.core.payloads import pack_payload
 from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import LAN, Settings
@@ -317,7 +317,7 @@ class Cluster:
         made = make_terms(node.world.wall(), **terms)
 
         def submit() -> None:
-            with suppress(Draining):
+            with suppress(Draining, Overloaded):
                 inbox.submit(kind, pack_payload("the payload", payload), key, acknowledged, made)
 
         node.world.guard(submit)

@@ -32,6 +32,8 @@ class Disk:
     journal: int = 1
     """Counts the journals that this disk, and those in whose place it came, have held."""
     sync_s: tuple[float, float] = (0.0002, 0.002)
+    free_bytes: int | None = None
+    """The free space that the disk reports. Scenarios set it; `SimJournal.full` makes writes fail."""
     mark: int = 0
     """The high-water mark: the number of rows that certainly reached the disk."""
     image: tuple[list[StoredRow], int] | None = None

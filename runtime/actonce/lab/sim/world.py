@@ -87,6 +87,7 @@ class SimWorld(Process):
         self.rng = rng
         self.process = ProcessId("simulated host", pid, pid)
         self.wall_offset_s = 0.0
+        self._disk = disk
         self._gone = gone
         self._ids = 0
         self.journal = SimJournal(self, disk)
@@ -105,6 +106,9 @@ class SimWorld(Process):
     def new_id(self) -> str:
         self._ids += 1
         return f"{self.name}-{self.process.pid}-{self._ids:06d}"
+
+    def disk_free_bytes(self) -> int | None:
+        return self._disk.free_bytes
 
     def process_gone(self, process: ProcessId) -> bool:
         return self._gone(process)

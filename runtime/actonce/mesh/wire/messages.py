@@ -76,6 +76,8 @@ class Heartbeat(MessageBase, frozen=True, tag=1):
     """Without a statement: `read` is all that the sender has read. The others on this link add to it."""
     throttled: tuple[str, ...] = ()
     """Kinds of task of which the sender begins no more for now, however many others it could start."""
+    disk: Count = 0
+    """The sender's free disk space: 0 enough, 1 low, 2 short. See `tasks/admission.py`. Not sent to version 1."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from actonce.core.errors import (
     NoSuchTarget,
     NoSuchTask,
     NotSettled,
+    Overloaded,
     PayloadInvalid,
     PayloadTooLarge,
     RosterRefused,
@@ -38,6 +39,7 @@ from actonce.features.effects.doubts import ANSWERS
 from actonce.features.memory.edits import MemoryEdit
 from actonce.server.http import metrics
 from actonce.server.http.webhooks import EventRefused, hook_token, read_event
+from actonce.tasks.admission import Limit
 from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
 from actonce.tasks.inbox import NO_KEY, Submitted
@@ -126,6 +128,8 @@ class HttpApi:
                 return _error(415, "send Content-Type: application/json")  # which keeps browsers out
         try:
             return await self._route(request)
+        except Overloaded as error:
+            return _overloaded(error)
         except ActonceError as error:
             return _error(STATUS.get(type(error), 400), str(error))
 
@@ -419,6 +423,14 @@ def _limit(request: HttpRequest) -> int:
 def _answer(status: int, body: object) -> HttpResponse:
     text = json.dumps(body, ensure_ascii=False, default=repr)
     return HttpResponse(status, text.encode("utf-8", "backslashreplace") + b"\n", {"content-type": "application/json"})
+
+
+def _overloaded(error: Overloaded) -> HttpResponse:
+    """429 where slowing down helps, and 503 for the disk, where it does not."""
+    body = {"error": str(error), "limit": error.limit, "retry_after_s": error.retry_after_s}
+    answer = _answer(503 if error.limit == Limit.DISK else 429, body)
+    headers = {**answer.headers, "retry-after": str(math.ceil(error.retry_after_s))}
+    return HttpResponse(answer.status, answer.body, headers)
 
 
 def _not_replicated(limit_s: float, action: str) -> str:

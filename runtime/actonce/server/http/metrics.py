@@ -23,6 +23,12 @@ GAUGES = (
     ("slots_free", "Free worker slots on this replica."),
     ("document_entries", "Entries in the document."),
     ("journal_bytes", "Bytes of updates in the journal."),
+    ("overloaded", "1 if this replica refuses new tasks now."),
+)
+ADMISSION = (
+    ("used", "admission_used", "gauge", "Usage of an admission limit; for the disk, the reserve."),
+    ("allowed", "admission_allowed", "gauge", "An admission limit; for the disk, the free space."),
+    ("refused", "admission_refused_total", "counter", "Submissions refused at a limit."),
 )
 LIMITS = (
     ("units", "gauge", "Permits of all replicas together."),
@@ -45,6 +51,9 @@ def _replica(counters: Counters) -> Iterator[str]:
     values: Mapping[str, Any] = counters
     for name, text in GAUGES:
         yield _family(name, "gauge", text, [({}, values[name])])
+    limits = values["admission"].items()
+    for key, name, kind, text in ADMISSION:
+        yield _family(name, kind, text, [({"limit": limit}, row[key]) for limit, row in limits])
     counts = [({"what": what}, count) for what, count in counters["gossip"].items()]
     yield _family("gossip_total", "counter", "Frames and bytes sent, updates refused, gaps, requests.", counts)
 
