@@ -93,6 +93,11 @@ class Settings:
     effect_attempts_max: int = 5
     """Attempts of one effect inside one attempt of its handler, before the handler sees `EffectFailed`."""
 
+    silent_sender_wait_s: float = 15.0
+    """How long after a takeover an in-doubt effect waits for its silent sender before it is skipped. A sender that only
+    stalled comes back and says whether the effect left; if it did not, it is sent once.
+    """
+
     disk_reserve_bytes: int = 128 * MIB
     """New tasks are refused when the data folder has less free space than this, plus three times the document. Accepted
     tasks use the reserve to finish. 0 turns the check off.

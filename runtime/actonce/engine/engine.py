@@ -166,6 +166,7 @@ class Engine(Parts):
             self.close_outdated_links()
         self.archive_sync.tick()
         self.quotas.tick()
+        self.stalls.tick()
         self._pump()
         self.compactor.tick(acting=now < self.gate.until and self.claims.enabled)
         self.world.call_later(self.settings.tick_s, self._tick)

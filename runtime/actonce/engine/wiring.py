@@ -24,6 +24,7 @@ from actonce.features.effects.api import EffectServices
 from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.endpoints import EndpointPools
 from actonce.features.effects.outbox import Outbox
+from actonce.features.effects.stalls import Stalls
 from actonce.features.memory.merges import Merges
 from actonce.features.memory.service import Memory
 from actonce.features.quotas.api import QuotaServices
@@ -318,6 +319,9 @@ class Parts:
             guards=self.guards,
             barrier=self.barrier,
         )
+        self.stalls = Stalls(
+            now=self.world.now, settings=self.settings, ledger=self.ledger, membership=self.membership, note=self.note
+        )
         self.doubts = Doubts(
             name=self.me.name, ledger=self.ledger, inbox=self.inbox, outbox=self.outbox, executor=self.executor
         )
@@ -399,6 +403,7 @@ class Parts:
                 executor=self.executor,
                 outbox=self.outbox,
                 doubts=self.doubts,
+                stalls=self.stalls,
                 endpoints=endpoints,
             ),
             for_steps=StepServices(world=self.world, gate=self.gate, barrier=self.barrier, steps=steps),

@@ -43,6 +43,8 @@ class Run:
     job: Cancel | None = None
     doing: set[str] = field(default_factory=set)
     """Its steps and posts in progress. The handler loop writes the set; the engine reads only its size."""
+    at_gate: dict[object, str] = field(default_factory=dict)
+    """Keys of effects that may have passed the gate, until the engine knows. Sinks add them from any thread."""
     backoff_until: float = -math.inf
     """On our clock: the end of the backoff that a sink it waits for asked for. Written by the handler loop."""
     writes: list[Write] = field(default_factory=list)

@@ -17,6 +17,7 @@ from actonce.core.thread_bridge import ThreadBridge
 from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.endpoints import EndpointPool, EndpointPools
 from actonce.features.effects.outbox import Outbox, Plan, Publish, Refuse, Replay, Settle
+from actonce.features.effects.stalls import Stalls
 from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import SLOT_KEPT_S, AttemptDeadline
@@ -42,6 +43,7 @@ class EffectServices(ThreadBridge):
     executor: Executor
     outbox: Outbox
     doubts: Doubts
+    stalls: Stalls
     endpoints: EndpointPools
     """Used on the handler loop only."""
 
@@ -117,7 +119,9 @@ class Effect:
         return self.services.endpoints.to(self.sink_name, self.sink)
 
     def _prepare(self, reply: Callable[[Plan], None]) -> None:
+        self.services.stalls.report(self.key)
         self.services.outbox.prepare(self.run, self.key, self.sink_name, self.body, reply)
+        self.services.stalls.watch(self.run, self.key)
 
     async def _pause(self, error: SinkRefused | SinkUnknown, attempt: int) -> None:
         """Back off exponentially with full jitter, on top of the sink's requested delay, or record the final
@@ -177,7 +181,14 @@ class Effect:
             nonlocal left
             if doubt is not None and not self.sink.can_lookup and not self._is_refused_again(doubt):
                 raise GateClosed("the sink may have forgotten the key while this waited for it")
-            services.gate.enter(effect, run)
+            mark = object()
+            run.at_gate[mark] = key  # before the check, so that whoever revokes the run and then looks sees it
+            try:
+                services.gate.enter(effect, run)
+            except GateClosed:
+                del run.at_gate[mark]
+                raise
+            services.tell(lambda: services.stalls.passed(run, mark))
             if not left:  # a sink may ask more than once
                 left = True
                 services.tell(lambda: services.outbox.leaving(run, key))
@@ -224,10 +235,24 @@ class Effect:
                 self.run.doing.discard(self.key)  # an operator must answer, which may take days
                 await self.services.ask_unless(ask)
                 self.run.doing.add(self.key)
+        elif await self._is_sender_expected():
+            await self._await_backoff(self._wait_for_sender)
         else:
             log.warning("effect %s may be missing, and is not sent again: see `actonce posts`", self.key)
             await self.services.wait(lambda reply: self.services.outbox.skipped(self.run, self.key, reply))
         return True
+
+    async def _is_sender_expected(self) -> bool:
+        """Whether the previous sender may yet come back and say what became of the effect."""
+        stalls = self.services.stalls
+        expected: bool = await self.services.ask(lambda reply: reply(stalls.expects_sender(self.run, self.key)))
+        return expected
+
+    async def _wait_for_sender(self) -> None:
+        while True:
+            await anyio.sleep(self.services.settings.heartbeat_s)
+            if not await self._is_sender_expected():
+                return
 
     async def _look_up(self) -> Json | None:
         """Look the effect up at the sink, once its backoff is over."""

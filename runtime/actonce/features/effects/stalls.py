@@ -1,0 +1,105 @@
+"""Effects of a replica that stalls between intent and gate, and loses the task meanwhile.
+
+Its successor finds an intent without a receipt, and only the stalled replica knows that nothing was sent. On waking it
+records a refusal under its own claim. The successor waits `silent_sender_wait_s` for that before it skips the effect.
+
+The refusal is certain: a revoked run cannot pass the gate any more, and a sink marks the run before the gate is
+checked. It speaks for one claim only, and `Outbox` sends on its strength only if no later claim may have sent. It does
+not outrank a skip, because the handler has gone on by then; `explain` and `report` show both.
+
+Not promised: anything for fenced kinds, whose earlier holders may be unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from actonce.core.ownership import Member
+from actonce.core.settings import Settings
+from actonce.mesh.membership import Membership
+from actonce.model.run import Run
+from actonce.storage.ledger import Ledger
+from actonce_crdt import Claim, Doubt
+
+
+class Stalls:
+    """Both sides: the replica that stalled, and the one that took over."""
+
+    def __init__(
+        self,
+        *,
+        now: Callable[[], float],
+        settings: Settings,
+        ledger: Ledger,
+        membership: Membership,
+        note: Callable[[str], None],
+    ) -> None:
+        self._now = now
+        self._settings = settings
+        self._ledger = ledger
+        self._membership = membership
+        self._note = note
+        self._unsent: dict[str, list[Run]] = {}
+        """Effects whose first intent is ours and that never passed the gate, with the attempts that prepared them."""
+        self._intended_until = 0
+        """The stamp of the newest intent that `watch` has seen."""
+
+    # The replica that stalled
+
+    def watch(self, run: Run, key: str) -> None:
+        """Track an effect from its first intent on. Call after every `Outbox.prepare`."""
+        effect = self._ledger.state.effects.get(key)
+        intent = effect.intent if effect is not None else None
+        if intent is None or (intent.author, intent.epoch) != (self._membership.me.name, run.epoch):
+            return
+        if key in self._unsent:
+            if run not in self._unsent[key]:
+                self._unsent[key].append(run)
+        elif intent.stamp > self._intended_until and run.spec.guard != "fenced":
+            self._intended_until = intent.stamp
+            self._unsent[key] = [run]
+
+    def passed(self, run: Run, mark: object) -> None:
+        """The effect with this mark in `Run.at_gate` has passed the gate."""
+        self._unsent.pop(run.at_gate.pop(mark), None)
+
+    def tick(self) -> None:
+        """Report the unsent effects of tasks that were taken over."""
+        for key in [key for key, runs in self._unsent.items() if runs[-1].revoked]:
+            self.report(key)
+
+    def report(self, key: str) -> None:
+        """Record that this effect never left, if it is unsent and our claim on its task is over."""
+        runs = self._unsent.get(key)
+        if runs is None or not all(run.revoked and key not in run.at_gate.copy().values() for run in runs):
+            return
+        epoch = runs[0].epoch
+        task = self._ledger.task(runs[0].task)
+        superseded = task.standing is not None and task.standing.epoch > epoch
+        if not superseded and task.done is None and task.task is not None:
+            return  # another attempt under the same claim may send it
+        del self._unsent[key]
+        effect = self._ledger.state.effects.get(key)
+        if not superseded or effect is None or effect.receipt is not None:
+            return
+        known = effect.doubt
+        waits_for_operator = known is not None and (known.settled, known.round) == ("open", 0) and task.done is None
+        skipped = known is not None and known.settled == "skipped"
+        if known is None or waits_for_operator or skipped:
+            self._ledger.write(Doubt(key, self._ledger.stamp(), self._membership.me.name, epoch, "refused"))
+            self._note(f"effect {key} never left this replica" + (", and its successor skipped it" if skipped else ""))
+
+    # The replica that took over
+
+    def expects_sender(self, run: Run, key: str) -> bool:
+        """Whether an in-doubt effect should still wait for the process that wrote its intent."""
+        state = self._ledger.state
+        effect = state.effects.get(key)
+        if effect is None or effect.intent is None or effect.receipt is not None or effect.doubt is not None:
+            return False
+        if run.spec.guard == "fenced" or self._now() >= run.claimed_at + self._settings.silent_sender_wait_s:
+            return False
+        intent = effect.intent
+        claims = (one for one in state.history(run.task) if isinstance(one, Claim) and one.epoch == intent.epoch)
+        senders = (Member(*claim.claimant) for claim in claims if claim.claimant[0] == intent.author)
+        return any(map(self._membership.only_silent, senders))

@@ -1,0 +1,80 @@
+"""A replica stalls between the intent and the publish of a post whose sink can neither be asked nor deduplicates."""
+
+import asyncio
+from dataclasses import replace
+
+import anyio
+import pytest
+from tests.marks import first_is_quick
+
+from actonce.core.settings import LAN
+from actonce.features.effects.stalls import Stalls
+from actonce.lab.sim.feed import FeedSink
+from actonce_crdt import Doubt
+
+from .mesh import Mesh, Plan, run
+
+SHORT_S = 5.0
+LONG_S = LAN.silent_sender_wait_s + 5.0
+
+
+async def stall(seed, stall_s, *, sent=False, on_doubt="resend", settings=LAN):
+    """Returns how often the post arrived, and who recorded what about it."""
+    arrived = asyncio.Event()
+
+    class SlowSink(FeedSink):
+        async def publish(self, body, key, fence, gate):
+            if not sent:
+                arrived.set()
+                await anyio.sleep(0.1)
+            elif not arrived.is_set():
+                await super().publish(body, key, fence, gate)
+                arrived.set()
+                await anyio.sleep_forever()
+            return await super().publish(body, key, fence, gate)
+
+    plan = Plan(on_doubt=on_doubt, make_sink=lambda feed, world: SlowSink(feed, world, can_lookup=False))
+    mesh = Mesh(seed, "abc", plan, settings)
+    await mesh.form()
+    key = mesh.key_of("a")
+    mesh.ask(key)
+    await arrived.wait()
+    mesh.pause("a")
+    await asyncio.sleep(stall_s)
+    mesh.resume("a")
+    await asyncio.sleep(2.0)
+    assert await mesh.quiet(), mesh.story()
+    assert not mesh.failures, mesh.story()
+    history = mesh.engine("b").ledger.state.history_of_effect(f"reply/{key}/#1")
+    doubts = [
+        ("sender" if one.author == "a" else "successor", one.settled) for one in history if isinstance(one, Doubt)
+    ]
+    return len(mesh.feed.posts), doubts
+
+
+@pytest.mark.parametrize("on_doubt", ["resend", "skip", "ask"])
+@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+def test_a_post_that_never_left_is_sent_once(seed, on_doubt):
+    posts, doubts = run(lambda: stall(seed, SHORT_S, on_doubt=on_doubt))
+    assert posts == 1
+    assert ("sender", "refused") in doubts
+
+
+def test_without_the_wait_it_is_skipped():
+    posts, _ = run(lambda: stall(0, SHORT_S, settings=replace(LAN, silent_sender_wait_s=0)))
+    assert posts == 0
+
+
+def test_after_a_long_stall_it_is_skipped_and_reported_as_not_sent():
+    assert run(stall, 0, LONG_S) == (0, [("successor", "skipped"), ("sender", "refused")])
+
+
+@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+def test_a_post_that_left_is_not_sent_again(seed):
+    assert run(lambda: stall(seed, SHORT_S, sent=True)) == (1, [("successor", "skipped")])
+
+
+def test_planted_a_sender_that_forgets_the_gate_is_found(monkeypatch):
+    monkeypatch.setattr(Stalls, "passed", lambda self, run, mark: run.at_gate.pop(mark))
+    posts, _ = run(lambda: stall(0, SHORT_S, sent=True))
+    assert posts == 2
