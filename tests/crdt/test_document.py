@@ -25,6 +25,21 @@ def pair() -> tuple[Document, Document]:
     return Document("a", 5), Document("b", 6)
 
 
+def test_entry_bytes_counts_the_entries_present() -> None:
+    a = Document("a", 1)
+    b = Document("b", 2)
+    late = Document("c", 3)
+    b.integrate(a.append([b"x" * 5, b"y" * 7, b"z" * 11]).update)
+    assert (a.entry_bytes, b.entry_bytes) == (23, 23)
+    a.append([b"w" * 13, b"v" * 17])
+    a.compact("a", 4, [b"cut"])
+    for other in (b, b, late):  # b never sees the entry that came and went
+        other.integrate(a.diff(other.state_vector()))
+    assert (a.entry_bytes, b.entry_bytes, late.entry_bytes) == (20, 20, 20)
+    a.integrate(b.compact("a", 2, [b"q"]).update)
+    assert (a.entry_bytes, b.entry_bytes) == (1, 1)
+
+
 def test_appended_entries_arrive() -> None:
     a, b = pair()
     change = a.append([b"x", b"y"])

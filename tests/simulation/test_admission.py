@@ -188,7 +188,8 @@ def test_a_listener_waits_and_does_not_fail():
     @agent.source
     async def room(ctx):
         for number in range(9):
-            submitted.append(await ctx.submit("work", number, key=str(number)))
+            answer = await ctx.submit("work", number, key=str(number))
+            submitted.append(answer.task)
         await anyio.sleep_forever()
 
     async def scenario():

@@ -89,7 +89,6 @@ def test_a_disk_that_fills_up_anyway_loses_nothing_acknowledged(folder):
     assert status == 1
     assert "journal" in errors
     assert "Traceback" not in errors
-    print(errors)
     with replica_of(folder, "a") as process:
         _, client = connect(process)
         with client:
