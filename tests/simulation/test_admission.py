@@ -14,6 +14,7 @@ from actonce.core.settings import LAN, MIB
 from actonce.engine.status.reporting import degraded
 from actonce.features.sources.polls import Polls
 from actonce.features.sources.scheduler import MISSED_AFTER_S
+from actonce.storage.ledger import Ledger
 from actonce.tasks import admission
 from actonce.tasks.admission import Admission, Gauge, Limit
 
@@ -140,7 +141,7 @@ def test_submissions_that_wait_for_a_slow_disk_are_limited():
 
 
 def test_a_mesh_at_version_1_has_the_large_limit_and_points_to_the_upgrade(monkeypatch):
-    monkeypatch.setattr(admission, "ARCHIVE_VERSION", 99)
+    monkeypatch.setattr(Ledger, "archives", False)
     monkeypatch.setattr(admission, "DOCUMENT_BYTES_CAP", 50_000)
 
     async def scenario():
@@ -151,13 +152,37 @@ def test_a_mesh_at_version_1_has_the_large_limit_and_points_to_the_upgrade(monke
         error = refusal(lab, "5")
         assert error.limit == "document"
         assert "actonce upgrade" in str(error)
-        monkeypatch.setattr(admission, "ARCHIVE_VERSION", 1)
+        monkeypatch.setattr(Ledger, "archives", True)
         monkeypatch.setattr(admission, "DOCUMENT_BYTES_CAP", MIB)
         for number in range(5, 7):  # the inherited history does not count
             lab.put("work", "x" * 10_000, key=str(number))
         assert "--max-document" in str(refusal(lab, "7"))
 
     run(scenario)
+
+
+async def full_document(*, kill):
+    """Few large tasks fill the document and finish. Returns whether tasks are admitted again within a minute."""
+    lab = Lab(worker(), "abc", replace(LAN, document_bytes_max=100_000))
+    a = await lab.form()
+    for number in range(10):
+        lab.put("work", "x" * 10_000, key=str(number), name="c")
+    assert refusal(lab, "10", "c").limit == "document"
+    await lab.sure(lambda: a.admission.reached() is Limit.DOCUMENT)
+    if kill:
+        lab.kill("c")
+    return await lab.until(lambda: all(engine.admission.reached() is None for engine in lab.live()), 60.0)
+
+
+@pytest.mark.parametrize("kill", [False, True])
+def test_a_full_document_is_compacted_although_nothing_is_written(kill):
+    assert run(lambda: full_document(kill=kill))
+
+
+@pytest.mark.slow
+def test_planted_compaction_that_ignores_the_limit_is_found(monkeypatch):
+    monkeypatch.setattr(Admission, "needs_compaction", False)
+    assert not run(lambda: full_document(kill=False))
 
 
 def test_one_small_disk_is_reported_and_half_of_them_stop_the_mesh():

@@ -126,6 +126,7 @@ class Parts:
             keeper=f"{me.name}/{recovered.journal_id}",
             wall=partial(mesh_wall, world, self.membership),
             unfinished=self.claims.open.keys,
+            pressure=self.admission,
         )
 
     def note(self, text: str) -> None:

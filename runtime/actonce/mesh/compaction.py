@@ -23,6 +23,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from functools import cache
 from itertools import islice
+from typing import Protocol
 
 from actonce.core.ownership import owner
 from actonce.core.settings import Settings
@@ -47,6 +48,8 @@ READ_WAIT_S = 30.0
 """How long a pass waits for the members in play to read its entries."""
 REVIEW_S = 10.0
 """The least time between two passes that only finished tasks call for."""
+PRESSED_REVIEW_S = 5.0
+"""The same while the document is near its limit. The log of an absent replica then waits no longer either."""
 PASS_BYTES_MIN = 4 * 1024 * 1024
 """Minimum bytes written before the size of our own log triggers a pass."""
 STEPS_A_FORGET = 8
@@ -58,6 +61,15 @@ EXPIRED_BYTES_MIN = 4 * 1024 * 1024
 """Expired values are removed only once memory holds this much, half its limit."""
 EXPIRED_S = 120.0
 """How long expired values are kept in any case, because a reader's clock may be behind."""
+
+
+class Pressure(Protocol):
+    """Tells when refused submissions wait for compaction. Logs do not grow then, so nothing else starts a pass."""
+
+    @property
+    def needs_compaction(self) -> bool:
+        """Whether the document is near its limit."""
+        ...
 
 
 @dataclass(slots=True)
@@ -91,6 +103,7 @@ class Compactor:
         *,
         wall: Callable[[], float],
         unfinished: Callable[[], Collection[str]],
+        pressure: Pressure,
     ) -> None:
         """
         Args:
@@ -106,6 +119,9 @@ class Compactor:
         self._keeper = keeper
         self._wall = wall
         self._unfinished = unfinished
+        self._pressure = pressure
+        self._pressed_with = (0, 0)
+        """The numbers of resident and of unfinished tasks at the last pass under pressure."""
         self._scan_s = min(60.0, settings.forget_after_s / STEPS_A_FORGET / 4, settings.compact_absent_after_s / 4)
         self._scan_at = world.now()
         self._pass: Pass | None = None
@@ -139,6 +155,8 @@ class Compactor:
     def tick(self, *, acting: bool) -> None:
         """Time passed. `acting`: we are in contact with all in play."""
         now = self._world.now()
+        if self._pressure.needs_compaction:
+            self._scan_at = min(self._scan_at, now + PRESSED_REVIEW_S)
         if self._pass is not None:
             if self._may_remove(self._pass, now):
                 self._go_on(self._pass)
@@ -254,8 +272,17 @@ class Compactor:
             return self._ledger.archives
         if self._ledger.written_bytes >= self._heavy_at:
             return True
+        if self._pressure.needs_compaction and now - passed_at >= PRESSED_REVIEW_S and self._has_newly_finished():
+            return True
         # Tasks that were copied forward can finish on other replicas, which does not make our log grow.
         return self._ledger.archives and now - passed_at >= REVIEW_S and self._has_many_finished()
+
+    def _has_newly_finished(self) -> bool:
+        resident, unfinished = counts = self._task_counts()
+        return resident > unfinished and counts != self._pressed_with
+
+    def _task_counts(self) -> tuple[int, int]:
+        return len(self._ledger.state.tasks), len(self._unfinished())
 
     def _has_many_finished(self) -> bool:
         unfinished = len(self._unfinished())
@@ -266,6 +293,8 @@ class Compactor:
         self._passed[log] = (self.until, now)
         self._needed = frozenset(self._retention.dependencies(self._ledger.state.tasks.values()))
         self.passes += 1
+        if log == self._ledger.name and self._pressure.needs_compaction:
+            self._pressed_with = self._task_counts()
         begun = Pass(log=log, left=count, seen=count, written=self._ledger.written_bytes, begun_at=now)
         if self._ledger.archives:
             begun.unread = {client: clock + 1 for client, clock in self._ledger.document.last(log)}
@@ -291,6 +320,8 @@ class Compactor:
     def _is_gone(self, log: str, absent_s: float) -> bool:
         """For `forget_after_s`: while we were there, or by what it wrote last, as we may be restarted each day."""
         if self._ledger.archives and absent_s >= self._settings.compact_absent_after_s:
+            return True
+        if self._pressure.needs_compaction and absent_s >= PRESSED_REVIEW_S:
             return True
         if absent_s < self._settings.forget_after_s / STEPS_A_FORGET:
             return False

@@ -33,8 +33,6 @@ DOCUMENT_BYTES_CAP = 240 * MIB
 """Just under the 256 MiB beyond which a document can be neither transferred nor read back."""
 DOCUMENT_COPIES = 3
 """Disk space that is reserved for each byte of the document: a snapshot, its copy in the WAL, and the archive."""
-ARCHIVE_VERSION = 2
-"""The mesh version from which finished tasks leave the document within seconds."""
 
 
 class Limit(StrEnum):
@@ -123,7 +121,7 @@ class Admission:
         limit = self.reached(source=source)
         if limit is not None:
             self.refused[limit] += 1
-            waits_for_upgrade = limit is Limit.DOCUMENT and not self._archives
+            waits_for_upgrade = limit is Limit.DOCUMENT and not self._ledger.archives
             retry_after_s = RETRY_AFTER_UPGRADE_S if waits_for_upgrade else RETRY_AFTER_S[limit]
             raise Overloaded(
                 f"{self.fact(limit)}. The task was not stored: submit it again in {retry_after_s:g} s. "
@@ -152,7 +150,7 @@ class Admission:
     @property
     def needs_compaction(self) -> bool:
         """Whether the document is near its limit, and compaction could archive finished tasks."""
-        return self._archives and (self.gauges[Limit.DOCUMENT].is_near or self._inherited_bytes > 0)
+        return self._ledger.archives and (self.gauges[Limit.DOCUMENT].is_near or self._inherited_bytes > 0)
 
     # Disks
 
@@ -178,10 +176,6 @@ class Admission:
 
     # Readings
 
-    @property
-    def _archives(self) -> bool:
-        return self._ledger.mesh_version >= ARCHIVE_VERSION
-
     def _measure(self) -> None:
         settings = self._settings
         document_bytes = self._ledger.document_bytes
@@ -199,7 +193,7 @@ class Admission:
     def _document_limit(self, document_bytes: int) -> int:
         """The history of a mesh that was just upgraded does not count while it moves to the archive."""
         limit = self._settings.document_bytes_max
-        if not self._archives:
+        if not self._ledger.archives:
             self._inherited_bytes = document_bytes
             return DOCUMENT_BYTES_CAP
         self._inherited_bytes = min(self._inherited_bytes, document_bytes) if document_bytes >= WARN * limit else 0
@@ -248,7 +242,7 @@ class Admission:
         match limit:
             case Limit.DISK:
                 return "Free disk space, or lower --disk-reserve."
-            case Limit.DOCUMENT if not self._archives:
+            case Limit.DOCUMENT if not self._ledger.archives:
                 return "Finish the upgrade (see `actonce upgrade`), which moves finished tasks to the archive."
             case Limit.DOCUMENT:
                 return "Finish or cancel open tasks, or raise --max-document."

@@ -79,7 +79,7 @@ class Stalls:
         if not superseded and task.done is None and task.task is not None:
             return  # another attempt under the same claim may send it
         del self._unsent[key]
-        effect = self._ledger.state.effects.get(key)
+        effect = self._ledger.view_of(runs[0].task).effects.get(key)
         if not superseded or effect is None or effect.receipt is not None:
             return
         known = effect.doubt
