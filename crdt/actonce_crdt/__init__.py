@@ -9,6 +9,7 @@ from .chains import Entry
 from .compaction import Rules, is_forgotten, rewrite
 from .control.entries import Shut, Switch
 from .control.state import AGENT, ControlState, kind_target, replica_target
+from .corrections import corrections, losing_writes
 from .cursor import Cursor
 from .document import Change, Document
 from .effect import EffectState, is_settled
@@ -65,7 +66,8 @@ from .fields import (
 from .horizon.entries import Cut, Floor
 from .horizon.state import Unfinished, is_kept, next_floor
 from .indexes import EntryId
-from .memory.entries import Cell, Tally
+from .memory.clears import ClearState, clear_key, cleared_name
+from .memory.entries import Cell, Clear, Lost, Tally, Void, Written
 from .memory.state import SHAPES, CellState, TallyState, parse_place, place
 from .quota.entries import Cool, Gift, Lapse, Share
 from .quota.state import NOBODY, TAKEN, QuotaState
@@ -120,6 +122,8 @@ __all__ = [
     "Change",
     "Claim",
     "ClaimId",
+    "Clear",
+    "ClearState",
     "ControlRecord",
     "ControlState",
     "Cool",
@@ -147,6 +151,7 @@ __all__ = [
     "Json",
     "Lapse",
     "Limits",
+    "Lost",
     "Mark",
     "MemoryRecord",
     "MeshVersion",
@@ -182,8 +187,13 @@ __all__ = [
     "Upgrade",
     "ValueInvalid",
     "Version",
+    "Void",
+    "Written",
     "blob_refs",
     "claim_order",
+    "clear_key",
+    "cleared_name",
+    "corrections",
     "decode",
     "encode",
     "encode_state_vector",
@@ -193,6 +203,7 @@ __all__ = [
     "is_settled",
     "kind_target",
     "lineage",
+    "losing_writes",
     "merge_text_updates",
     "name_is_valid",
     "next_floor",

@@ -62,7 +62,7 @@ from .entries import (
 from .horizon.entries import Cut, Floor
 from .horizon.state import is_kept
 from .indexes import EntryId
-from .memory.entries import Cell, Tally
+from .memory.entries import Cell, Clear, Lost, Tally, Void, Written
 from .quota.entries import Cool, Gift, Lapse, Share
 from .state import State
 from .versions.entries import MeshVersion, Upgrade
@@ -168,15 +168,15 @@ def is_forgotten(state: State, record: Record, rules: Rules) -> bool:
             return True
         case Task() | Claim() | Try() | Done() | Passed() | Cancel() | Reopen() | Grant() | Release():
             return bool(state.floors) and _task_is_forgotten(state, record.key, rules)
-        case Step() | Intent() | Receipt() | Doubt():
+        case Step() | Written() | Intent() | Receipt() | Doubt():
             task = _task_of(state, record)
             if task and state.entries_of_task(task):
                 return bool(state.floors) and _task_is_forgotten(state, task, rules)
-            open_effect = not isinstance(record, Step) and not is_settled(state.effects[record.key])
+            open_effect = not isinstance(record, Step | Written) and not is_settled(state.effects[record.key])
             return not open_effect and _is_old(state, task, state.beside(record).values(), rules)
         case Gift() | Share() | Lapse() | Cool() | Roster() | Mark() | Cursor() | Floor():
             return False
-        case Cell() | Tally() | Switch() | Shut() | Unknown():
+        case Cell() | Tally() | Lost() | Void() | Clear() | Switch() | Shut() | Unknown():
             return False
         case MeshVersion() | Upgrade():
             return False
@@ -188,7 +188,7 @@ def _task_of(state: State, record: Record) -> str:
     """The task that an entry speaks of; "" if that is not known."""
     if isinstance(record, Step):
         return record.task
-    if isinstance(record, _TASKS):
+    if isinstance(record, (*_TASKS, Written)):
         key: str = record.key
         return key
     raised = state.effects.get(record.key) if isinstance(record, Intent | Receipt | Doubt) else None

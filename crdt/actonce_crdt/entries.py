@@ -31,6 +31,10 @@ On the wire an entry is the msgpack array ``[code, key, stamp, author, ...fields
     "cool"      resource    for_ms, factor                    the provider complained
     "cell"      place       value, seen, expires_ms, task     somebody wrote to memory (see `memory`)
     "tally"     counter     journal, seq, plus, minus, task   somebody counted
+    "written"   task id     counts, items, cells, final       the memory writes of the author's next outcome
+    "lost"      place                                         that write belongs to an outcome that lost
+    "void"      counter     journal, plus, minus              these increments do not count
+    "clear"     name        seen, others, upto, task          somebody deleted a name, or trimmed a list
     "switch"    target      number, mode, over, reason        a control command: pause, stop, ... (see `control`)
     "shut"      target      seen                              the author's gate is shut under these switches
     "floor"     "floor"     keeper, number, until, over, kept older submissions no longer start (see `horizon`)
@@ -76,7 +80,7 @@ from .facts import (
     rules,
 )
 from .horizon.entries import Cut, Floor
-from .memory.entries import Cell, Tally
+from .memory.entries import Cell, Clear, Lost, Tally, Void, Written
 from .packing import pack, unpack_tuple
 from .quota.entries import Cool, Gift, Lapse, Share
 from .versions.entries import MeshVersion, Upgrade
@@ -272,13 +276,13 @@ class Unknown(Fact, frozen=True):
 TaskRecord: TypeAlias = Task | Claim | Try | Done | Passed | Cancel | Reopen | Grant | Release
 EffectRecord: TypeAlias = Intent | Receipt | Doubt
 QuotaRecord: TypeAlias = Gift | Share | Lapse | Cool
-MemoryRecord: TypeAlias = Cell | Tally
+MemoryRecord: TypeAlias = Cell | Tally | Lost | Void | Clear
 ControlRecord: TypeAlias = Switch | Shut
 VersionRecord: TypeAlias = MeshVersion | Upgrade
 _Other: TypeAlias = QuotaRecord | MemoryRecord | ControlRecord | Roster | Step | Mark | Cursor | Floor | Cut
-Record: TypeAlias = TaskRecord | EffectRecord | VersionRecord | _Other | Unknown
+Record: TypeAlias = TaskRecord | EffectRecord | VersionRecord | Written | _Other | Unknown
 
-_Known: TypeAlias = TaskRecord | EffectRecord | VersionRecord | _Other
+_Known: TypeAlias = TaskRecord | EffectRecord | VersionRecord | Written | _Other
 _HEADER: Final = ("key", "stamp", "author")
 _TYPES: Final[dict[object, type[_Known]]] = {kind.__struct_config__.tag: kind for kind in _Known.__args__}
 _RULES: Final[dict[type[_Known], tuple[tuple[str, Rule], ...]]] = {kind: tuple(rules(kind)) for kind in _TYPES.values()}

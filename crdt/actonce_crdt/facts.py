@@ -62,6 +62,9 @@ Seen: TypeAlias = Annotated[
     tuple[tuple[str, int], ...], Meta(max_length=fields.AUTHORS_MAX), Rule(fields.seen, Left.ALL)
 ]
 Versions: TypeAlias = Annotated[tuple[tuple[str, int], ...], Rule(fields.versions, Left.ALL)]
+Bounds: TypeAlias = Annotated[tuple[int, ...], Rule(fields.bounds, Left.ALL)]
+Increments: TypeAlias = Annotated[tuple[tuple[str, str, int, int, int, int], ...], Rule(fields.increments, Left.ALL)]
+StampedKeys: TypeAlias = Annotated[tuple[tuple[str, int], ...], Rule(fields.stamped_keys, Left.ALL)]
 Marks: TypeAlias = Annotated[bytes, Rule(fields.marks, Left.ALL)]
 
 

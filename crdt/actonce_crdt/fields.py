@@ -183,6 +183,38 @@ def _pairs(field: str, value: object, limit: int, what: str, check: Check) -> No
         raise EntryInvalid(f"{field} must be sorted by name, and name nobody twice")
 
 
+def bounds(field: str, value: object) -> None:
+    if type(value) is not tuple or len(value) % 2:
+        raise EntryInvalid(f"{field} must be the bounds of ranges")
+    for bound in value:
+        count(field, bound)
+    if list(value) != sorted(set(value)):
+        raise EntryInvalid(f"{field} must be ascending")
+
+
+def increments(field: str, value: object) -> None:
+    _rows(field, value, "a counter, a journal and four totals", (key, key, count, count, count, count))
+
+
+def stamped_keys(field: str, value: object) -> None:
+    _rows(field, value, "a key and a stamp", (key, _followed_stamp))
+
+
+def _followed_stamp(field: str, value: object) -> None:
+    """A stamp that leaves room for the correction that follows it."""
+    stamp(field, value)
+    assert isinstance(value, int)
+    stamp(field, value + 1)
+
+
+def _rows(field: str, value: object, what: str, checks: tuple[Check, ...]) -> None:
+    if type(value) is not tuple or any(type(row) is not tuple or len(row) != len(checks) for row in value):
+        raise EntryInvalid(f"{field} must be rows of {what}")
+    for row in value:
+        for check, item in zip(checks, row, strict=True):
+            check(field, item)
+
+
 def marks(field: str, value: object) -> None:
     blob(field, value)
     assert isinstance(value, bytes)

@@ -7,7 +7,7 @@ from typing import Any, Generic, TypeAlias, TypeVar
 
 from .entries import Record
 from .memory import state as memory
-from .memory.entries import Cell
+from .memory.entries import Cell, Lost, Tally, Void
 from .memory.state import CellState, TallyState
 from .quota.state import QuotaState
 
@@ -162,7 +162,14 @@ class TallyIndex(PlaceIndex[TallyState]):
     """The counter index. It holds a `Tally` for every journal that ever counted, possibly thousands."""
 
     __slots__ = ()
-    of_entries = True
+
+    def _stays(self, key: str, record: Record, rest: Mapping[EntryId, Record]) -> bool:
+        if isinstance(record, Void):
+            return False  # the state holds the union of the ranges, not the entries
+        return record not in self._states[key].words or any(one == record for one in rest.values())
+
+    def _join_all(self, records: Iterable[Record]) -> TallyState:
+        return memory.lift_tallies([record for record in records if isinstance(record, Tally | Void)])
 
 
 class CellIndex(PlaceIndex[CellState]):
@@ -171,7 +178,7 @@ class CellIndex(PlaceIndex[CellState]):
     __slots__ = ()
 
     def _join_all(self, records: Iterable[Record]) -> CellState:
-        return memory.lift_cells([record for record in records if isinstance(record, Cell)])
+        return memory.lift_cells([record for record in records if isinstance(record, Cell | Lost)])
 
 
 def _move(groups: dict[N, set[str]], key: str, old: N | None, new: N | None) -> None:

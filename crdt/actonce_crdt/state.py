@@ -41,8 +41,10 @@ from .entries import (
 from .horizon.entries import Cut, Floor
 from .indexes import CellIndex, EntryId, Index, PartIndex, QuotaIndex, TallyIndex
 from .lattice import greatest
+from .memory import clears
 from .memory import state as memory
-from .memory.entries import Cell, Tally
+from .memory.clears import ClearState, Writers
+from .memory.entries import Cell, Clear, Lost, Tally, Void, Written
 from .memory.state import CellState, TallyState
 from .overdue import FloorIndex, TaskIndex
 from .packing import pack
@@ -55,6 +57,8 @@ from .versions.entries import FIRST_VERSION, VERSION_KEY, MeshVersion, Upgrade
 from .versions.state import join_mesh_versions, join_upgrades
 
 _NOTHING: Mapping[EntryId, Record] = {}
+
+_MEMORY_WRITES = frozenset({Cell, Tally, Clear})
 
 _EVIDENCE = (Claim, Try, Done, Intent, Receipt, Doubt)
 
@@ -81,6 +85,8 @@ class State:
         self._tallies = TallyIndex(memory.lift_tally, memory.join_tallies, TallyState.records)
         self._versions = Index[MeshVersion](_itself, join_mesh_versions, _alone)
         self._upgrades = Index[Upgrade](_itself, join_upgrades, _alone)
+        self._clears = Index[ClearState](clears.lift_clear, clears.join_clears, ClearState.records)
+        self._written = Index[frozenset[Written]](lambda one: frozenset((one,)), frozenset.union, _sorted_by_stamp)
         self._cuts = Index[None](_nothing, lambda a, b: None, lambda state: ())
         self._unknown = Index[frozenset[Unknown]](lambda one: frozenset((one,)), frozenset.union, lambda state: state)
         self._indexes: dict[type[Record], Index[Any]] = {
@@ -90,6 +96,7 @@ class State:
             **dict.fromkeys((Switch, Shut), self._controls),
             **{Step: self._steps, Mark: self._marks, Cursor: self._cursors, Roster: self._rosters},
             **{Cell: self._cells, Tally: self._tallies, Unknown: self._unknown},
+            **{Lost: self._cells, Void: self._tallies, Clear: self._clears, Written: self._written},
             **{Floor: FloorIndex(self._tasks), Cut: self._cuts},
             **{MeshVersion: self._versions, Upgrade: self._upgrades},
         }
@@ -118,6 +125,10 @@ class State:
         """Counter in memory (`memory.state.place`) -> state: a live, read-only view."""
         self.upgrades: Mapping[str, Upgrade] = self._upgrades.states
         """Replica name -> where it stands on raising the mesh version: a live, read-only view."""
+        self.clears: Mapping[str, ClearState] = self._clears.states
+        """Name in memory (`memory.clears.clear_key`) -> its deletions: a live, read-only view."""
+        self.writers: Writers = {}
+        """The latest writes to memory among all entries that were ever added. Not a part of the view."""
         self.disputes = Disputes(self.tasks, self.effects)
 
     @classmethod
@@ -138,6 +149,8 @@ class State:
         if present is record:
             kind = type(record)
             index = self._indexes[kind]
+            if kind in _MEMORY_WRITES:
+                clears.note_writer(self.writers, record)  # type: ignore[arg-type]
             if kind in ABOUT:
                 self.disputes.before(record, index.entries)
             index.add(entry_id, record)
@@ -171,7 +184,7 @@ class State:
     def task_of(self, record: Record) -> str:
         """The task that an entry belongs to. Empty for other entries, and for an effect whose intent is not known."""
         index = self._indexes[type(record)]
-        if index is self._tasks:
+        if index is self._tasks or index is self._written:
             return record.key
         if index is self._effects:
             known = self.effects.get(record.key)
@@ -181,15 +194,19 @@ class State:
 
     def knows(self, task_id: str) -> bool:
         """Whether any entry of this task, its effects or its steps is present."""
-        return task_id in self._tasks.entries or task_id in self._steps.of_task or task_id in self._effects.of_task
+        if task_id in self._tasks.entries or task_id in self._written.entries:
+            return True
+        return task_id in self._steps.of_task or task_id in self._effects.of_task
 
     def known_tasks(self) -> list[str]:
         """The tasks for which `knows` is true."""
-        return list(dict.fromkeys([*self._tasks.entries, *self._steps.of_task, *self._effects.of_task]))
+        return list(
+            dict.fromkeys([*self._tasks.entries, *self._steps.of_task, *self._effects.of_task, *self._written.entries])
+        )
 
     def entries_about(self, task_id: str) -> dict[EntryId, Record]:
-        """All entries present for a task, its effects and its steps: a copy."""
-        found = dict(self._tasks.entries.get(task_id, _NOTHING))
+        """All entries present for a task, its effects, its steps and the lists of its memory writes: a copy."""
+        found = {**self._tasks.entries.get(task_id, _NOTHING), **self._written.entries.get(task_id, _NOTHING)}
         for index in (self._effects, self._steps):
             for key in sorted(index.of_task.get(task_id, ())):
                 found.update(index.entries[key])
@@ -245,6 +262,10 @@ class State:
         """The steps of a task, of all its claims, by key."""
         return [self.steps[key] for key in sorted(self._steps.of_task.get(task_id, ()))]
 
+    def has_written(self, task_id: str) -> bool:
+        """Whether an outcome of this task lists memory writes."""
+        return task_id in self._written.entries
+
     @property
     def remembered(self) -> Sequence[str]:
         """All names in memory, sorted, also of what was taken away."""
@@ -265,13 +286,14 @@ class State:
         return [*self._cells.of_name.get((shape, name), ()), *self._tallies.of_name.get((shape, name), ())]
 
     def writes(self, name: str) -> list[Record]:
-        """Every entry present about a name in memory, the replaced ones included, by (stamp, author)."""
+        """Every write present to a name in memory, the replaced ones included, by (stamp, author)."""
         found = [
             record
             for index in (self._cells, self._tallies)
             for shape in memory.SHAPES
             for key in index.of_name.get((shape, name), ())
             for record in index.entries[key].values()
+            if isinstance(record, Cell | Tally)
         ]
         return sorted(dict.fromkeys(found), key=_by_stamp)
 
@@ -284,6 +306,7 @@ class State:
             if name != key:
                 found.extend(unknown.get(name, _NOTHING).values())
         found.extend(self.steps_of(key))
+        found.extend(self._written.joined(key))
         return sorted(dict.fromkeys(found), key=_by_stamp)
 
     def history_of_effect(self, key: str) -> list[Record]:
@@ -336,6 +359,10 @@ def _nothing(record: Any) -> None:
 
 def _alone(record: Any) -> tuple[Any]:
     return (record,)
+
+
+def _sorted_by_stamp(records: Iterable[Record]) -> list[Record]:
+    return sorted(records, key=_by_stamp)
 
 
 def _by_stamp(record: Record) -> tuple[int, str, bytes]:

@@ -71,7 +71,7 @@ class TaskState(Struct, frozen=True, gc=False):
 
 def join(a: TaskState, b: TaskState) -> TaskState:
     """Least upper bound: commutative, associative, idempotent. Both must be states of the same task."""
-    done = greatest(a.done, b.done, _done_order)
+    done = greatest(a.done, b.done, done_order)
     cancel = greatest(a.cancel, b.cancel, _cancel_order)
     reopen = greatest(a.reopen, b.reopen, _reopen_order)
     if reopen is not None:
@@ -100,7 +100,7 @@ def absorb(state: TaskState, record: TaskRecord) -> TaskState:
             claim = greatest(state.claim, record, claim_order)
             return state if claim is state.claim else replace(state, claim=claim)
         case Done() if state.reopen is None:
-            done = greatest(state.done, record, _done_order)
+            done = greatest(state.done, record, done_order)
             return state if done is state.done else replace(state, done=done)
         case Grant():
             grants = each_greatest(state.grants, (record,), lambda grant: grant.voter, _grant_order)
@@ -155,7 +155,8 @@ def _try_order(tries: Try) -> tuple[int | str, ...]:
     return tries.attempt, tries.epoch, tries.stamp, tries.author
 
 
-def _done_order(done: Done) -> tuple[int | str, ...]:
+def done_order(done: Done) -> tuple[int | str, ...]:
+    """The order of a task's outcomes: the greatest one counts."""
     return done.how != "skipped", done.ok, done.epoch, *order(done.key, done.author), done.stamp
 
 

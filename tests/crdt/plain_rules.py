@@ -60,6 +60,23 @@ def is_marks(value: Any) -> bool:
     return all(one < other for one, other in pairwise(value[at : at + 16] for at in range(0, len(value), 16)))
 
 
+def is_bounds(value: Any) -> bool:
+    sound = type(value) is tuple and len(value) % 2 == 0 and all(map(count, value))
+    return sound and list(value) == sorted(set(value))
+
+
+def is_followed_stamp(value: Any) -> bool:
+    return stamp(value) and stamp(value + 1)
+
+
+def rows(*columns: Rule) -> Rule:
+    def is_row(row: Any) -> bool:
+        sound = type(row) is tuple and len(row) == len(columns)
+        return sound and all(rule(one) for rule, one in zip(columns, row, strict=True))
+
+    return lambda value: type(value) is tuple and all(map(is_row, value))
+
+
 def is_later(value: Any) -> bool:
     """What an entry of a code that is not known here may hold."""
     return value is None or type(value) in (bool, int, str, bytes, tuple)
@@ -112,6 +129,10 @@ FIELDS: dict[str, tuple[Rule, ...]] = {
     "cool": (count, count),
     "cell": (blob, pairs(is_name, stamp, 1024), count, maybe(is_key)),
     "tally": (is_key, count, count, count, maybe(is_key)),
+    "lost": (),
+    "void": (is_key, is_bounds, is_bounds),
+    "clear": (pairs(is_name, stamp, 1024), stamp, maybe(is_key), maybe(is_key)),
+    "written": (rows(is_key, is_key, count, count, count, count), *[rows(is_key, is_followed_stamp)] * 3),
     "switch": (number, mode, dots, reason),
     "shut": (dots,),
     "floor": (is_key, number, stamp, pairs(is_key, number, None), is_marks),

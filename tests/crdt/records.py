@@ -8,6 +8,7 @@ from actonce_crdt import (
     Cancel,
     Cell,
     Claim,
+    Clear,
     Cool,
     Cursor,
     Cut,
@@ -18,6 +19,7 @@ from actonce_crdt import (
     Grant,
     Intent,
     Lapse,
+    Lost,
     Mark,
     MeshVersion,
     Passed,
@@ -35,6 +37,8 @@ from actonce_crdt import (
     Try,
     Unknown,
     Upgrade,
+    Void,
+    Written,
     encode,
     place,
 )
@@ -157,6 +161,16 @@ def tallies(keys: st.SearchStrategy[str] = counters) -> st.SearchStrategy[Tally]
     return st.builds(Tally, keys, stamps, names, journals, small, small, small, st.sampled_from(["", "t1"]))
 
 
+bounds = st.sets(small, max_size=4).map(lambda found: tuple(sorted(found))[: len(found) // 2 * 2])
+voids = st.builds(Void, counters, stamps, names, journals, bounds, bounds)
+losts = st.builds(Lost, cell_places, stamps, names)
+clears = st.builds(
+    Clear, st.just("x:seen\0"), stamps, names, contexts, small, st.sampled_from(["", "1", "2"]), st.just("")
+)
+stamped = st.lists(st.tuples(cell_places, small), max_size=2).map(tuple)
+increments = st.lists(st.tuples(counters, journals, small, small, small, small), max_size=2).map(tuple)
+writtens = st.builds(Written, st.just("t1"), stamps, names, increments, stamped, stamped, stamped)
+
 targets = st.sampled_from(["agent", "shared"])
 dots = st.dictionaries(names, st.integers(1, 4), max_size=3).map(lambda found: tuple(sorted(found.items())))
 
@@ -196,7 +210,7 @@ quota_records = st.one_of(gifts(), shares(), lapses(), cools())
 control_records = st.one_of(switches(), shuts())
 records: st.SearchStrategy[Record] = st.one_of(
     *(task_records, effect_records, quota_records, control_records, rosters(), steps(), marks, unknowns),
-    *(cells(), tallies(), cursors, floors, cuts, mesh_versions, upgrades),
+    *(cells(), tallies(), cursors, floors, cuts, mesh_versions, upgrades, voids, losts, clears, writtens),
 )
 
 

@@ -11,6 +11,7 @@ from actonce_crdt import (
     Cancel,
     Cell,
     Claim,
+    Clear,
     Cool,
     Cursor,
     Cut,
@@ -23,6 +24,7 @@ from actonce_crdt import (
     Grant,
     Intent,
     Lapse,
+    Lost,
     Mark,
     MeshVersion,
     Passed,
@@ -40,6 +42,8 @@ from actonce_crdt import (
     Try,
     Unknown,
     Upgrade,
+    Void,
+    Written,
     decode,
     encode,
     name_is_valid,
@@ -93,6 +97,13 @@ EXAMPLES: list[tuple[Record, tuple[object, ...]]] = [
     ),
     (Cut("a", 2, "a"), ("cut", "a", 2, "a")),
     (MeshVersion("version", 2, "a", 2), ("version", "version", 2, "a", 2)),
+    (Lost("r:k\0", 2, "a"), ("lost", "r:k\0", 2, "a")),
+    (Void("c:k\0", 2, "a", "j", (0, 3), ()), ("void", "c:k\0", 2, "a", "j", (0, 3), ())),
+    (Clear("y:k\0", 2, "a", (("b", 1),), 0, "m", "t"), ("clear", "y:k\0", 2, "a", (("b", 1),), 0, "m", "t")),
+    (
+        Written("t", 2, "a", (("c", "j", 0, 1, 0, 0),), (("l", 1),), (), ()),
+        ("written", "t", 2, "a", (("c", "j", 0, 1, 0, 0),), (("l", 1),), (), ()),
+    ),
     (Upgrade("b", 2, "a", 2, 7, "agreed"), ("upgrade", "b", 2, "a", 2, 7, "agreed")),
 ]
 

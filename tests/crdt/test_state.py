@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from actonce_crdt import Claim, Done, EffectState, Intent, Receipt, Record, State, Task, TaskState, Unknown
+from actonce_crdt import Claim, Done, EffectState, Intent, Receipt, Record, State, Task, TaskState, Unknown, Written
 from actonce_crdt.packing import pack
 
 from .records import by_bytes, records
@@ -97,7 +97,8 @@ def test_equal_canonical_bytes_mean_equal_views(present: dict[tuple[int, int], R
         *(cell for place in state.cells.values() for cell in place.records()),
         *(word for counter in state.tallies.values() for word in counter.records()),
         *(record for control in state.controls.values() for record in control.records()),
-        *(record for record in present.values() if isinstance(record, Unknown)),
+        *(record for record in present.values() if isinstance(record, Unknown | Written)),
+        *(clear for name in state.clears.values() for clear in name.records()),
     ]
     rebuilt = State.fold(((9, clock), record) for clock, record in enumerate(winners))
     assert rebuilt.canonical() == state.canonical()

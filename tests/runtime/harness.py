@@ -11,7 +11,7 @@ from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce.tasks.inbox import Submitted
-from actonce_crdt import Done, Json, TaskState, unpack_value
+from actonce_crdt import VERSION, Done, Json, TaskState, unpack_value
 
 Result = TypeVar("Result")
 WAIT_S = 60.0
@@ -20,8 +20,10 @@ WAIT_S = 60.0
 class Lab(Cluster):
     """A mesh of replicas that run `agent`; sinks and handlers are shared by all of them."""
 
-    def __init__(self, agent: Agent, names: str = "a", settings: Settings = LAN, seed: int = 1) -> None:
-        super().__init__(seed, names, lambda world, feed: agent, settings)
+    def __init__(
+        self, agent: Agent, names: str = "a", settings: Settings = LAN, seed: int = 1, version: int = VERSION
+    ) -> None:
+        super().__init__(seed, names, lambda world, feed: agent, settings, version=version)
         self.names = names
 
     async def form(self) -> Engine:

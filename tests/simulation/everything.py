@@ -14,11 +14,11 @@ from dataclasses import replace
 from typing import Any
 
 import anyio
+from tests.runtime.features.memory.reading import recall
 
 from actonce import Agent, Context, Item, Polled, SourceContext
 from actonce.core.settings import LAN
 from actonce.engine.engine import Engine
-from actonce.engine.status import memory as memory_report
 from actonce.features.sources.scheduler import MARK_EVERY_S
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed
@@ -26,7 +26,7 @@ from actonce.lab.sim.plan import Mix, Plan
 from actonce.lab.sim.run import Outcome, Scenario, Work
 from actonce.lab.sim.world import EPOCH_S, SimWorld
 from actonce.model.schedule import slot_text
-from actonce_crdt import Cell, CellState, Done, State, TallyState, is_settled, place
+from actonce_crdt import Cell, Done, is_settled, place
 
 from .forgetting import Forgetful, small_steps
 from .planted import TRAVEL_S, ConnectingSink
@@ -187,11 +187,11 @@ class Everything(Forgetful):
         return {post.key.rpartition("/")[0] for post in self.cluster.feed.posts} | late
 
     def memory_wrong(self, cluster: Cluster) -> Iterator[str]:
-        """What the notes wrote is there: once for each side on which one of them ran to its end."""
+        """What the notes wrote is there: once for each task, and in the text once for each outcome."""
         notes = [one for one in self.shadow.outcomes if one.ok and one.key.startswith("note/")]
         for engine in cluster.live():
             texts = engine.memory.texts.read("notes").text
-            for text in (*remembered_wrong(engine.ledger.state, notes), *text_wrong(texts, notes)):
+            for text in (*remembered_wrong(engine, notes), *text_wrong(texts, notes)):
                 yield f"memory on {engine.me.name}: {text}"
 
     def polls_wrong(self, cluster: Cluster) -> Iterator[str]:
@@ -216,22 +216,22 @@ class Everything(Forgetful):
         yield from differences(cluster, self.shadow)
 
 
-def remembered_wrong(state: State, notes: list[Done]) -> Iterator[str]:
+def remembered_wrong(engine: Engine, notes: list[Done]) -> Iterator[str]:
     """What memory says, against the outcomes."""
     if not notes:
         return
     tasks = {one.key for one in notes}
-    counted = state.tallies.get(place("c", "done"), TallyState()).value
-    if counted != len(notes):
-        yield f"the counter says {counted}, outcomes are {len(notes)}"
+    counted = engine.memory.store.tally("done").value
+    if counted != len(tasks):
+        yield f"the counter says {counted}, finished tasks are {len(tasks)}"
     for name in ("seen", "by task"):
-        found = memory_report.recall(state, name, 0)
+        found = recall(engine, name)
         if found is None or set(found["value"]) != tasks:
             yield f"{name!r} is {found and sorted(found['value'])}, outcomes are of {sorted(tasks)}"
-    log = memory_report.recall(state, "log", 0)
-    if log is None or Counter(log["value"]) != Counter(one.key for one in notes):
+    log = recall(engine, "log")
+    if log is None or Counter(log["value"]) != Counter(tasks):
         yield "the list has other items than there are outcomes"
-    last: tuple[Cell, ...] = state.cells.get(place("r", "last"), CellState()).live
+    last: tuple[Cell, ...] = engine.memory.store.cell(place("r", "last")).live
     if not last or not {one.task for one in last} <= tasks:
         yield f"'last' is {last}"
 

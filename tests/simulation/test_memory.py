@@ -11,9 +11,11 @@ import anyio
 import pytest
 from msgspec.structs import replace
 from tests.marks import first_is_quick
+from tests.runtime.features.memory.reading import recall
 from tests.runtime.harness import Lab, run
 
 from actonce.engine.context import Context, SyncContext
+from actonce.engine.engine import Engine
 from actonce.engine.status import memory as memory_report
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.service import Memory
@@ -25,7 +27,7 @@ from actonce.lab.sim.run import Scenario, Work, run_seed
 from actonce.lab.sim.work_checkers import LIVENESS
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
-from actonce_crdt import Cell, CellState, Done, State, Tally, place
+from actonce_crdt import Cell, Done, Tally
 
 from .planted import only
 
@@ -59,8 +61,9 @@ def remembering_agent(world: SimWorld, feed: Feed) -> Agent:
     return agent
 
 
-def wrong(state: State) -> Iterator[str]:
-    """What memory says, against the outcomes: one for each side on which a task ran to its end."""
+def wrong(engine: Engine) -> Iterator[str]:
+    """What memory says, against the outcomes: each task counts once, on however many sides it ran."""
+    state = engine.ledger.state
     outcomes = [
         one
         for task in state.tasks
@@ -68,16 +71,16 @@ def wrong(state: State) -> Iterator[str]:
         if isinstance(one, Done) and one.ok and task.startswith(("note/", "plain/"))
     ]
     tasks = {one.key for one in outcomes}
-    counted = state.tallies[place("c", "done")].value if outcomes else 0
-    if counted != len(outcomes):
-        yield f"the counter says {counted}, outcomes are {len(outcomes)}"
+    counted = engine.memory.store.tally("done").value
+    if counted != len(tasks):
+        yield f"the counter says {counted}, finished tasks are {len(tasks)}"
     for name in ("seen", "by task"):
-        found = memory_report.recall(state, name, 0) if outcomes else {"value": []}
+        found = recall(engine, name) if outcomes else {"value": []}
         assert found is not None
         if set(found["value"]) != tasks:
             yield f"{name!r} is {sorted(found['value'])}, outcomes are of {sorted(tasks)}"
-    log = [row["value"] for row in memory_report.history(state, "log")]
-    if Counter(log) != Counter(one.key for one in outcomes):
+    log = recall(engine, "log")["value"] if outcomes else []
+    if Counter(log) != Counter(tasks):
         yield "the list has other items than there are outcomes"
     written = [one for one in state.writes("last") if isinstance(one, Cell)]
     if Counter(one.task for one in written) != Counter(one.key for one in outcomes):
@@ -87,7 +90,7 @@ def wrong(state: State) -> Iterator[str]:
         gone = one not in state.cells[one.key].live
         if gone and not any(author == one.author and stamp >= one.stamp for author, stamp in replaced):
             yield f"the write of {one.task} is neither read, nor a conflict, nor replaced"
-    read = {(row["member"], row["replica"]): row["value"] for row in memory_report.history(state, "by task")}
+    read = {(row["member"], row["replica"]): row["value"] for row in memory_report.history(engine.memory, "by task")}
     for one in written:
         before = read.get((one.task, one.author))
         newest = max((other.stamp for other in written if other.task == before), default=0)
@@ -97,7 +100,7 @@ def wrong(state: State) -> Iterator[str]:
 
 def memory_agrees(cluster: Cluster) -> list[str]:
     """Checker: at the end, on every live replica."""
-    return [f"memory on {engine.me.name}: {text}" for engine in cluster.live() for text in wrong(engine.ledger.state)]
+    return [f"memory on {engine.me.name}: {text}" for engine in cluster.live() for text in wrong(engine)]
 
 
 @pytest.fixture(autouse=True)
@@ -149,20 +152,20 @@ def test_a_replica_that_slept_writes_nothing_for_a_task_that_was_taken_over() ->
         lab.uncut(slept, other)
         lab.uncut(other, slept)
         await lab.sure(lab.converged)
-        assert memory_report.recall(lab.engine(slept).ledger.state, "n", 0)["value"] == 1  # type: ignore[index]
+        assert recall(lab.engine(slept), "n")["value"] == 1
 
     run(scenario)
 
 
 def written_at_once(patch: pytest.MonkeyPatch) -> None:
     """A write does not wait for the outcome: a handler that fails, or dies, has written, and writes again."""
-    check, engines = Memory.check, Memory.write
+    check, engines = Memory.check_limits, Memory.write
 
-    def hasty(self: Memory, writes: Any) -> None:
-        check(self, writes)
-        engines(self, writes[-1:], "note/early")
+    def hasty(self: Memory, writes: Any, new: Any) -> None:
+        check(self, writes, new=new)
+        engines(self, new, "note/early")
 
-    patch.setattr(Memory, "check", hasty)
+    patch.setattr(Memory, "check_limits", hasty)
     patch.setattr(Memory, "write", lambda self, writes, task: engines(self, [], task))
 
 
@@ -186,7 +189,7 @@ def all_is_replaced(patch: pytest.MonkeyPatch) -> None:
 
     def record(self: Memory, write: Any, task: str) -> Cell | Tally:
         made = engines(self, write, task)
-        seen = self.cells.get(made.key, CellState()).context()
+        seen = self.store.cell(made.key).context()
         return replace(made, seen=seen) if isinstance(made, Cell) else made
 
     patch.setattr(Memory, "_record", record)

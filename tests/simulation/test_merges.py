@@ -13,10 +13,10 @@ from typing import Any
 import anyio
 import pytest
 from msgspec.structs import replace
+from tests.runtime.features.memory.reading import recall
 
 from actonce import Agent, Conflict, Context
 from actonce.engine.context import SyncContext
-from actonce.engine.status import memory as memory_report
 from actonce.features.memory import merge_runner
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.merges import Dispute, Merges
@@ -134,7 +134,7 @@ def write(cluster: Cluster, name: str, tags: Any, field: str = "") -> None:
     """As a person does, at this replica, over what it knows."""
     memory = cluster.engine(name).memory
     key = place("m" if field else "r", "tags/x", field)
-    seen = memory.cells.get(key, CellState()).context()
+    seen = memory.store.cell(key).context()
     memory.write([Put("m" if field else "r", "tags/x", field, pack_memory(tags), seen)], "")
 
 
@@ -142,7 +142,7 @@ def values(cluster: Cluster) -> list[Any]:
     """What is read under the name on each live replica; equal ones once."""
     found: list[Any] = []
     for engine in cluster.live():
-        recalled = memory_report.recall(engine.ledger.state, "tags/x", 0)
+        recalled = recall(engine, "tags/x")
         value = recalled["value"] if recalled is not None and not recalled["conflicts"] else "conflict"
         found += [value] if value not in found else []
     return found
@@ -191,7 +191,7 @@ def third_write_during_the_merge() -> tuple[Merging, list[Any]]:
         await cluster.until(lambda: bool(made.shown), 10)
         await anyio.sleep(0.3)
         memory = cluster.engine("c").memory
-        one = next(cell for cell in memory.cells[PLACE].live if unpack_value(cell.value) == ["one"])
+        one = next(cell for cell in memory.store.cell(PLACE).live if unpack_value(cell.value) == ["one"])
         memory.write([Put("r", "tags/x", "", pack_memory(["three"]), ((one.author, one.stamp),))], "")
         await cluster.until(lambda: len(made.shown) > 1, 10)
         await cluster.until(lambda: values(cluster) == [["one", "three", "two"]], 10)
@@ -250,7 +250,7 @@ def test_a_plain_function_may_merge_and_one_that_fails_leaves_the_conflict() -> 
             ("merge:longest", False),
             ("merge:longest", True),
         ]
-        recalled = memory_report.recall(state, "tags/x", 0)
+        recalled = recall(cluster.engine("a"), "tags/x")
         assert recalled is not None
         assert recalled["value"]["good"] == "['xyz']"
         assert [clash["member"] for clash in recalled["conflicts"]] == ["bad"]
@@ -285,7 +285,7 @@ def test_a_place_that_is_written_all_the_time_is_merged() -> None:
             cluster.submit("a", "note", None, str(number))
             await anyio.sleep(0.3)
         assert made.shown
-        assert len(cluster.engine("a").memory.cells[PLACE].live) < 30
+        assert len(cluster.engine("a").memory.store.cell(PLACE).live) < 30
 
     simulate(scenario)
 
@@ -299,7 +299,7 @@ def replaces_all(patch: pytest.MonkeyPatch) -> None:
     def greedy(self: Memory, put: Any, task: str) -> Any:
         made = record(self, put, task)
         merged = task.startswith("merge:")
-        seen = self.cells.get(made.key, CellState()).context()
+        seen = self.store.cell(made.key).context()
         return replace(made, seen=seen) if merged and isinstance(made, Cell) else made
 
     patch.setattr(Memory, "_record", greedy)

@@ -156,13 +156,13 @@ def dropped_and_not_asked_for(patch: Patch) -> None:
 
 def written_at_once(patch: Patch) -> None:
     """An edit does not wait for the outcome: a handler that fails, or dies, has edited."""
-    check, write = Memory.check, Memory.write
+    check, write = Memory.check_limits, Memory.write
 
-    def hasty(self: Memory, writes: Any) -> None:
-        check(self, writes)
-        write(self, [one for one in writes[-1:] if isinstance(one, Revision)], "note/early")
+    def hasty(self: Memory, writes: Any, new: Any) -> None:
+        check(self, writes, new=new)
+        write(self, [one for one in new if isinstance(one, Revision)], "note/early")
 
-    patch.setattr(Memory, "check", hasty)
+    patch.setattr(Memory, "check_limits", hasty)
     patch.setattr(Memory, "write", lambda self, writes, task: write(self, [], task))
 
 

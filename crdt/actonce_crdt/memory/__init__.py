@@ -1,1 +1,1 @@
-"""Agent memory: the entry types (`entries`) and their join (`state`)."""
+"""Agent memory: the entry types (`entries`) and their joins (`state`, `clears`)."""

@@ -1,6 +1,6 @@
 """Memory entries. Their meaning and join are in `state`."""
 
-from actonce_crdt.facts import Blob, Count, Fact, Key, MaybeKey, Seen
+from actonce_crdt.facts import Blob, Bounds, Count, Fact, Increments, Key, MaybeKey, Seen, Stamp, StampedKeys
 
 
 class Cell(Fact, frozen=True, tag="cell"):
@@ -27,3 +27,46 @@ class Tally(Fact, frozen=True, tag="tally"):
     plus: Count
     minus: Count
     task: MaybeKey
+
+
+class Lost(Fact, frozen=True, tag="lost"):
+    """The `Cell` with this key, stamp and author belongs to an outcome that lost. Needs mesh version 2."""
+
+
+class Void(Fact, frozen=True, tag="void"):
+    """Parts of the running totals of `author` and `journal` that do not count. Needs mesh version 2.
+
+    An increment that took `Tally.plus` from 7 to 9 is the range (7, 9) in `plus`. Deleting a counter voids everything
+    from 0. Ranges are joined by union, so no increment is subtracted twice.
+    """
+
+    journal: Key
+    plus: Bounds
+    minus: Bounds
+
+
+class Clear(Fact, frozen=True, tag="clear"):
+    """Deletes what its writer had read under a name (see `clears`). Needs mesh version 2.
+
+    It covers each author's writes up to its stamp in `seen`, and anyone's up to `others`. With `upto` it covers only
+    the list items up to and including that member.
+    """
+
+    seen: Seen
+    others: Stamp
+    upto: MaybeKey
+    task: MaybeKey
+
+
+class Written(Fact, frozen=True, tag="written"):
+    """The memory writes of the next outcome that `author` records for the task `key`. Needs mesh version 2.
+
+    `counts` holds (counter, journal, plus before, plus after, minus before, minus after). The other fields hold (key,
+    stamp): `items` of appended list items, `cells` of writes to registers, sets and maps, and `final` of writes that
+    cannot be undone, which are text edits and deletions from lists and of names. See `corrections`.
+    """
+
+    counts: Increments
+    items: StampedKeys
+    cells: StampedKeys
+    final: StampedKeys

@@ -9,7 +9,11 @@ A register is one location. A set has one per member, a map one per field and a 
 concurrent deletions, so a member that is added and removed concurrently stays (add-wins: Bieniusa et al., "An optimized
 conflict-free replicated set", 2012).
 
-A counter keeps the latest totals of each replica and journal (Shapiro et al., 2011: PN-counter).
+A counter keeps the latest totals of each replica and journal (Shapiro et al., 2011: PN-counter), and the
+ranges of them that are void: increments of outcomes that lost, and everything before a deletion.
+
+A write that is marked `Lost` never wins against another write. It is hidden if a write that counts has seen everything
+that it replaced. Otherwise it stays as the last value of a conflict, because it may carry what other tasks wrote.
 
 Not guaranteed: anything if an author's stamps at one location go backwards (see `CellState.later`). That requires a
 lost journal *and* a clock that was set back.
@@ -20,12 +24,18 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
+from msgspec.structs import replace
+
 from actonce_crdt.lattice import each_greatest
 
-from .entries import Cell, Tally
+from .entries import Cell, Lost, Tally, Void
+from .spans import count_below, union
 
 SHAPES: Final = {"r": "register", "s": "set", "m": "map", "l": "list", "c": "counter", "t": "text"}
 """The first letter of an entry's key, and what it says."""
+
+VOID_BOUNDS_MAX: Final = 8_192
+"""Bounds in one field of a joined `Void`. More are split over several entries, so that each can be encoded."""
 
 
 def place(shape: str, name: str, member: str = "") -> str:
@@ -55,14 +65,25 @@ class CellState:
     """Author -> stamp: writes up to it are replaced."""
     live: tuple[Cell, ...] = ()
     """The writes that nobody replaced, by (stamp, author, value), the newest first. More than one: concurrent."""
+    lost: tuple[Lost, ...] = ()
+    """The marks on writes that nobody replaced, by (stamp, author). A mark may arrive before its write."""
 
-    def records(self) -> tuple[Cell, ...]:
+    def records(self) -> tuple[Cell | Lost, ...]:
         """Entries whose join is this state, for all that writers who follow the rules can have written."""
-        return self.live
+        return (*self.live, *self.lost)
+
+    def counted(self) -> tuple[Cell, ...]:
+        """`live` without the writes of losing outcomes that others make redundant, and with the rest of them last."""
+        if not self.lost:
+            return self.live
+        marks = {(mark.author, mark.stamp) for mark in self.lost}
+        winners = [cell for cell in self.live if (cell.author, cell.stamp) not in marks]
+        losers = [cell for cell in self.live if (cell.author, cell.stamp) in marks]
+        return (*winners, *(cell for cell in losers if not any(_has_seen(one, cell.seen) for one in winners)))
 
     def values(self, now_ms: int) -> list[Cell]:
         """The values to be read, the winner first: neither removals nor expired."""
-        return [cell for cell in self.live if cell.value and not 0 < cell.expires_ms <= now_ms]
+        return [cell for cell in self.counted() if cell.value and not 0 < cell.expires_ms <= now_ms]
 
     def different(self, now_ms: int) -> list[Cell]:
         """`values` without duplicates, keeping the newest of each. Two or more are a conflict."""
@@ -88,47 +109,77 @@ class TallyState:
     """The joined state of one counter: the latest `Tally` of each (author, journal), sorted by that pair."""
 
     words: tuple[Tally, ...] = ()
+    voids: tuple[Void, ...] = ()
+    """The union of the void ranges of each (author, journal), sorted by that pair."""
 
-    def records(self) -> tuple[Tally, ...]:
+    def records(self) -> tuple[Tally | Void, ...]:
         """Entries whose join is this state."""
-        return self.words
+        return (*self.words, *(part for void in self.voids for part in split_void(void)))
 
     @property
     def value(self) -> int:
         """The sum over all replicas."""
-        return sum(tally.plus - tally.minus for tally in self.words)
+        total = sum(tally.plus - tally.minus for tally in self.words)
+        latest = {(tally.author, tally.journal): tally for tally in self.words} if self.voids else {}
+        for void in self.voids:
+            if (tally := latest.get((void.author, void.journal))) is not None:
+                total -= count_below(void.plus, tally.plus) - count_below(void.minus, tally.minus)
+        return total
 
 
-def lift_cell(cell: Cell) -> CellState:
+def lift_cell(cell: Cell | Lost) -> CellState:
     """The state that one entry alone stands for."""
+    if isinstance(cell, Lost):
+        return CellState(lost=(cell,))
     return CellState(cell.seen, (cell,) if cell.stamp > dict(cell.seen).get(cell.author, -1) else ())
 
 
-def lift_cells(cells: Collection[Cell]) -> CellState:
+def lift_cells(records: Collection[Cell | Lost]) -> CellState:
     """The state that these entries stand for together: hundreds of values may be in conflict."""
-    return _hold((cell.seen for cell in cells), cells)
+    cells = [one for one in records if isinstance(one, Cell)]
+    return _hold((cell.seen for cell in cells), cells, (one for one in records if isinstance(one, Lost)))
 
 
 def join_cells(a: CellState, b: CellState) -> CellState:
     """Least upper bound: a function of the set of writes, whatever their order."""
-    return a if a == b else _hold((a.seen, b.seen), (*a.live, *b.live))
+    return a if a == b else _hold((a.seen, b.seen), (*a.live, *b.live), (*a.lost, *b.lost))
 
 
-def _hold(replaced: Iterable[tuple[tuple[str, int], ...]], cells: Iterable[Cell]) -> CellState:
+def _hold(replaced: Iterable[tuple[tuple[str, int], ...]], cells: Iterable[Cell], lost: Iterable[Lost]) -> CellState:
     seen: dict[str, int] = {}
     for author, stamp in chain.from_iterable(replaced):
         seen[author] = max(stamp, seen.get(author, 0))
     live = {cell for cell in cells if cell.stamp > seen.get(cell.author, -1)}
-    return CellState(tuple(sorted(seen.items())), tuple(sorted(live, key=_order, reverse=True)))
+    marks = {mark for mark in lost if mark.stamp > seen.get(mark.author, -1)}
+    return CellState(
+        seen=tuple(sorted(seen.items())),
+        live=tuple(sorted(live, key=_order, reverse=True)),
+        lost=tuple(sorted(marks, key=lambda mark: (mark.stamp, mark.author))),
+    )
+
+
+def _has_seen(cell: Cell, writes: Iterable[tuple[str, int]]) -> bool:
+    seen = dict(cell.seen)
+    return all(stamp <= seen.get(author, -1) for author, stamp in writes)
 
 
 def _order(cell: Cell) -> tuple[object, ...]:
     return cell.stamp, cell.author, cell.value, cell.seen, cell.expires_ms, cell.task
 
 
-def lift_tally(tally: Tally) -> TallyState:
+def lift_tally(tally: Tally | Void) -> TallyState:
     """The state that one entry alone stands for."""
-    return TallyState((tally,))
+    return TallyState(voids=(tally,)) if isinstance(tally, Void) else TallyState((tally,))
+
+
+def lift_tallies(records: Collection[Tally | Void]) -> TallyState:
+    """The state that these entries stand for together."""
+    latest: dict[tuple[str, str], TallyState] = {}
+    for tally in (one for one in records if isinstance(one, Tally)):
+        writer = tally.author, tally.journal
+        latest[writer] = join_tallies(latest.get(writer, TallyState()), lift_tally(tally))
+    words = tuple(latest[writer].words[0] for writer in sorted(latest))
+    return TallyState(words, join_voids(one for one in records if isinstance(one, Void)))
 
 
 def join_tallies(a: TallyState, b: TallyState) -> TallyState:
@@ -136,5 +187,28 @@ def join_tallies(a: TallyState, b: TallyState) -> TallyState:
     return TallyState(
         each_greatest(
             a.words, b.words, lambda tally: (tally.author, tally.journal), lambda tally: (tally.seq, tally.stamp)
-        )
+        ),
+        join_voids((*a.voids, *b.voids)) if a.voids and b.voids else a.voids or b.voids,
     )
+
+
+def join_voids(voids: Iterable[Void]) -> tuple[Void, ...]:
+    """One `Void` for each (counter, author, journal) among these, with the union of the ranges and the latest stamp."""
+    groups: dict[tuple[str, str, str], list[Void]] = {}
+    for void in voids:
+        groups.setdefault((void.key, void.author, void.journal), []).append(void)
+    return tuple(
+        replace(
+            max(group, key=lambda void: void.stamp),
+            plus=union(void.plus for void in group),
+            minus=union(void.minus for void in group),
+        )
+        for _, group in sorted(groups.items())
+    )
+
+
+def split_void(void: Void) -> list[Void]:
+    """Entries of limited size whose join is `void`."""
+    step = VOID_BOUNDS_MAX
+    starts = range(0, max(len(void.plus), len(void.minus), 1), step)
+    return [replace(void, plus=void.plus[at : at + step], minus=void.minus[at : at + step]) for at in starts]

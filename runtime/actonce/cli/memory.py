@@ -26,11 +26,38 @@ def memory() -> None:
 @memory.command(epilog="Example: actonce memory ls users/ --json")
 @click.argument("prefix", default="")
 @click.option("--limit", default=100, show_default=True, type=click.IntRange(1, 10_000), help="Show at most N names.")
+@click.option("--after", default="", metavar="NAME", help="Start behind this name, the last of the previous page.")
 @client_options
-def ls(prefix: str, limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
+def ls(prefix: str, limit: int, after: str, at: str, secret_file: Path | None, as_json: bool) -> None:
     """List the names that start with PREFIX."""
-    rows = Client(at, secret_file).get("/memory", {"prefix": prefix, "limit": str(limit)})
+    rows = Client(at, secret_file).get("/memory", {"prefix": prefix, "limit": str(limit), "after": after})
+    if not as_json:
+        rows = [{**row, "values": _count(row)} for row in rows]
     print_rows(rows, ("name", "shape", "values", "conflicts"), as_json)
+
+
+def _count(row: dict[str, Any]) -> str | int:
+    if row.get("damaged"):
+        return "damaged"
+    return f"{row['values']}+" if row.get("more") else int(row["values"])
+
+
+def _read_pages(client: Client, name: str) -> dict[str, Any]:
+    """The whole value under a name."""
+    found: dict[str, Any] = client.get(f"/memory/{part(name)}")
+    while "next" in found:
+        page = client.get(f"/memory/{part(name)}", {"after": found.pop("next")})
+        if page["shape"] != found["shape"]:
+            raise ConfigError(f"{name!r} changed its type while it was read: try again")
+        if isinstance(found["value"], list):
+            found["value"] += page["value"]
+        else:
+            found["value"] |= page["value"]
+        found["sources"] |= page["sources"]
+        found["conflicts"] += page["conflicts"]
+        if "next" in page:
+            found["next"] = page["next"]
+    return found
 
 
 @memory.command(epilog="Example: actonce memory get mood")
@@ -41,7 +68,7 @@ def get(name: str, at: str, secret_file: Path | None, as_json: bool) -> None:
 
     Values are printed as JSON, and texts as they are. --json adds who wrote the value, when, and any conflicts.
     """
-    found = Client(at, secret_file).get(f"/memory/{part(name)}")
+    found = _read_pages(Client(at, secret_file), name)
     if as_json:
         print_json(found)
         return
@@ -99,7 +126,7 @@ def set_(
 @click.option("--field", default="", help="Remove only this field of a map, or this member of a set.")
 @client_options
 def rm(name: str, field: str, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Remove the value under NAME.
+    """Delete NAME, of any type and size.
 
     A concurrent write by another replica survives.
     """

@@ -40,6 +40,9 @@ def _lines(found: dict[str, Any]) -> Iterator[str]:
         yield f"{found['not_looked_at']} older disputes are left out"
     for row in found["ran_twice"]:
         yield f"ran twice  {row['task']}: {'; '.join(row['evidence'])}"
+        for one in row.get("not_undone", ()):
+            write = f"{one['what']} of {one['name']} by {one['by']} {one['at']}"
+            yield f"not undone {row['task']}: {write}, whose outcome lost"
     for row in found["doubled"]:
         sends = [f"{one['by']} (epoch {one['epoch']}) {one['at']} {cell(one['receipt'])}" for one in row["sends"]]
         yield f"doubled    {row['effect']} at {row['sink']}: {'; '.join(sends)}"

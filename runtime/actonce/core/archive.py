@@ -109,6 +109,10 @@ class ArchiveReader(Protocol):
         """Rows in the state `LIVE` whose key lies strictly between the bounds, ordered by key."""
         ...
 
+    def rows_between(self, above: str, below: str, limit: int) -> list[ArchiveRow]:
+        """Rows in any state whose key lies strictly between the bounds, ordered by key."""
+        ...
+
     def refers_to(self, digest: bytes) -> bool:
         """Whether any row refers to this blob."""
         ...

@@ -6,9 +6,8 @@ from collections.abc import Callable, Sequence
 
 from actonce.engine.engine import Engine
 from actonce.features.memory.edits import MemoryEdit, plan_edit
-from actonce.features.memory.service import NAME_BYTES_MAX, check_text
+from actonce.features.memory.service import NAME_BYTES_MAX, check_text, shape_of
 from actonce.mesh.followers.link_router import LinkRouter
-from actonce.model.writes import Revision
 from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
 from actonce.tasks.inbox import Submitted
@@ -65,14 +64,14 @@ class Commands:
         """Set or remove a value in memory. Replies "remembered" or "forgotten".
 
         Raises:
-            MemoryInvalid, MemoryFull: nothing was written.
+            MemoryInvalid, MemoryFull, ArchiveDamaged, NeedsUpgrade: nothing was written.
         """
         memory = self._engine.memory
         name = check_text("the name", name, NAME_BYTES_MAX)
-        write = plan_edit(memory, name, edit, wall=self._engine.world.wall())
-        memory.check([write])
-        clock = memory.write([write], "")
-        content = write.text if isinstance(write, Revision) else write.value
+        writes = plan_edit(memory, name, edit, wall=self._engine.world.wall())
+        memory.check(writes)
+        clock = memory.write(writes, "")
+        content = any(map(shape_of, writes))
         self._engine.inbox.when_kept(clock, lambda: reply("remembered" if content else "forgotten"))
 
     # The mesh

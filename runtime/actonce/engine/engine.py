@@ -100,6 +100,7 @@ class Engine(Parts):
         self.control.changed()
         self.voting.changed(list(self.ledger.state.tasks))
         self.claims.changed(list(self.ledger.state.tasks))
+        self.corrector.changed(self.ledger.state.tasks)
         self.quotas.recover()
         self._recovered = Recovered(self._recovered.journal_id, self.me.incarnation, (), None, self._recovered.new)
         self._tick()
@@ -169,6 +170,7 @@ class Engine(Parts):
         self.stalls.tick()
         self._pump()
         self.compactor.tick(acting=now < self.gate.until and self.claims.enabled)
+        self.ledger.sweep_memory()
         self.world.call_later(self.settings.tick_s, self._tick)
 
     def wake(self) -> None:
@@ -186,6 +188,7 @@ class Engine(Parts):
         self.fenced.tick()
         self.executor.refresh()
         self.control.pump()
+        self.corrector.pump()
         if self.world.now() < self.gate.until:
             if not self.membership.vouches:
                 self.membership.vouches = True

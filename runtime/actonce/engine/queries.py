@@ -189,7 +189,7 @@ class Queries:
 
     def report(self) -> dict[str, Any]:
         """The partition report: see `actonce.engine.status.partition_report`."""
-        return partition_report.report(self._engine.ledger.state)
+        return partition_report.report(self._engine.ledger.state, self._engine.memory.store)
 
     def dispute_count(self) -> int:
         """A cheap number that changes whenever `report` may have more to say."""
@@ -211,21 +211,19 @@ class Queries:
 
     # Memory
 
-    def memory_names(self, *, prefix: str, limit: int) -> list[dict[str, Any]]:
-        """The names that start with `prefix` and hold a value."""
-        return memory.names(self._engine.ledger.state, prefix, self._wall_ms(), limit, self._texts())
+    def memory_names(self, *, prefix: str, limit: int, after: str = "") -> memory.Steps[list[dict[str, Any]]]:
+        """The names behind `after` that start with `prefix` and hold a value."""
+        return memory.names(self._engine.memory, prefix, self._wall_ms(), limit, after)
 
-    def recall(self, name: str) -> dict[str, Any] | None:
-        """The value under a name, with its authors and conflicts; None if there is none."""
-        return memory.recall(self._engine.ledger.state, name, self._wall_ms(), self._texts())
+    def recall(
+        self, name: str, *, after: str = "", limit: int = memory.PAGE_MEMBERS
+    ) -> memory.Steps[dict[str, Any] | None]:
+        """A page of the value under a name, with its authors and conflicts; None if there is none."""
+        return memory.recall(self._engine.memory, name, self._wall_ms(), after=after, limit=limit)
 
     def memory_history(self, name: str) -> list[dict[str, Any]]:
         """The retained writes to a name, oldest first."""
-        return memory.history(self._engine.ledger.state, name)
+        return memory.history(self._engine.memory, name)
 
     def _wall_ms(self) -> int:
         return int(self.wall() * 1000)
-
-    def _texts(self) -> dict[str, str]:
-        texts = self._engine.memory.texts
-        return {name: texts.read(name).text for name in texts.names}

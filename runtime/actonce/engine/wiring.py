@@ -25,6 +25,7 @@ from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.endpoints import EndpointPools
 from actonce.features.effects.outbox import Outbox
 from actonce.features.effects.stalls import Stalls
+from actonce.features.memory.corrector import Corrector
 from actonce.features.memory.merges import Merges
 from actonce.features.memory.service import Memory
 from actonce.features.quotas.api import QuotaServices
@@ -329,7 +330,9 @@ class Parts:
         self.memory = Memory(
             ledger=self.ledger, texts=self.texts, name=self.me.name, journal=journal, wall=self.world.wall
         )
+        self.corrector = Corrector(ledger=self.ledger, store=self.memory.store)
         self.merges = Merges(
+            store=self.memory.store,
             world=self.world,
             agent=self.agent,
             ledger=self.ledger,
@@ -494,6 +497,9 @@ class Parts:
         self.claims.taking_over.subscribe(self.poison.taken_over)
         self.claims.taking_over.subscribe(self._note_takeover)
 
+        # Features
+        self.corrector.work_found.subscribe(wake)
+
     # Subscribers that span several parts
 
     def _distribute_changes(self, keys: list[str]) -> None:
@@ -506,6 +512,7 @@ class Parts:
         self.majority.changed(keys)
         self.inbox.changed(keys)
         self.quotas.changed(keys)
+        self.corrector.changed(keys)
         self.merges.changed(keys)
         self.doubts.changed()
 

@@ -6,8 +6,10 @@ absent for `forget_after_s` is truncated by the replica ranked first for it. Two
 only waste work.
 
 A log is processed in a *pass*: from its front, `FRONT` entries per turn, with live entries copied to the end of our own
-log. From mesh version 2 on, finished tasks are not copied: every replica archives them as they leave its document.
- A pass starts when the log has doubled in entries or bytes since the last one, or `forget_after_s` after it. Each
+log. From mesh version 2 on, finished tasks and memory are not copied: every replica archives them as they leave its
+document.
+
+A pass starts when the log has doubled in entries or bytes since the last one, or `forget_after_s` after it. Each
 entry is thus copied a bounded number of times, and a log stays within about twice its live size, or four times while it
 grows fast. A turn blocks the loop only for `FRONT` entries, or `KEEP_UP` times the number that arrived meanwhile.
 
@@ -31,7 +33,18 @@ from actonce.core.world import World
 from actonce.mesh.membership import Membership
 from actonce.storage.ledger import Ledger
 from actonce.storage.retention import is_reclaim, to_stamp
-from actonce_crdt import AUTHORS_MAX, Cell, CellState, Cut, Record, Rules, TaskState, Unfinished, next_floor
+from actonce_crdt import (
+    AUTHORS_MAX,
+    Cell,
+    CellState,
+    Cut,
+    MemoryRecord,
+    Record,
+    Rules,
+    TaskState,
+    Unfinished,
+    next_floor,
+)
 
 FRONT = 256
 """Entries of a log that one turn goes through, at least."""
@@ -228,10 +241,10 @@ class Compactor:
     # Memory
 
     def _take_expired_away(self, time: float) -> None:
-        """Write deletions for expired values, which take up space until they are replaced."""
+        """Write deletions for expired values, which take up space until they are replaced. An archive needs none."""
         ledger = self._ledger
         cells = self._ledger.state.cells
-        if ledger.state.cell_bytes < EXPIRED_BYTES_MIN or not self._is_ours("expired"):
+        if ledger.archives or ledger.state.cell_bytes < EXPIRED_BYTES_MIN or not self._is_ours("expired"):
             return
         now_ms = int((time - EXPIRED_S) * 1000)
         over = (key for key, state in cells.items() if _has_expired(state, now_ms))
@@ -380,7 +393,7 @@ class Compactor:
         def is_archivable(task: str) -> bool:
             return ledger.residency.is_finished(task) and not is_reclaim(task) and not ledger.is_blocked(task)
 
-        return lambda record: is_archivable(ledger.state.task_of(record))
+        return lambda record: isinstance(record, MemoryRecord) or is_archivable(ledger.state.task_of(record))
 
 
 def _has_expired(state: CellState, now_ms: int) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from actonce_crdt import Version
+from actonce_crdt import Tally, Version
 from actonce_crdt.drafts import Piece
 
 Context = tuple[tuple[str, int], ...]
@@ -20,6 +20,8 @@ class Put:
     value: bytes
     seen: Context = ()
     expires_ms: int = 0
+    after: str = ""
+    """For a new list item, the last member that its writer has seen."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,4 +44,16 @@ class Revision:
     """What it would be if nobody else edited."""
 
 
-Write = Put | Count | Revision
+@dataclass(frozen=True, slots=True)
+class Wipe:
+    """Delete the writes to a name that were read (see `Clear`), or with `upto` the list items up to that member."""
+
+    name: str
+    seen: Context
+    others: int = 0
+    upto: str = ""
+    tallies: tuple[Tally, ...] = ()
+    """The totals of the counter under that name, as they were read."""
+
+
+Write = Put | Count | Revision | Wipe

@@ -35,6 +35,7 @@ from actonce.engine.job import run_handler
 from actonce.engine.queries import Queries
 from actonce.engine.services import HandlerServices
 from actonce.engine.status.control import CONFIRM_S, unconfirmed, undone
+from actonce.engine.status.memory import paced
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text
 from actonce.model.agent import Agent
 from actonce.model.run import Run
@@ -343,19 +344,20 @@ class Replica:
         explanation = await self._query(lambda queries: queries.explain(task))
         return dict(explanation) if explanation is not None else None
 
-    async def recall(self, name: str) -> dict[str, Any] | None:
+    async def recall(self, name: str, *, after: str = "") -> dict[str, Any] | None:
         """The value in the agent's memory under a name, as far as this replica knows; None if there is none.
 
         The result is that of `actonce memory get --json`: "name", "shape" ("register", "map", "set", "list",
         "counter" or "text"), "value" and "conflicts". The author is under "source" for a register, and under
         "sources", by member, for the other shapes except a counter. This only reads: handlers write with
-        `ctx.memory`.
+        `ctx.memory`. A collection above 8 MiB or 100,000 members comes in pages: pass the "next" of one as `after`.
 
         Raises:
             MemoryInvalid: `name` is not a valid name.
+            ArchiveDamaged: its data is being repaired; try again.
         """
         check_text("the name", name, NAME_BYTES_MAX)
-        return await self._query(lambda queries: queries.recall(name))
+        return await paced(await self._query(lambda queries: queries.recall(name, after=after)))
 
     def handle(self, task: str) -> Handle:
         """The handle of a task by its id, wherever it was submitted. It does not check that the task exists."""

@@ -20,6 +20,8 @@ from actonce.storage.retention import to_stamp
 
 PAGE_ROWS = 64
 """Rows that a listing reads from the disk at a time."""
+FIRST_PAGE_ROWS = 2
+"""Pages start with this size and grow, because many readers want only the first row."""
 
 NUMBER_BITS = 20
 """Change numbers start at the incarnation shifted by this much. Peers keep cursors into our feed, so a disk that was
@@ -95,7 +97,7 @@ class Archive:
     ) -> Iterator[ArchiveRow]:
         """The rows of this kind and state in the order of their positions, starting behind `after`."""
         return self._scan(
-            read_page=lambda start: self._world.archive.by_state(kind, state, start, PAGE_ROWS, reverse=reverse),
+            read_page=lambda start, size: self._world.archive.by_state(kind, state, start, size, reverse=reverse),
             matches=lambda row: row.kind == kind and row.state == state,
             order=_position,
             after=after,
@@ -105,7 +107,7 @@ class Archive:
     def flagged(self, flags: int, after: Position | None = None, *, reverse: bool = False) -> Iterator[ArchiveRow]:
         """The rows with any of these flags in the order of their positions, starting behind `after`."""
         return self._scan(
-            read_page=lambda start: self._world.archive.flagged(flags, start, PAGE_ROWS, reverse=reverse),
+            read_page=lambda start, size: self._world.archive.flagged(flags, start, size, reverse=reverse),
             matches=lambda row: bool(row.flags & flags),
             order=_position,
             after=after,
@@ -115,9 +117,9 @@ class Archive:
     def live_rows(self, above: str, below: str, *, reverse: bool = False) -> Iterator[ArchiveRow]:
         """The memory rows with a value whose key lies strictly between the bounds, in the order of their keys."""
 
-        def read_page(start: str) -> list[ArchiveRow]:
+        def read_page(start: str, size: int) -> list[ArchiveRow]:
             bounds = (above, start) if reverse else (start, below)
-            return self._world.archive.live_rows(*bounds, PAGE_ROWS, reverse=reverse)
+            return self._world.archive.live_rows(*bounds, size, reverse=reverse)
 
         return self._scan(
             read_page=read_page,
@@ -127,10 +129,20 @@ class Archive:
             reverse=reverse,
         )
 
+    def rows_between(self, above: str, below: str) -> Iterator[ArchiveRow]:
+        """The rows whose key lies strictly between the bounds, tombstones included, in the order of their keys."""
+        return self._scan(
+            read_page=lambda start, size: self._world.archive.rows_between(start, below, size),
+            matches=lambda row: above < row.key < below,
+            order=lambda row: row.key,
+            after=above,
+            reverse=False,
+        )
+
     def _scan(
         self,
         *,
-        read_page: Callable[[Any], list[ArchiveRow]],
+        read_page: Callable[[Any, int], list[ArchiveRow]],
         matches: Callable[[ArchiveRow], bool],
         order: Callable[[ArchiveRow], Any],
         after: Any,
@@ -141,11 +153,12 @@ class Archive:
         def is_behind(row: ArchiveRow, bound: Any) -> bool:
             return bool(order(row) < bound if reverse else order(row) > bound)
 
+        size = FIRST_PAGE_ROWS
         while True:
             # Copied before the disk is read: a row that is committed in between is then found in both places.
             uncommitted = self._uncommitted.copy()
-            page = self._read(read_page, after) if self._on_disk else []
-            end = order(page[-1]) if len(page) == PAGE_ROWS else None
+            page = self._read(read_page, after, size) if self._on_disk else []
+            end = order(page[-1]) if len(page) == size else None
             rows = [self._verified(row) for row in page if row.key not in uncommitted]
             for row in (pending.row for pending in uncommitted.values()):
                 in_page = row is not None and matches(row) and (after is None or is_behind(row, after))
@@ -155,6 +168,7 @@ class Archive:
             if end is None:
                 return
             after = end
+            size = min(4 * size, PAGE_ROWS)
 
     def refers_to(self, digest: bytes) -> bool:
         """Whether a row refers to this blob, counting a committed row until its replacement is committed too."""

@@ -30,6 +30,12 @@ class ArchiveHead(Struct):
     """By a peer's journal id, the change number up to which we hold its rows. The most recently used is last."""
     complete: bool = True
     """False after a damaged journal was salvaged: whole rows may be missing until a peer's archive was read."""
+    writers: dict[str, int] = field(default_factory=dict)
+    """The latest write to memory by each author in any row, so that a deletion can cover them all without a scan."""
+    last_clear: int = 0
+    """The change number of the latest row that deletes memory."""
+    swept: int = 0
+    """The rows that delete memory have been applied up to this change number."""
 
     def count(self, row: ArchiveRow, sign: int) -> None:
         """Add a row to the totals (`sign` 1), or take it out (-1)."""

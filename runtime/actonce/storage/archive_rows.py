@@ -16,24 +16,31 @@ from msgspec.msgpack import Decoder, Encoder
 
 from actonce.core.archive import LIVE, ArchiveRow, RowFlag
 from actonce_crdt import (
+    Cell,
     Claim,
+    Clear,
     Done,
     Doubt,
     EffectState,
     EntryId,
     EntryInvalid,
     Intent,
+    Lost,
     MemoryRecord,
     Receipt,
     Record,
     State,
+    Tally,
     TaskState,
     Unknown,
+    Void,
     decode,
     encode,
     fold_task,
     is_settled,
 )
+from actonce_crdt.memory.clears import lift_clears
+from actonce_crdt.memory.state import lift_cells, lift_tallies
 
 CHECKSUM_BYTES = 8
 
@@ -48,7 +55,7 @@ DONE = "done"
 FAILED = "failed"
 """With `DONE`, the state of a task that its handler ended. Any other outcome's state is its `Done.how`."""
 REMOVED = "removed"
-"""The state of a memory row without a value: a tombstone."""
+"""The state of a memory row without a value: a tombstone, a correction, or the deletions of a name."""
 
 POSTED = "posted"
 """In `ArchiveRow.effects`, an effect with a receipt. Any other is listed by its `Doubt.settled`, or as "sending"."""
@@ -227,20 +234,22 @@ def _is_disputed(records: Iterable[Record]) -> bool:
 
 
 def _memory_row(key: str, contents: Contents) -> ArchiveRow:
-    view = contents.view()
+    records = contents.records
+    cells = lift_cells([one for one in records if isinstance(one, Cell | Lost)])
+    tallies = lift_tallies([one for one in records if isinstance(one, Tally | Void)])
+    clears = lift_clears(one for one in records if isinstance(one, Clear))
     unreadable = [data for data, record in contents.entries.items() if record is None]
-    joined = {encode(record) for record in view.all_joined()}
+    joined = {encode(record) for record in (*cells.records(), *tallies.records(), *clears.records())}
     data = _pack([contents.damaged_at, *sorted(joined.union(unreadable))])
-    cells = view.cells.get(subject(key))
-    values = [cell for cell in cells.live if cell.value] if cells is not None else []
+    values = [cell for cell in cells.live if cell.value]
     flags = RowFlag.INCOMPLETE if contents.incomplete else 0
-    if len({cell.value for cell in values}) > 1:
+    if len({cell.value for cell in cells.counted() if cell.value}) > 1:
         flags |= RowFlag.CONFLICT
     expiries = [cell.expires_ms for cell in values]
     return ArchiveRow(
         key=key,
         kind="",
-        state=REMOVED if cells is not None and not values and not contents.incomplete else LIVE,
+        state=LIVE if values or tallies.words or contents.incomplete else REMOVED,
         stamp=0 if 0 in expiries else max(expiries, default=0),
         flags=int(flags),
         effects="",

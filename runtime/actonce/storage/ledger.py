@@ -122,7 +122,7 @@ class Ledger:
         """The join of the document and the archive, for the resident tasks: see `residency`."""
         self.archive = archive
         self.retention = Retention(rules=rules, state=self.state)
-        self.residency = Residency(state=self.state, archive=archive, retention=self.retention)
+        self.residency = Residency(state=self.state, archive=archive, retention=self.retention, wall=world.wall)
         self.expiry = Expiry(state=self.state, archive=archive, residency=self.residency, retention=self.retention)
         self.tasks = AllTasks(self.residency)
         self.clock = HybridClock()
@@ -365,6 +365,13 @@ class Ledger:
         if flipped := [key for key in keys if key not in self.state.tasks]:
             self.changed.emit(flipped)
         return made.forgotten
+
+    def sweep_memory(self) -> None:
+        """Free some of the space of deleted and expired memory in the archive."""
+        if self.archives:
+            if self.state.clears:
+                self._flush()  # a deletion must not reach the disk before the outcome that it belongs to
+            self.residency.memory.tick(self.state.clears)
 
     def snapshot(self) -> None:
         """Let the whole document take the place of all updates in the journal, unless no start could read it back."""

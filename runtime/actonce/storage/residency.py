@@ -9,7 +9,7 @@ Memory has no residency: entries that leave the document are joined into their r
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import count
 
 from actonce.core.archive import ArchiveRow
@@ -22,11 +22,11 @@ from actonce.storage.archive_rows import (
     is_incomplete,
     is_task_key,
     make_row,
-    memory_key,
     read_contents,
     subject,
     task_key,
 )
+from actonce.storage.archived_memory import ArchivedMemory
 from actonce.storage.retention import Retention
 from actonce_crdt import (
     Doubt,
@@ -49,10 +49,11 @@ _NO_STATE = TaskState()
 class Residency:
     """Loads, evicts and merges archive rows for one state."""
 
-    def __init__(self, *, state: State, archive: Archive, retention: Retention) -> None:
+    def __init__(self, *, state: State, archive: Archive, retention: Retention, wall: Callable[[], float]) -> None:
         self._state = state
         self._archive = archive
         self._retention = retention
+        self.memory = ArchivedMemory(archive, wall)
         self.rows: dict[str, ArchiveRow] = {}
         """The rows of those resident tasks that have one."""
         self._ids = count()
@@ -196,19 +197,22 @@ class Residency:
         """
         tasks: dict[str, dict[EntryId, Record]] = {}
         places: dict[str, list[Record]] = {}
+        orphans: dict[str, list[Record]] = {}
         others: list[EntryId] = []
         for entry_id, record in removed.items():
             if task := self._state.task_of(record):
                 tasks.setdefault(task, {})[entry_id] = record
                 continue
             others.append(entry_id)
-            if isinstance(record, _MEMORY) and not self._has_copy(record, removed):
-                places.setdefault(memory_key(record.key), []).append(record)
+            if isinstance(record, _MEMORY):
+                places.setdefault(record.key, []).append(record)
             elif isinstance(record, Receipt | Doubt) and not self._has_copy(record, removed):
                 # Its intent has not arrived. If the guess is wrong, the change feed brings the right row.
-                places.setdefault(task_key(record.key.rpartition("/")[0]), []).append(record)
+                orphans.setdefault(task_key(record.key.rpartition("/")[0]), []).append(record)
         # Written before the state loses them, because handlers read the state first and the archive second.
         for key, records in places.items():
+            self.memory.extend(key, records)
+        for key, records in orphans.items():
             self._extend(key, records)
         for entry_id in others:
             self._state.remove(entry_id)
@@ -220,17 +224,18 @@ class Residency:
         return any(other == record and one not in removed for one, other in self._state.beside(record).items())
 
     def _extend(self, key: str, records: Iterable[Record]) -> ArchiveRow:
-        """Join entries of our document into a row."""
+        """Join entries of our document into the row of a task."""
         before = self._archive.get(key)
         contents = read_contents(before.data) if before is not None else Contents()
         row = self._write(key, contents.with_records(records), before)
-        if is_task_key(key) and self._state.knows(subject(key)):
+        if self._state.knows(subject(key)):
             self._adopt(row, read_contents(row.data))
         return row
 
     def _write(self, key: str, contents: Contents, before: ArchiveRow | None) -> ArchiveRow:
         row = make_row(key, contents)
         if row != before:
+            self.memory.correct(contents.records)
             self._archive.put(row, replaces=before)
         return row
 
@@ -275,23 +280,25 @@ class Residency:
         Args:
             horizon: the peer's horizon. Our row may have expired there before we have read the floor that says so.
         """
-        task = subject(key) if is_task_key(key) else ""
-        resident = bool(task) and self._state.knows(task)
+        if not is_task_key(key):
+            return [subject(key)] if self.memory.merge(key, theirs) else []
+        task = subject(key)
+        resident = self._state.knows(task)
         before = self.rows.get(task) if resident else self._archive.get(key)
         ours = read_contents(before.data) if before is not None else None
-        if task and ours is not None and self._is_earlier_run(task, ours, theirs, horizon):
+        if ours is not None and self._is_earlier_run(task, ours, theirs, horizon):
             ours = None
             if resident:
                 self._forget_row(task)
                 before = None
-        elif task and ours is not None and self._is_earlier_run(task, theirs, ours, horizon):
+        elif ours is not None and self._is_earlier_run(task, theirs, ours, horizon):
             return []
         contents = theirs if ours is None else ours.join(theirs)
         row = self._write(key, contents, before)
         if row == before:
             return []
-        if not task or not (resident or row.state == OPEN):
-            return [subject(key)]
+        if not (resident or row.state == OPEN):
+            return [task]
         added = self._adopt(row, contents)
         self._resubmitted[task] = None
         present = self._state.entries_about(task)

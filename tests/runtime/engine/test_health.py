@@ -253,6 +253,7 @@ def test_a_document_that_has_nearly_used_up_its_ids() -> None:
 def test_memory_that_is_nearly_full_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("actonce.engine.status.health.PLACES_MAX", 10)
     monkeypatch.setattr("actonce_crdt.texts.CLIENTS_MAX", 1)
+    monkeypatch.setattr("actonce.features.memory.service.Memory.is_archived", False)
 
     async def scenario() -> None:
         lab = await formed("a")

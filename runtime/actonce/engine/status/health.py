@@ -125,7 +125,7 @@ def memory(state: State, service: Memory) -> Iterator[str]:
     """Resources that `ctx.memory` uses up for good: removing values does not free them."""
     texts = service.texts.document
     places = len(state.cells) + len(state.tallies)
-    if places >= NEARLY * PLACES_MAX:
+    if not service.is_archived and places >= NEARLY * PLACES_MAX:
         yield (
             f"memory uses {places:,} of {PLACES_MAX:,} places, including those of removed values. At the "
             f"limit, handlers that need a new place fail. Remove old values, then {RENEW}"

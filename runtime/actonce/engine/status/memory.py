@@ -1,95 +1,164 @@
-"""The agent's memory as JSON-like rows, from one replica's state."""
+"""Reports on memory, as JSON-like values. Names and collections are read a page at a time, in small steps."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+import heapq
+from collections.abc import Generator, Iterable
+from itertools import groupby, islice
+from typing import Any, TypeAlias, TypeVar, cast
 
-from actonce_crdt import SHAPES, Cell, Record, State, Tally, parse_place, stamp_wall_s, unpack_value
+import anyio
+import anyio.lowlevel
 
-NO_TEXTS: Mapping[str, str] = {}
+from actonce.core.errors import ArchiveDamaged
+from actonce.features.memory.service import Memory, unpack_memory
+from actonce.features.memory.store import MemoryStore
+from actonce_crdt import SHAPES, Cell, CellState, Tally, parse_place, place, stamp_wall_s
+
+_Result = TypeVar("_Result")
+Steps: TypeAlias = Generator[None, None, _Result]
+"""A read that yields after each row, so that its caller can let the engine work in between. For any thread."""
+
+STEPS_A_TURN = 128
+COUNTED_MAX = 1_000
+"""Values of one collection that a listing of names counts."""
+PAGE_MEMBERS = 100_000
+PAGE_BYTES = 8 * 1024 * 1024
+"""With `PAGE_MEMBERS`, the most that one page of a collection holds."""
+HISTORY_PLACES = 500
+"""Archived places of one shape that a history includes: the last ones."""
 
 
-def names(
-    state: State, prefix: str, now_ms: int, limit: int, texts: Mapping[str, str] = NO_TEXTS
-) -> list[dict[str, Any]]:
-    """The names that start with `prefix` and hold a value, sorted, with shape and numbers of values and conflicts."""
+async def paced(steps: Steps[_Result]) -> _Result:
+    """Run a read to its end, and let the event loop turn between its parts."""
+    try:
+        while True:
+            for _ in range(STEPS_A_TURN):
+                next(steps)
+            await anyio.lowlevel.checkpoint()
+    except StopIteration as end:
+        return cast(_Result, end.value)
+
+
+def names(memory: Memory, prefix: str, now_ms: int, limit: int, after: str = "") -> Steps[list[dict[str, Any]]]:
+    """The first `limit` names behind `after` that start with `prefix` and hold something, sorted.
+
+    Each row has the name, its shape, and the numbers of values and of conflicts. `more` says that counting stopped at
+    `COUNTED_MAX`, and `damaged` that the name waits for a repair.
+    """
+    texts = [(name, "t") for name in memory.texts.names if name.startswith(prefix) and name > after]
+    pairs = (pair for pair, _ in groupby(heapq.merge(texts, memory.store.names(prefix, after))))
     rows: list[dict[str, Any]] = []
-    for name in state.remembered:
-        if not name.startswith(prefix) or len(rows) >= limit:
-            continue
-        for shape, keys in _by_shape(state, name).items():
-            held = [len(state.cells[key].different(now_ms)) for key in keys if key in state.cells]
-            values = sum(count > 0 for count in held)
-            if shape in "ct":
-                values = 1 if shape == "c" else int(bool(texts.get(name)))
-            if values:
-                row = {"name": name, "shape": SHAPES[shape], "values": values}
-                rows.append({**row, "conflicts": sum(count > 1 for count in held) if shape != "t" else 0})
+    for name, shapes in groupby(pairs, key=lambda pair: pair[0]):
+        if len(rows) >= limit:
+            break
+        for _, shape in shapes:
+            yield
+            row: dict[str, Any] = {"name": name, "shape": SHAPES[shape], "values": 0, "conflicts": 0}
+            try:
+                row |= yield from _count(memory, name, shape, now_ms)
+            except ArchiveDamaged:
+                row["damaged"] = True
+            if row["values"] or "damaged" in row:
+                rows.append(row)
     return rows
 
 
-def recall(state: State, name: str, now_ms: int, texts: Mapping[str, str] = NO_TEXTS) -> dict[str, Any] | None:
-    """The value under a name as JSON, with its authors and conflicts; None if there is none.
+def _count(memory: Memory, name: str, shape: str, now_ms: int) -> Steps[dict[str, Any]]:
+    if shape == "t":
+        return {"values": int(bool(memory.texts.read(name).text))}
+    if shape == "c":
+        return {"values": int(memory.store.holds(shape, name, now_ms))}
+    counts = {"values": 0, "conflicts": 0}
+    for _, state in _places(memory.store, shape, name):
+        yield
+        if values := state.different(now_ms):
+            if counts["values"] == COUNTED_MAX:
+                return {**counts, "more": True}
+            counts["values"] += 1
+            counts["conflicts"] += len(values) > 1
+    return counts
 
-    If the two sides of a partition used the name with different shapes, the first shape in alphabetical order is
-    shown.
+
+def _places(store: MemoryStore, shape: str, name: str, after: str = "") -> Iterable[tuple[str, CellState]]:
+    return [("", store.cell(place(shape, name)))] if shape == "r" else store.scan(shape, name, after=after)
+
+
+def recall(
+    memory: Memory, name: str, now_ms: int, *, after: str = "", limit: int = PAGE_MEMBERS
+) -> Steps[dict[str, Any] | None]:
+    """What a name holds: its value, where it comes from, and what conflicts. None if there is nothing.
+
+    If a collection does not fit into the page, `next` is the `after` of the following one. Of a name that was used in
+    two shapes on two sides of a partition, the first by letter is shown.
     """
-    for shape, keys in _by_shape(state, name).items():
+    store = memory.store
+    for shape in memory.shapes(name, unsure=True):
         if shape == "c":
-            return {"name": name, "shape": "counter", "value": state.tallies[keys[0]].value, "conflicts": []}
+            return {"name": name, "shape": "counter", "value": store.tally(name).value, "conflicts": []}
         if shape == "t":
-            if not texts.get(name):
-                continue
-            newest = {_member(key): _source(state.cells[key].live[0]) for key in keys}
-            return {"name": name, "shape": "text", "value": texts[name], "sources": newest, "conflicts": []}
-        found = {key: values for key in keys if (values := state.cells[key].different(now_ms))}
-        if not found:
-            continue
-        read = {_member(key): unpack_value(values[0].value) for key, values in found.items()}
-        value = {"r": read.get(""), "s": list(read), "m": read, "l": list(read.values())}[shape]
-        sources = {_member(key): _source(values[0]) for key, values in found.items()}
-        conflicts = [_conflict(key, values) for key, values in found.items() if len(values) > 1]
-        source = {"source": sources[""]} if shape == "r" else {"sources": sources}
-        return {"name": name, "shape": SHAPES[shape], "value": value, **source, "conflicts": conflicts}
+            newest = {member: _source(state.live[0]) for member, state in store.scan(shape, name) if state.live}
+            text = memory.texts.read(name).text
+            return {"name": name, "shape": "text", "value": text, "sources": newest, "conflicts": []}
+        page = yield from _page(_places(store, shape, name, after), now_ms, limit)
+        read = page["value"]
+        if read or after:
+            page["value"] = {"r": read.get(""), "s": list(read), "m": read, "l": list(read.values())}[shape]
+            if shape == "r":
+                page["source"] = page.pop("sources").get("")
+            return {"name": name, "shape": SHAPES[shape], **page}
     return None
 
 
-def history(state: State, name: str) -> list[dict[str, Any]]:
-    """Every retained write to a name, oldest first, and whether it still counts."""
-    return [_write(state, record) for record in state.writes(name)]
+def _page(places: Iterable[tuple[str, CellState]], now_ms: int, limit: int) -> Steps[dict[str, Any]]:
+    read: dict[str, Any] = {}
+    page: dict[str, Any] = {"value": read, "sources": {}, "conflicts": []}
+    size = 0
+    for member, state in places:
+        yield
+        values = state.different(now_ms)
+        if not values:
+            continue
+        if read and (len(read) >= limit or size >= PAGE_BYTES):
+            return {**page, "next": next(reversed(read))}
+        read[member] = unpack_memory(values[0].value)
+        page["sources"][member] = _source(values[0])
+        if len(values) > 1:
+            page["conflicts"].append(_conflict(member, values))
+        size += sum(len(cell.value) for cell in values)
+    return page
 
 
-def _write(state: State, record: Record) -> dict[str, Any]:
-    assert isinstance(record, Cell | Tally)
+def history(memory: Memory, name: str) -> list[dict[str, Any]]:
+    """The writes to a name in the document and the last ones in the archive, oldest first, and whether each counts."""
+    store = memory.store
+    writes = dict.fromkeys(one for one in store.state.writes(name) if isinstance(one, Cell | Tally))
+    tallies = store.tally(name).words
+    writes.update(dict.fromkeys(tallies))
+    for shape in "lmrst":
+        for _, state in islice(store.scan(shape, name, reverse=True), HISTORY_PLACES):
+            writes.update(dict.fromkeys(state.live))
+    states = {key: store.cell(key) for key in {one.key for one in writes if isinstance(one, Cell)}}
+    deleted = store.clears("c", name)
+    counting = {one for one in tallies if not deleted.covers(one)}.union(*map(CellState.counted, states.values()))
+    ordered = sorted(writes, key=lambda one: (one.stamp, one.author, one.key))
+    return [_write(one, counts=one in counting) for one in ordered]
+
+
+def _write(record: Cell | Tally, *, counts: bool) -> dict[str, Any]:
     parsed = parse_place(record.key)
     shape, member = (SHAPES[parsed[0]], parsed[2]) if parsed is not None else ("?", "")
     row: dict[str, Any] = {"shape": shape, "member": member, **_source(record)}
     if isinstance(record, Tally):
-        return {**row, "added": record.plus, "taken_off": record.minus, "counts": _counts(state, record)}
-    value = {"value": unpack_value(record.value)} if record.value else {"taken_away": True}
+        return {**row, "added": record.plus, "taken_off": record.minus, "counts": counts}
+    value = {"value": unpack_memory(record.value)} if record.value else {"taken_away": True}
     expires = {"expires": record.expires_ms / 1000} if record.expires_ms else {}
-    return {**row, **value, **expires, "counts": _counts(state, record)}
-
-
-def _counts(state: State, record: Cell | Tally) -> bool:
-    if isinstance(record, Cell):
-        return record in state.cells[record.key].live
-    return record in state.tallies[record.key].words
+    return {**row, **value, **expires, "counts": counts}
 
 
 def _source(record: Cell | Tally) -> dict[str, Any]:
     return {"replica": record.author, "task": record.task, "at": stamp_wall_s(record.stamp)}
 
 
-def _conflict(key: str, values: list[Cell]) -> dict[str, Any]:
-    return {"member": _member(key), "values": [{"value": unpack_value(one.value), **_source(one)} for one in values]}
-
-
-def _member(key: str) -> str:
-    parsed = parse_place(key)
-    return parsed[2] if parsed is not None else ""
-
-
-def _by_shape(state: State, name: str) -> dict[str, list[str]]:
-    return {shape: sorted(state.places(shape, name)) for shape in state.shapes(name)}
+def _conflict(member: str, values: list[Cell]) -> dict[str, Any]:
+    return {"member": member, "values": [{"value": unpack_memory(one.value), **_source(one)} for one in values]}

@@ -4,7 +4,8 @@ The report is a pure function of the document's entries, so every replica that h
 has these sections:
 
 - `ran_twice`: tasks on which two processes worked without knowing of each other. The evidence is two outcomes, one
-effect sent by both, or work recorded under a claim after a higher claim was made.
+effect sent by both, or work recorded under a claim after a higher claim was made. `not_undone` lists the
+memory writes of a losing outcome that cannot be taken back.
 - `doubled`: effects that two processes sent, each with its receipt. A sink that refuses repeated keys has carried
 out one of them, and confirmed it to both.
 - `doubts`: effects for which it is unknown whether, or how often, they were sent, with the rule that was applied.
@@ -23,8 +24,11 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
+from actonce.features.memory.service import unpack_memory
+from actonce.features.memory.store import MemoryStore
 from actonce_crdt import (
     SHAPES,
     Cell,
@@ -38,11 +42,14 @@ from actonce_crdt import (
     State,
     Step,
     Try,
+    Written,
     claim_order,
+    losing_writes,
     parse_place,
     stamp_wall_s,
     unpack_value,
 )
+from actonce_crdt.memory.clears import key_name
 
 Row = dict[str, Any]
 Process = tuple[str, int]
@@ -67,6 +74,7 @@ def ran_twice(state: State, keys: list[str]) -> Iterator[Row]:
                     "claims": [_claim(one) for one in history if isinstance(one, Claim)],
                     "outcomes": [_outcome(one) for one in history if isinstance(one, Done)],
                     "outcome_that_counts": _outcome(task.done) if task.done is not None else None,
+                    **_not_undone(history),
                 }
 
 
@@ -87,14 +95,25 @@ def _leaves_doubt(resolution: Row) -> bool:
     )  # what was sent after a refusal is unknown, or has a receipt
 
 
-def memory(state: State, keys: list[str]) -> Iterator[Row]:
-    """Places in memory with concurrent values that no later write has replaced, whether from a partition or not."""
-    for key in sorted(key for key, cell in state.cells.items() if len(cell.live) > 1):
+def memory(state: State, keys: list[str], store: MemoryStore | None = None) -> Iterator[Row]:
+    """Places in memory with concurrent values that nobody has replaced. `store` adds the archive."""
+    for key, cells in (store or MemoryStore(state)).conflicts(LOOK_MAX):
         found = parse_place(key)
-        live = state.cells[key].live
-        values = [{**_who(one), "value": unpack_value(one.value) if one.value else None} for one in live]
+        live = cells.counted()
         if found is not None and len({one.value for one in live}) > 1:
+            values = [{**_who(one), "value": unpack_memory(one.value) if one.value else None} for one in live]
             yield {"shape": SHAPES[found[0]], "name": found[1], "member": found[2], "values": values}
+
+
+def _not_undone(history: list[Record]) -> Row:
+    """The memory writes of a task's losing outcomes that stay in effect, if there are any."""
+    what = {"t": "text edit", "l": "pop", "x": "deletion", "y": "trim"}
+    rows = [
+        {**_who(written), "what": what.get(key[0], "write"), "name": key_name(key)}
+        for written in losing_writes(history)
+        for key, _ in written.final
+    ]
+    return {"not_undone": rows} if rows else {}
 
 
 SECTIONS: Mapping[str, Callable[[State, list[str]], Iterator[Row]]] = {
@@ -108,12 +127,13 @@ here.
 """
 
 
-def report(state: State) -> dict[str, Any]:
+def report(state: State, store: MemoryStore | None = None) -> dict[str, Any]:
     """The whole report. Equal states give equal reports."""
     disputed = {*state.disputes.disputed, *state.disputes.unanswered}
     keys = sorted(disputed, key=lambda key: (_last_stamp(state, key), key))
     looked_at = sorted(keys[-LOOK_MAX:])
-    found: dict[str, Any] = {name: list(section(state, looked_at)) for name, section in SECTIONS.items()}
+    sections: dict[str, Callable[..., Iterator[Row]]] = {**SECTIONS, "memory": partial(memory, store=store)}
+    found: dict[str, Any] = {name: list(section(state, looked_at)) for name, section in sections.items()}
     found["not_looked_at"] = sum(_last_stamp(state, key) > 0 for key in keys[:-LOOK_MAX])
     return found
 
@@ -218,9 +238,9 @@ def _names(processes: set[Process]) -> str:
     return " and ".join(f"{name} (epoch {epoch})" for name, epoch in sorted(processes))
 
 
-def _who(record: Cell | Claim | Done | Doubt | Intent | Receipt) -> Row:
+def _who(record: Cell | Claim | Done | Doubt | Intent | Receipt | Written) -> Row:
     at = datetime.fromtimestamp(stamp_wall_s(record.stamp), UTC).isoformat(timespec="milliseconds")
-    under = {} if isinstance(record, Cell) else {"epoch": record.epoch}
+    under = {} if isinstance(record, Cell | Written) else {"epoch": record.epoch}
     return {"by": record.author, **under, "stamp": record.stamp, "at": at}
 
 

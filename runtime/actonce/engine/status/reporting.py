@@ -50,6 +50,7 @@ from actonce_crdt import (
     TaskState,
     Try,
     Unknown,
+    Written,
     stamp_wall_s,
     unpack_value,
 )
@@ -461,6 +462,9 @@ def _words(record: Record) -> Iterator[str]:
             yield f"(roster {record.roster}{f', over epoch {record.over}' if record.over else ''})"
         case Release():
             yield f"released its claims up to epoch {record.epoch}"
+        case Written():
+            count = len(record.counts) + len(record.items) + len(record.cells) + len(record.final)
+            yield f"wrote to memory: {count} {'write' if count == 1 else 'writes'}"
         case Gift() | Share() | Cool():
             yield "moved permits of a quota"
         case Switch() | Shut():

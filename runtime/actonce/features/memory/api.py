@@ -2,31 +2,27 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from threading import RLock
+from itertools import islice
 from typing import Any
 
-from actonce.core.errors import MemoryFull, MemoryInvalid
-from actonce.core.naming import parse_duration_s
+from actonce.core.errors import MemoryInvalid
 from actonce.features.memory.service import (
     COUNT_MAX,
     MEMBER_BYTES_MAX,
     NAME_BYTES_MAX,
-    VALUES_MAX,
     Memory,
     Value,
     check_text,
     pack_memory,
     to_value,
+    unpack_memory,
 )
-from actonce.features.steps.api import inside
+from actonce.features.memory.transaction import Item, Transaction
 from actonce.model.merges import Merge
 from actonce.model.run import Run
-from actonce.model.writes import Context, Count, Put, Revision, Write
-from actonce_crdt import Cell, CellState, TallyState, Version, parse_place, place, unpack_value
-from actonce_crdt.drafts import Draft, difference
+from actonce_crdt.drafts import difference
 
 
 class MemoryView:
@@ -38,40 +34,36 @@ class MemoryView:
     A write replaces what was there when the handler last read that location (or when it wrote, if it never read).
     Concurrent writes are kept beside it as a conflict: reads return the latest, `conflicts` returns all, and the next
     write replaces all that it has seen. If the agent declares a merge for the name, a write after an ordinary read
-    replaces only the value that was read, and the rest is merged. `del` removes all values.
+    replaces only the value that was read, and the rest is merged. `del` removes all values, of a name of any type.
+
+    Any read raises `ArchiveDamaged` while the data it needs is damaged on this replica.
     """
 
     def __init__(
         self, memory: Memory, run: Run, wall: Callable[[], float], merges: Mapping[str, Merge] | None = None
     ) -> None:
-        self._memory = memory
-        self._run = run
-        self._wall = wall
-        self._merges = tuple((merges or {}).values())
-        self._seen: dict[str, Context] = {}
-        self._drafts: dict[str, tuple[Version, Draft]] = {}
-        self._lock = RLock()
-        """Held across each read-modify-write of the pending writes, because a sync handler may use threads."""
+        self._transaction = Transaction(memory=memory, run=run, wall=wall, merges=merges or {})
 
     def __getitem__(self, name: str) -> Any:
-        found = self._read("r", name)
-        if found is None:
+        packed = self._transaction.read("r", _name(name))
+        if not packed:
             raise KeyError(name)
-        return found[0]
+        return unpack_memory(packed)
 
     def get(self, name: str, default: object = None) -> Any:
         """Return the register's value (the latest of concurrent ones), or `default`."""
-        found = self._read("r", name)
-        return default if found is None else found[0]
+        packed = self._transaction.read("r", _name(name))
+        return unpack_memory(packed) if packed else default
 
     def __contains__(self, name: str) -> bool:
-        return self._read("r", name) is not None
+        return bool(self._transaction.read("r", _name(name)))
 
     def __setitem__(self, name: str, value: object) -> None:
         self.put(name, value)
 
     def __delitem__(self, name: str) -> None:
-        self._remove("r", name)
+        if not self._transaction.delete(_name(name)):
+            raise KeyError(name)
 
     def put(self, name: str, value: object, *, ttl: str | float | None = None) -> None:
         """Store a value. With `ttl` (seconds, or a string such as "1h") it expires by the reader's wall clock.
@@ -80,16 +72,13 @@ class MemoryView:
             MemoryInvalid: the value cannot be stored, or the name holds another type.
             MemoryFull: a limit would be exceeded.
         """
-        self._write("r", name, "", pack_memory(value), ttl)
+        self._transaction.write("r", _name(name), "", pack_memory(value), ttl)
 
     def conflicts(self, name: str) -> Sequence[Value]:
         """Return the register's concurrent values, the one that reads return first. Empty if there is no conflict."""
-        key = place("r", check_text("the name", name, NAME_BYTES_MAX))
-        if self._own(key) is not None:
+        if self._transaction.own("r", _name(name)) is not None:
             return []
-        state = self._memory.cells.get(key, CellState())
-        self._seen[key] = state.context()
-        cells = state.different(int(self._wall() * 1000))
+        cells = self._transaction.read_conflict(name)
         return [to_value(cell) for cell in cells] if len(cells) > 1 else []
 
     def source(self, name: str) -> Value | None:
@@ -97,147 +86,59 @@ class MemoryView:
 
         Return None if there is no value, or if this handler has written the register itself.
         """
-        key = place("r", check_text("the name", name, NAME_BYTES_MAX))
-        cells = self._values(key)
-        return to_value(cells[0]) if cells and self._own(key) is None else None
+        cells = self._transaction.stored("r", _name(name)).values(self._transaction.now_ms)
+        return to_value(cells[0]) if cells and self._transaction.own("r", name) is None else None
 
     def counter(self, name: str) -> MemoryCounter:
         """Return the counter of this name."""
-        return MemoryCounter(self, check_text("the name", name, NAME_BYTES_MAX))
+        return MemoryCounter(self._transaction, _name(name))
 
     def set(self, name: str) -> MemorySet:
         """Return the set of strings of this name. A member that is added and removed concurrently stays."""
-        return MemorySet(self, check_text("the name", name, NAME_BYTES_MAX))
+        return MemorySet(self._transaction, _name(name))
 
     def map(self, name: str) -> MemoryMap:
         """Return the map of this name. Its keys are strings, and each field is a register."""
-        return MemoryMap(self, check_text("the name", name, NAME_BYTES_MAX))
+        return MemoryMap(self._transaction, _name(name))
 
     def text(self, name: str) -> MemoryText:
         """Return the text of this name. Concurrent edits are merged without losing any."""
-        return MemoryText(self, check_text("the name", name, NAME_BYTES_MAX))
+        return MemoryText(self._transaction, _name(name))
 
     def list(self, name: str) -> MemoryList:
-        """Return the append-only list of this name, ordered by the writers' clocks."""
-        return MemoryList(self, check_text("the name", name, NAME_BYTES_MAX))
-
-    # For the collections
-
-    def _draft(self, name: str) -> Draft:
-        """The text as this handler read it first, with its own edits: so that positions hold still while it works."""
-        with self._lock:
-            if name not in self._drafts:
-                base = self._memory.texts.read(name)
-                self._drafts[name] = base, Draft(base.text)
-            return self._drafts[name][1]
-
-    def _splice(self, name: str, start: int, stop: int, new: str) -> None:
-        if not isinstance(new, str):
-            raise MemoryInvalid(f"{new!r} cannot be written into a text: it is no str")
-        before = self._draft(name)
-        base = self._drafts[name][0]
-        draft = before.fork()
-        draft.splice(start, stop, new)
-        rest = [one for one in self._run.writes if not (isinstance(one, Revision) and one.name == name)]
-        revision = [Revision(name, base, draft.pieces, draft.text)] if draft.is_changed else []
-        self._keep([*rest, *revision])
-        self._drafts[name] = base, draft
-
-    def _keep(self, writes: Sequence[Write]) -> None:
-        """Replace this handler's pending writes."""
-        if inside.get():  # the next attempt finds the step finished: it would not run, and not write
-            raise MemoryInvalid(f"step {inside.get()!r} cannot write to memory: return the value, and write it after")
-        self._memory.check(writes)
-        self._run.writes = list(writes)  # another thread may be reading the old one
-
-    def _own(self, key: str) -> Put | None:
-        """This handler's own last write to a place."""
-        puts = [one for one in self._run.writes if isinstance(one, Put)]
-        own = [put for put in puts if place(put.shape, put.name, put.member) == key]
-        return own[-1] if own else None
-
-    def _values(self, key: str) -> Sequence[Cell]:
-        return self._memory.cells.get(key, CellState()).values(int(self._wall() * 1000))
-
-    def _context(self, key: str) -> Context:
-        return self._memory.cells.get(key, CellState()).context()
-
-    def _read(self, shape: str, name: str, member: str = "") -> tuple[Any] | None:
-        key = place(shape, check_text("the name", name, NAME_BYTES_MAX), member)
-        own = self._own(key)
-        if own is not None:
-            return (unpack_value(own.value),) if own.value else None
-        state = self._memory.cells.get(key, CellState())
-        now_ms = int(self._wall() * 1000)
-        found = state.values(now_ms)
-        has_merge = shape in "rm" and any(merge.takes(name) for merge in self._merges)
-        is_merged = has_merge and len(state.different(now_ms)) > 1
-        self._seen[key] = _only(found, state, self._seen.get(key, ())) if is_merged else state.context()
-        return (unpack_value(found[0].value),) if found else None
-
-    def _write(self, shape: str, name: str, member: str, value: bytes, ttl: str | float | None = None) -> None:
-        key = place(shape, check_text("the name", name, NAME_BYTES_MAX), member)
-        expires_ms = 0 if ttl is None else min(COUNT_MAX, int((self._wall() + parse_duration_s(ttl)) * 1000))
-        seen = () if shape == "l" else self._seen.get(key, self._context(key))
-        current = self._memory.cells.get(key, CellState())
-        if len(current.live) >= VALUES_MAX and seen != current.context():
-            why = "`actonce dead list` shows the merges that failed"
-            raise MemoryFull(f"{name!r} has {len(current.live):,} values in conflict: {why}")
-        put = Put(shape, name, member, value, seen, expires_ms)
-        with self._lock:
-            kept = [one for one in self._run.writes if shape == "l" or not _same(one, put)]
-            self._keep([*kept, put])
-        self._seen[key] = seen
-
-    def _remove(self, shape: str, name: str, member: str = "") -> None:
-        """Delete every value, including those this handler has not read: a deletion is not merged."""
-        if self._read(shape, name, member) is None:
-            raise KeyError(member or name)
-        key = place(shape, name, member)
-        self._seen[key] = self._context(key)
-        self._write(shape, name, member, b"")
-
-    def _members(self, shape: str, name: str) -> Sequence[str]:
-        """Members that may be there, in order."""
-        found = {parsed[2] for key in self._memory.places(shape, name) if (parsed := parse_place(key))}
-        puts = [one for one in self._run.writes if isinstance(one, Put)]
-        found.update(put.member for put in puts if (put.shape, put.name) == (shape, name))
-        return sorted(found)
+        """Return the list of this name."""
+        return MemoryList(self._transaction, _name(name))
 
 
-def _only(values: Sequence[Cell], state: CellState, before: Context) -> Context:
-    """The causal context of a write that has read only the first of `values`, added to the handler's `before`.
-
-    It covers each copy of that value and everything already replaced (see `merges.seen_by`). It omits a copy whose
-    author wrote a different value earlier, because replacing an author's later write also replaces the earlier one.
-    """
-    read = values[0].value
-    seen = dict(state.seen)
-    others = {one.author: one.stamp for one in values if one.value != read}  # of each author the oldest: it is last
-    copies = [one for one in values if one.value == read and one.stamp < others.get(one.author, math.inf)]
-    for author, stamp in (*before, *((one.author, one.stamp) for one in copies)):
-        seen[author] = max(stamp, seen.get(author, 0))
-    return tuple(sorted(seen.items()))
+def _name(name: str) -> str:
+    return check_text("the name", name, NAME_BYTES_MAX)
 
 
-def _same(a: Write, b: Put) -> bool:
-    return isinstance(a, Put) and (a.shape, a.name, a.member) == (b.shape, b.name, b.member)
+def _member(member: str) -> str:
+    return check_text("the member", member, MEMBER_BYTES_MAX)
+
+
+def _field(field: str) -> str:
+    return check_text("the field", field, MEMBER_BYTES_MAX)
+
+
+def _check_count(count: int) -> int:
+    if type(count) is not int or not 0 <= count <= COUNT_MAX:
+        raise MemoryInvalid(f"{count!r} is no number of items: it must be a whole number of at least 0")
+    return count
 
 
 @dataclass(frozen=True, slots=True)
 class MemoryCounter:
-    """A replicated counter. Every addition on every replica counts exactly once."""
+    """A replicated counter. Each task's additions count once, even if it ran on two replicas."""
 
-    _view: MemoryView
+    _transaction: Transaction
     name: str
 
     @property
     def value(self) -> int:
         """The sum known to this replica, including this handler's additions."""
-        known = self._view._memory.tallies.get(place("c", self.name), TallyState()).value
-        return known + sum(
-            one.plus - one.minus for one in self._view._run.writes if isinstance(one, Count) and one.name == self.name
-        )
+        return self._transaction.total(self.name)
 
     def add(self, by: int = 1) -> None:
         """Add an integer, which may be negative.
@@ -247,105 +148,161 @@ class MemoryCounter:
         """
         if type(by) is not int or abs(by) > COUNT_MAX:
             raise MemoryInvalid(f"a counter cannot add {by!r}: it must be a whole number below 2**53")
-        run = self._view._run
-        plus = max(by, 0)
-        minus = max(-by, 0)
-        with self._view._lock:
-            rest = [one for one in run.writes if not (isinstance(one, Count) and one.name == self.name)]
-            for one in run.writes:
-                if isinstance(one, Count) and one.name == self.name:
-                    plus = plus + one.plus
-                    minus = minus + one.minus
-            self._view._keep([*rest, Count(self.name, plus, minus)])
+        self._transaction.add(self.name, by)
+
+    def clear(self) -> None:
+        """Delete the counter, so that it reads 0. Additions that are made concurrently still count."""
+        self._transaction.clear("c", self.name)
 
 
 @dataclass(frozen=True, slots=True)
 class MemorySet:
     """A replicated set of strings."""
 
-    _view: MemoryView
+    _transaction: Transaction
     name: str
 
     def add(self, member: str) -> None:
         """Add a member."""
-        self._view._write("s", self.name, check_text("the member", member, MEMBER_BYTES_MAX), pack_memory(True))
+        self._transaction.write("s", self.name, _member(member), pack_memory(True))
 
     def discard(self, member: str) -> None:
         """Remove a member, if this replica knows it to be present."""
         if member in self:
-            self._view._write("s", self.name, member, b"")
+            self._transaction.write("s", self.name, member, b"")
+
+    def clear(self) -> None:
+        """Delete the set, whatever its size. Members that are added concurrently stay."""
+        self._transaction.clear("s", self.name)
 
     def __contains__(self, member: str) -> bool:
-        return self._view._read("s", self.name, check_text("the member", member, MEMBER_BYTES_MAX)) is not None
+        return bool(self._transaction.read("s", self.name, _member(member)))
 
     def __iter__(self) -> Iterator[str]:
-        return iter([member for member in self._view._members("s", self.name) if member in self])
+        return self._transaction.members("s", self.name)
 
     def __len__(self) -> int:
-        return len(list(iter(self)))
+        return sum(1 for _ in self)
+
+    def __bool__(self) -> bool:
+        return any(True for _ in self)
 
 
 @dataclass(frozen=True, slots=True)
 class MemoryMap:
     """A replicated map from strings to values."""
 
-    _view: MemoryView
+    _transaction: Transaction
     name: str
 
     def __getitem__(self, field: str) -> Any:
-        found = self._view._read("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX))
-        if found is None:
+        packed = self._transaction.read("m", self.name, _field(field))
+        if not packed:
             raise KeyError(field)
-        return found[0]
+        return unpack_memory(packed)
 
     def get(self, field: str, default: object = None) -> Any:
         """The value of a field, or `default`."""
-        found = self._view._read("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX))
-        return default if found is None else found[0]
+        packed = self._transaction.read("m", self.name, _field(field))
+        return unpack_memory(packed) if packed else default
 
     def __setitem__(self, field: str, value: object) -> None:
         self.put(field, value)
 
     def put(self, field: str, value: object, *, ttl: str | float | None = None) -> None:
         """As `MemoryView.put`, for one field."""
-        self._view._write("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX), pack_memory(value), ttl)
+        self._transaction.write("m", self.name, _field(field), pack_memory(value), ttl)
 
     def __delitem__(self, field: str) -> None:
-        self._view._remove("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX))
+        if field not in self:
+            raise KeyError(field)
+        self._transaction.remove("m", self.name, field)
+
+    def clear(self) -> None:
+        """Delete the map, whatever its size. Fields that are written concurrently stay."""
+        self._transaction.clear("m", self.name)
 
     def __contains__(self, field: str) -> bool:
-        return self._view._read("m", self.name, check_text("the field", field, MEMBER_BYTES_MAX)) is not None
+        return bool(self._transaction.read("m", self.name, _field(field)))
 
     def __iter__(self) -> Iterator[str]:
-        return iter([field for field in self._view._members("m", self.name) if field in self])
+        return self._transaction.members("m", self.name)
 
     def __len__(self) -> int:
-        return len(list(iter(self)))
+        return sum(1 for _ in self)
+
+    def __bool__(self) -> bool:
+        return any(True for _ in self)
 
 
 @dataclass(frozen=True, slots=True)
 class MemoryList:
-    """A replicated append-only list, ordered by the writers' clocks."""
+    """A replicated list. An item follows all that its writer had seen; concurrent ones are ordered by the clocks.
 
-    _view: MemoryView
+    Access costs the distance from the end where it starts: `items[-1]` is as cheap as `items[0]`, and `len` reads all.
+    """
+
+    _transaction: Transaction
     name: str
 
     def append(self, value: object) -> None:
         """Append a value."""
-        self._view._write("l", self.name, "", pack_memory(value))
+        self._transaction.append(self.name, pack_memory(value))
+
+    def last(self, count: int) -> list[Any]:
+        """Return the last `count` items, oldest first."""
+        return list(islice(reversed(self), _check_count(count)))[::-1]
+
+    def pop(self, index: int = -1) -> Any:
+        """Remove and return an item, by default the last. Two handlers that run at the same time may pop the same one.
+
+        Raises:
+            IndexError: there is no such item.
+        """
+        with self._transaction.lock:
+            item, packed = self._at(index)
+            self._transaction.remove_item(self.name, item)
+        return unpack_memory(packed)
+
+    def trim(self, keep: int) -> None:
+        """Remove all but the last `keep` items, as one write. Items that are appended concurrently stay."""
+        self._transaction.trim(self.name, _check_count(keep))
+
+    def clear(self) -> None:
+        """Delete the list, whatever its size. Items that are appended concurrently stay."""
+        self._transaction.clear("l", self.name)
+
+    def __getitem__(self, index: int | slice) -> Any:
+        if not isinstance(index, slice):
+            return unpack_memory(self._at(index)[1])
+        start, stop, step = index.start, index.stop, index.step
+        if step is None or step > 0:
+            if start is not None and start < 0 and (stop is None or stop < 0):
+                return self.last(-start)[index]
+            if (start is None or start >= 0) and stop is not None and stop >= 0:
+                return list(islice(self, start, stop, step))
+        return list(iter(self))[index]
+
+    def _at(self, index: int) -> Item:
+        if not isinstance(index, int):
+            raise TypeError(f"list indices must be integers, not {type(index).__name__}")
+        items = self._transaction.items(self.name, reverse=index < 0)
+        found = next(islice(items, min(COUNT_MAX, ~index if index < 0 else index), None), None)
+        if found is None:
+            raise IndexError(f"the list {self.name!r} has no item {index}")
+        return found
 
     def __iter__(self) -> Iterator[Any]:
-        members = [member for member in self._view._members("l", self.name) if member]
-        known = [self._view._read("l", self.name, member) for member in members]
-        own = [
-            unpack_value(one.value)
-            for one in self._view._run.writes
-            if isinstance(one, Put) and (one.shape, one.name) == ("l", self.name)
-        ]
-        return iter([*(found[0] for found in known if found is not None), *own])
+        return (unpack_memory(packed) for _, packed in self._transaction.items(self.name))
+
+    def __reversed__(self) -> Iterator[Any]:
+        return (unpack_memory(packed) for _, packed in self._transaction.items(self.name, reverse=True))
 
     def __len__(self) -> int:
-        return len(list(iter(self)))
+        return sum(1 for _ in self._transaction.items(self.name))
+
+    def __bool__(self) -> bool:
+        return any(True for _ in self._transaction.items(self.name, reverse=True))
 
 
 @dataclass(frozen=True, slots=True)
@@ -358,11 +315,11 @@ class MemoryText:
     one after the other.
     """
 
-    _view: MemoryView
+    _transaction: Transaction
     name: str
 
     def __str__(self) -> str:
-        return self._view._draft(self.name).text
+        return self._transaction.draft(self.name).text
 
     def __len__(self) -> int:
         return len(str(self))
@@ -381,7 +338,7 @@ class MemoryText:
 
     def append(self, new: str) -> None:
         """Append `new`."""
-        with self._view._lock:
+        with self._transaction.lock:
             size = len(self)
             self.replace(size, size, new)
 
@@ -391,15 +348,21 @@ class MemoryText:
 
     def replace(self, start: int, stop: int, new: str) -> None:
         """Replace the characters from `start` up to, but not including, `stop` with `new`."""
-        with self._view._lock:
+        with self._transaction.lock:
             size = len(self)
             if type(start) is not int or type(stop) is not int or not 0 <= start <= stop <= size:
                 raise MemoryInvalid(f"{self.name!r} has {size} characters: there is no place {start!r} to {stop!r}")
-            self._view._splice(self.name, start, stop, new)
+            if not isinstance(new, str):
+                raise MemoryInvalid(f"{new!r} cannot be written into a text: it is no str")
+            self._transaction.splice(self.name, start, stop, new)
+
+    def clear(self) -> None:
+        """Delete the text. What is inserted concurrently stays."""
+        self.set("")
 
     def set(self, new: str) -> None:
         """Change the text to `new` with a single edit that keeps the common prefix and suffix."""
         if not isinstance(new, str):
             raise MemoryInvalid(f"{new!r} cannot be written into a text: it is no str")
-        with self._view._lock:
+        with self._transaction.lock:
             self.replace(*difference(str(self), new))

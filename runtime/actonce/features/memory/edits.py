@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any, TypedDict
 
-from actonce.core.errors import ConfigError, MemoryInvalid
+from actonce.core.errors import ArchiveDamaged, ConfigError, MemoryInvalid
 from actonce.core.naming import parse_duration_s
-from actonce.features.memory.service import COUNT_MAX, MEMBER_BYTES_MAX, Memory, check_text, pack_memory
-from actonce.model.writes import Put, Revision
-from actonce_crdt import CellState, place
+from actonce.features.memory.service import COUNT_MAX, MEMBER_BYTES_MAX, Memory, check_shape, check_text, pack_memory
+from actonce.model.writes import Put, Revision, Write
+from actonce_crdt import place
 from actonce_crdt.drafts import Draft, difference
 
 
@@ -22,30 +22,50 @@ class MemoryEdit(TypedDict, total=False):
     text: bool
 
 
-def plan_edit(memory: Memory, name: str, edit: MemoryEdit, *, wall: float) -> Put | Revision:
-    """Return the write that applies `edit` to what this replica knows.
+def plan_edit(memory: Memory, name: str, edit: MemoryEdit, *, wall: float) -> list[Write]:
+    """Return the writes that apply `edit` to what this replica knows.
 
     Raises:
         MemoryInvalid: the edit is malformed, or there is nothing to remove.
+        ArchiveDamaged: the name is damaged, and the edit does not delete it.
+        NeedsUpgrade: it deletes a collection or counter, and the mesh is below version 2.
     """
+    field = edit.get("field", "")
+    if "remove" in edit and field == "" and edit.get("text") is not True:
+        return _plan_deletion(memory, name)
     current_shape = memory.shape(name)
     if edit.get("text") is True or current_shape == "t":
-        return _plan_text_edit(memory, name, edit)
-    field = edit.get("field", "")
+        return [_plan_text_edit(memory, name, edit)]
     if field != "":
         check_text("the field", field, MEMBER_BYTES_MAX)
     shape = "s" if current_shape == "s" and "remove" in edit and field else "m" if field else "r"
-    cell = memory.cells.get(place(shape, name, field), CellState())
+    cell = memory.store.cell(place(shape, name, field))
     if "remove" in edit:
-        if current_shape in (None, shape) and not cell.values(int(wall * 1000)):  # `Memory.check` reports other shapes
-            raise MemoryInvalid(f"nothing is remembered under {name!r}" + (f", field {field!r}" if field else ""))
-        return Put(shape, name, field, b"", cell.context())
+        check_shape(name, current_shape, shape)
+        if not cell.values(int(wall * 1000)):
+            raise MemoryInvalid(f"nothing is remembered under {name!r}, field {field!r}")
+        return [Put(shape, name, field, b"", cell.context())]
     ttl = edit.get("ttl")
     try:
         expires_ms = 0 if ttl is None else min(COUNT_MAX, int((wall + parse_duration_s(ttl)) * 1000))
     except ConfigError as error:
         raise MemoryInvalid(f"ttl: {error}") from None
-    return Put(shape, name, field, pack_memory(edit["value"]), cell.context(), expires_ms)
+    return [Put(shape, name, field, pack_memory(edit["value"]), cell.context(), expires_ms)]
+
+
+def _plan_deletion(memory: Memory, name: str) -> list[Write]:
+    try:
+        shapes = memory.shapes(name, unsure=True)
+    except ArchiveDamaged:
+        return [memory.plan_wipe(name)]
+    if not shapes:
+        raise MemoryInvalid(f"nothing is remembered under {name!r}")
+    writes: list[Write] = [_plan_text_edit(memory, name, {"remove": True})] if "t" in shapes else []
+    if shapes == ["r"]:
+        writes.append(Put("r", name, "", b"", memory.store.cell(place("r", name)).context()))
+    elif shapes != ["t"]:
+        writes.append(memory.plan_wipe(name))
+    return writes
 
 
 def _plan_text_edit(memory: Memory, name: str, edit: MemoryEdit) -> Revision:

@@ -13,7 +13,7 @@ from actonce.features.memory.merges import Dispute, seen_by, still_there, unpack
 from actonce.features.memory.service import Memory, Value, pack_memory, to_value
 from actonce.model.run import Run
 from actonce.model.writes import Put
-from actonce_crdt import Cell, CellState, Json, parse_place, place
+from actonce_crdt import Cell, CellState, ClearState, Json, Lost, parse_place, place
 
 POLL_S = 0.2
 UNKNOWN_S = 10.0
@@ -55,7 +55,7 @@ async def resolve(run: Run, *, world: World, memory: Memory, merge: Callable[[Co
     conflict = Conflict(name, field, tuple(map(to_value, values)))
     value = await merge(conflict)
     ends = [cell.expires_ms for cell in live.values(now_ms)]
-    seen = seen_by(dispute, memory.cells.get(dispute.place, CellState()))
+    seen = seen_by(dispute, memory.store.cell(dispute.place))
     put = Put(shape, name, field, pack_memory(value), seen, 0 if 0 in ends else max(ends))
     rest = [one for one in run.writes if not (isinstance(one, Put) and _place(one) == dispute.place)]
     memory.check([*rest, put])
@@ -67,12 +67,19 @@ async def _read(world: World, memory: Memory, dispute: Dispute) -> list[Cell]:
     """The writes in dispute that nobody has replaced, once all of them are known here."""
     ends = world.now() + UNKNOWN_S
     while True:
-        live, known = still_there(dispute, memory.cells.get(dispute.place, CellState()))
-        if known:
+        live, known = still_there(dispute, memory.store.cell(dispute.place))
+        if known or _was_deleted(memory, dispute):
             return live
         if world.now() >= ends:
             raise MemoryInvalid(f"a part of the conflict did not reach this replica within {UNKNOWN_S:g} s")
         await anyio.sleep(POLL_S)
+
+
+def _was_deleted(memory: Memory, dispute: Dispute) -> bool:
+    """Whether a deletion of the name covers one of the writes. The sweep leaves no trace of it, so it never comes."""
+    parsed = parse_place(dispute.place)
+    clears = memory.store.clears(parsed[0], parsed[1]) if parsed is not None else ClearState()
+    return any(clears.covers(Lost(key=dispute.place, stamp=stamp, author=author)) for author, stamp in dispute.writes)
 
 
 def _place(put: Put) -> str:

@@ -13,14 +13,16 @@ and are merged in turn; no value is lost.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any
 
-from actonce.core.errors import MemoryInvalid
+from actonce.core.errors import ArchiveDamaged, MemoryInvalid
 from actonce.core.ownership import owner
 from actonce.core.world import World
 from actonce.features.memory.service import VALUES_MAX
+from actonce.features.memory.store import MemoryStore
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
 from actonce.model.merges import Merge
@@ -36,6 +38,10 @@ BUSY_S = 5.0
 """From the first write to a place to its merge, if more of them keep coming."""
 SCAN_S = 0.1
 """Interval between scans of pending conflicts."""
+WAITING_MAX = 5_000
+"""While so many places wait, as during a join, another one is added only if it is in conflict."""
+SCAN_PLACES = 500
+"""Places that one scan reads at most."""
 
 Write = tuple[str, int]
 """(author, stamp): names one write to a place."""
@@ -86,7 +92,7 @@ def find_dispute(place: str, state: CellState, now_ms: int) -> Dispute | None:
 
     Of very many only the oldest are taken, to fit into the task. The rest become the next conflict.
     """
-    oldest = CellState((), state.live[-VALUES_MAX:])
+    oldest = CellState((), state.counted()[-VALUES_MAX:])
     if len(oldest.different(now_ms)) < 2:
         return None
     return Dispute(place, tuple(sorted((cell.author, cell.stamp) for cell in oldest.live)))
@@ -96,8 +102,8 @@ def still_there(dispute: Dispute, state: CellState) -> tuple[list[Cell], bool]:
     """The writes in dispute that nobody has replaced, the newest first; and whether all of them are known here."""
     named = set(dispute.writes)
     seen = dict(state.seen)
-    live = [cell for cell in state.live if (cell.author, cell.stamp) in named]
-    present = {(cell.author, cell.stamp) for cell in live}
+    live = [cell for cell in state.counted() if (cell.author, cell.stamp) in named]
+    present = {(cell.author, cell.stamp) for cell in state.live}
     return live, all(one in present or one[1] <= seen.get(one[0], -1) for one in dispute.writes)
 
 
@@ -105,11 +111,19 @@ class Merges:
     """The conflicts that wait for their tasks, on one replica."""
 
     def __init__(
-        self, world: World, agent: Agent, ledger: Ledger, membership: Membership, inbox: Inbox, controls: ActiveControls
+        self,
+        world: World,
+        agent: Agent,
+        ledger: Ledger,
+        store: MemoryStore,
+        membership: Membership,
+        inbox: Inbox,
+        controls: ActiveControls,
     ) -> None:
         self._world = world
         self._agent = agent
         self._ledger = ledger
+        self._store = store
         self._membership = membership
         self._inbox = inbox
         self._controls = controls
@@ -118,24 +132,25 @@ class Merges:
         self._open: dict[str, set[str]] = {}
         """Place -> merges of it that have no outcome yet."""
         self._scan_at = -1.0
-        self._begun = False
+        self._archived: Iterator[str] | None = None
+        """From the first scan on, the archived conflicts that are not looked at yet."""
 
     def changed(self, keys: Iterable[str]) -> None:
         """Entries of these keys came."""
         if self._agent.merges:
-            cells = self._ledger.state.cells
-            tasks = self._ledger.state.tasks
             now = self._world.now()
             for key in keys:
-                if key in cells:
+                if self._merge_of(key) is not None:
+                    if len(self._waiting) >= WAITING_MAX and len(self._store.cell(key, partial=True).live) < 2:
+                        continue
                     _, latest = self._waiting.get(key, (now, now + BUSY_S))
                     self._waiting[key] = min(now + SETTLE_S, latest), latest
-                elif key.startswith("merge:") and key in tasks:
+                elif key.startswith("merge:"):
                     self._follow(key)
 
     def _follow(self, task: str) -> None:
         """Track a merge task that started or ended, and rescan its location once it has ended."""
-        state = self._ledger.state.tasks[task]
+        state = self._ledger.task(task)
         if state.task is None or state.task.kind not in self._agent.tasks:  # a function that was renamed, and is gone
             return
         try:
@@ -158,18 +173,23 @@ class Merges:
         if not self._agent.merges or now < self._scan_at:
             return
         self._scan_at = now + SCAN_S
-        if not self._begun:  # what the journal held
-            self._begun = True
-            self.changed([*state.tasks, *(key for key, cell in state.cells.items() if len(cell.live) > 1)])
-        for place in sorted(place for place, (at, _) in self._waiting.items() if at <= now):
-            if self._is_over(place):
-                del self._waiting[place]
+        if self._archived is None:  # what the journal held; one recent value may conflict with an archived one
+            self._archived = self._store.archived_conflicts()
+            self.changed([*state.tasks, *state.cells])
+        self.changed(list(islice(self._archived, SCAN_PLACES)))
+        for place in sorted(islice((place for place, (at, _) in self._waiting.items() if at <= now), SCAN_PLACES)):
+            times = self._waiting.pop(place)
+            if not self._is_over(place):
+                self._waiting[place] = times  # at the end, so that the others get their turn
 
     def _is_over(self, place: str) -> bool:
         """Whether this location needs no further scan: there is nothing to merge, or its merge task exists."""
-        state = self._ledger.state
         merge = self._merge_of(place)
-        dispute = find_dispute(place, state.cells.get(place, CellState()), int(self._world.wall() * 1000))
+        try:
+            state = self._store.cell(place)
+        except ArchiveDamaged:
+            return False
+        dispute = find_dispute(place, state, int(self._world.wall() * 1000))
         if merge is None or dispute is None or self._open.get(place):
             return True
         task = dispute.task(merge)

@@ -1,20 +1,21 @@
-"""The engine side of agent memory: limits, and the atomic commit of a handler's writes.
+"""Memory on the engine's side: limits, and committing a handler's writes.
 
-A handler's writes are buffered on the handler side and written with its outcome in one update, so both become known
-together or not at all. A handler that fails, dies with its replica or loses its task has written nothing, and a rerun
-does not count twice. Each side of a partition longer than the grace period runs the handler itself; their writes to one
-location stay visible as a conflict.
+A handler's writes are collected on its side and written together with its outcome, in one update. A handler that fails,
+or whose replica dies, or whose task was taken over, has therefore written nothing. If a task ends with two outcomes,
+both have written: each outcome lists its writes in a `Written` entry, from which the loser's are undone (`corrector`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from actonce.core.archive import ARCHIVE_VERSION
 from actonce.core.errors import MemoryFull, MemoryInvalid
+from actonce.features.memory.store import MemoryStore
 from actonce.mesh.texts import Texts
-from actonce.model.writes import Count, Put, Revision, Write
+from actonce.model.writes import Count, Put, Revision, Wipe, Write
 from actonce.storage.ledger import Ledger
 from actonce_crdt import (
     AUTHORS_MAX,
@@ -22,22 +23,26 @@ from actonce_crdt import (
     TEXT_CLIENTS_MAX,
     TEXT_PARTS_MAX,
     Cell,
-    CellState,
+    Clear,
     Tally,
-    TallyState,
     ValueInvalid,
+    Void,
+    Written,
+    clear_key,
     pack_value,
     place,
     stamp_wall_s,
     unpack_value,
 )
+from actonce_crdt.memory.clears import OTHERS
+from actonce_crdt.memory.spans import count_below, span
 
 VALUE_BYTES_MAX: Final = 65_536
 """For one value, as msgpack."""
 MEMORY_BYTES_MAX: Final = 8 * 1024 * 1024
-"""For all values together, concurrent ones included."""
+"""Below mesh version 2: for all values together, concurrent ones included."""
 PLACES_MAX: Final = 100_000
-"""Registers, counters, members, fields and items, those taken away included."""
+"""Below mesh version 2: registers, counters, members, fields and items, including deleted ones."""
 TEXT_BYTES_MAX: Final = 262_144
 """For one text, as UTF-8."""
 TEXTS_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -49,6 +54,12 @@ VALUES_MAX: Final = 1_000
 WRITES_MAX: Final = 1_000
 """Per task or operator command."""
 COUNT_MAX: Final = (1 << 53) - 1
+WRITTEN_RECORDS: Final = 250
+"""Writes that one `Written` entry lists, so that the longest keys fit into it."""
+FRAGMENTS_TIDY: Final = 256
+"""Void ranges in a replica's totals of one counter, from which on it merges them once they are all old."""
+FRAGMENTS_MAX: Final = 32_768
+"""Void ranges from which on it merges them whatever their age."""
 
 
 def pack_memory(value: object) -> bytes:
@@ -63,6 +74,11 @@ def pack_memory(value: object) -> bytes:
     if len(packed) > VALUE_BYTES_MAX:
         raise MemoryInvalid(f"a value of {len(packed):,} bytes cannot be remembered: the limit is {VALUE_BYTES_MAX:,}")
     return packed
+
+
+def unpack_memory(packed: bytes) -> Any:
+    """The value that `pack_memory` packed."""
+    return unpack_value(packed)
 
 
 def check_text(what: str, text: object, limit: int) -> str:
@@ -93,20 +109,31 @@ class Value:
 
 def to_value(cell: Cell) -> Value:
     """The `Value` stored in a cell."""
-    return Value(unpack_value(cell.value), cell.author, cell.task, stamp_wall_s(cell.stamp))
+    return Value(unpack_memory(cell.value), cell.author, cell.task, stamp_wall_s(cell.stamp))
 
 
-def _shape(write: Write) -> str:
+def shape_of(write: Write) -> str | None:
+    """The shape that a write gives to its name. A deletion gives none."""
     if isinstance(write, Put):
-        return write.shape
-    return "c" if isinstance(write, Count) else "t"
+        return write.shape if write.value else None
+    if isinstance(write, Revision):
+        return "t" if write.text else None
+    return "c" if isinstance(write, Count) else None
+
+
+def check_shape(name: str, current: str | None, wanted: str) -> None:
+    """
+    Raises:
+        MemoryInvalid: the name holds another shape.
+    """
+    if current not in (None, wanted):
+        raise MemoryInvalid(f"{name!r} is a {SHAPES[current]}: it cannot be used as a {SHAPES[wanted]}")
 
 
 class Memory:
-    """The memory of one replica: any thread reads, the engine writes.
+    """The memory of one replica. Any thread reads, through `store`; the engine writes.
 
-    Reads from another thread see single values as they were a moment ago (lookups are atomic in CPython); two
-    reads may be of different moments.
+    Each read sees one value as it was a moment ago. Two reads may be of different moments.
     """
 
     def __init__(self, *, ledger: Ledger, texts: Texts, name: str, journal: str, wall: Callable[[], float]) -> None:
@@ -115,75 +142,97 @@ class Memory:
         self._journal = journal
         self._wall = wall
         self.texts = texts
+        self.store = MemoryStore(ledger.state, ledger.archive)
 
     @property
-    def cells(self) -> Mapping[str, CellState]:
-        """Place -> state."""
-        return self._ledger.state.cells
+    def is_archived(self) -> bool:
+        """Whether the mesh version lets memory leave the document. Else `MEMORY_BYTES_MAX` and `PLACES_MAX` apply."""
+        return self._ledger.mesh_version >= ARCHIVE_VERSION
 
-    @property
-    def tallies(self) -> Mapping[str, TallyState]:
-        """Counter -> state."""
-        return self._ledger.state.tallies
+    def shapes(self, name: str, *, unsure: bool = False) -> list[str]:
+        """The keys of `SHAPES` under which this name has a value, sorted. There may be two after a partition.
 
-    @property
-    def names(self) -> Sequence[str]:
-        """All names, sorted."""
-        return self._ledger.state.remembered
+        Args:
+            unsure: see `MemoryStore.holds`.
+        """
+        return [shape for shape in sorted(SHAPES) if self._holds(shape, name, unsure=unsure)]
 
-    def places(self, shape: str, name: str) -> Sequence[str]:
-        """Keys of the places of this shape under a name, in no order."""
-        return self._ledger.state.places(shape, name)
+    def shape(self, name: str, *, likely: str = "") -> str | None:
+        """The first of `shapes`, or None. The shape `likely` is returned without a look if no other has a value."""
+        if likely and not any(self._holds(shape, name) for shape in SHAPES if shape != likely):
+            return likely
+        return next(iter(self.shapes(name)), None)
 
-    def shape(self, name: str) -> str | None:
-        """What is under this name: a key of `SHAPES`, or None. Two at once, after a partition: the first by letter."""
-        return next((shape for shape in self._ledger.state.shapes(name) if self._holds(shape, name)), None)
+    def _holds(self, shape: str, name: str, *, unsure: bool = False) -> bool:
+        if shape == "t":
+            return bool(self.texts.read(name).text)
+        return self.store.holds(shape, name, int(self._wall() * 1000), unsure=unsure)
 
-    def _holds(self, shape: str, name: str) -> bool:
-        """Whether anything is left there that was not taken away, and has not expired."""
-        if shape in "ct":
-            return shape == "c" or bool(self.texts.read(name).text)
-        now_ms = int(self._wall() * 1000)
-        return any(self.cells.get(key, CellState()).values(now_ms) for key in self.places(shape, name))
-
-    def check(self, writes: Sequence[Write]) -> None:
-        """Validate writes against the local state. Limits are per replica, so partitioned replicas may exceed them.
+    def plan_wipe(self, name: str, *, upto: str = "") -> Wipe:
+        """The write that deletes what this replica has read under a name, or its list items up to a member.
 
         Raises:
-            MemoryInvalid: a name holds another type, or a text has no UTF-8 form.
-            MemoryFull: a limit would be exceeded.
+            NeedsUpgrade: the mesh is below version 2.
+        """
+        self._ledger.require_version(ARCHIVE_VERSION, "trimming a list" if upto else "deleting a collection or counter")
+        writers = self.store.writers()
+        tallies = () if upto else self.store.tally(name, partial=True).words  # second: all that is covered is voided
+        others = writers.pop(OTHERS, 0)
+        return Wipe(name=name, seen=tuple(sorted(writers.items())), others=others, upto=upto, tallies=tallies)
+
+    # Limits
+
+    def check(self, writes: Sequence[Write]) -> None:
+        """Check that these writes may be made, by what is known here now.
+
+        Raises:
+            MemoryInvalid: a name is of another shape, or a text has no UTF-8 form.
+            MemoryFull: a limit would be passed.
+            ArchiveDamaged: the name is damaged.
+        """
+        for write in writes:
+            if (shape := shape_of(write)) is not None:
+                check_shape(write.name, self.shape(write.name, likely=shape), shape)
+        self.check_limits(writes, new=writes)
+
+    def check_limits(self, writes: Sequence[Write], *, new: Sequence[Write]) -> None:
+        """Check the limits for `writes`, of which all but `new` were checked before.
+
+        The limits are each replica's own: replicas that are partitioned may pass them together.
         """
         if len(writes) > WRITES_MAX:
             raise MemoryFull(f"more than {WRITES_MAX:,} writes at once: let another task do the rest")
-        state = self._ledger.state
-        shapes = dict[str, str]()
-        for name, shape in dict.fromkeys((write.name, _shape(write)) for write in writes):
-            plain = set(state.shapes(name)) <= {shape}  # the common case, in which no location needs checking
-            current = shapes.setdefault(name, shape if plain else self.shape(name) or shape)
-            if current != shape:
-                raise MemoryInvalid(f"{name!r} is a {SHAPES[current]}: it cannot be used as a {SHAPES[shape]}")
-        puts = [write for write in writes if isinstance(write, Put)]
-        for put in puts:
+        for put in (write for write in new if isinstance(write, Put)):
             if len(put.seen) > AUTHORS_MAX:
                 many = f"{len(put.seen):,} replicas of different names; {AUTHORS_MAX:,} can be told apart"
                 raise MemoryFull(f"{put.name!r} was written by {many}: let replicas keep their names")
-        added = sum(len(put.value) for put in puts)
+        if any(isinstance(write, Revision) for write in new):
+            self._check_texts([write for write in writes if isinstance(write, Revision)])
+        if not self.is_archived:
+            self._check_document(writes)
+
+    def _check_document(self, writes: Sequence[Write]) -> None:
+        state = self._ledger.state
+        added = sum(len(write.value) for write in writes if isinstance(write, Put))
         if added and state.cell_bytes + added > MEMORY_BYTES_MAX:
             full = f"{state.cell_bytes:,} of {MEMORY_BYTES_MAX:,} bytes"
-            raise MemoryFull(f"memory has {full}: take something away first")
-        self._check_texts([write for write in writes if isinstance(write, Revision)])
+            raise MemoryFull(f"memory has {full}: take something away first, or see `actonce upgrade`")
         count = len(state.cells) + len(state.tallies)
         new = sum(map(self._is_new, writes)) if count + len(writes) > PLACES_MAX else 0
         if new and count + new > PLACES_MAX:
             full = f"{count:,} of {PLACES_MAX:,} places, and keeps those of what is taken away"
-            raise MemoryFull(f"memory has {full}: use names, fields and members that there are")
+            raise MemoryFull(
+                f"memory has {full}: use names, fields and members that there are, or see `actonce upgrade`"
+            )
 
     def _is_new(self, write: Write) -> bool:
-        """Whether it needs a place that there is not yet."""
+        """Whether it needs a place that the document does not have yet."""
+        state = self._ledger.state
         if isinstance(write, Count):
-            return place("c", write.name) not in self.tallies
-        member = write.member if isinstance(write, Put) else self._name
-        return place(_shape(write), write.name, member) not in self.cells
+            return place("c", write.name) not in state.tallies
+        if isinstance(write, Put):
+            return place(write.shape, write.name, write.member) not in state.cells
+        return place("t", write.name, self._name) not in state.cells
 
     def _check_texts(self, revisions: Sequence[Revision]) -> None:
         grown = 0
@@ -205,30 +254,137 @@ class Memory:
             most = f"by {TEXT_CLIENTS_MAX:,} process runs, or into {TEXT_PARTS_MAX:,} pieces"
             raise MemoryFull(f"texts were edited {most}, which is the limit")
 
-    def write(self, writes: Sequence[Write], task: str) -> int:
-        """Write all, now. On the engine. Returns the clock that must be durable."""
-        clock = self._ledger.next_clock
-        for write in writes:
-            clock = self._ledger.write(self._record(write, task))
-        return clock
+    # Writing, on the engine
 
-    def _record(self, write: Write, task: str) -> Cell | Tally:
+    def write(self, writes: Sequence[Write], task: str) -> int:
+        """Write all, now. The caller writes the outcome of `task` next. Returns the clock that must be durable."""
+        made: list[tuple[Write, Cell | Tally | Clear]] = []
+        for write in writes:
+            if isinstance(write, Count):
+                self._merge_voids(write.name)
+            record = self._wipe(write, task) if isinstance(write, Wipe) else self._record(write, task)
+            self._ledger.write(record)
+            made.append((write, record))
+        if task and self.is_archived:
+            for start in range(0, len(made), WRITTEN_RECORDS):
+                self._ledger.write(self._written(task, made[start : start + WRITTEN_RECORDS]))
+        return self._ledger.next_clock
+
+    def _record(self, write: Put | Count | Revision, task: str) -> Cell | Tally:
         stamp = self._ledger.stamp()
+        if isinstance(write, Count):
+            return self._tally(write, stamp, task)
         if isinstance(write, Revision):
             delta = self.texts.edit(write.name, write.base.text, write.base.number, write.pieces)
-            key = place("t", write.name, self._name)
             value = pack_value({"added": delta.added, "deleted": delta.taken})
-            current = self.cells.get(key, CellState())
-            return Cell(key, current.later(self._name, stamp), self._name, value, current.context(), 0, task)
-        if isinstance(write, Put):
-            member = write.member or (f"{stamp:016x}.{self._name}" if write.shape == "l" else "")
-            key = place(write.shape, write.name, member)
-            stamp = self.cells.get(key, CellState()).later(self._name, stamp)
-            return Cell(key, stamp, self._name, write.value, write.seen, write.expires_ms, task)
-        key = place("c", write.name)
-        words = self.tallies.get(key, TallyState()).words
-        mine = next((word for word in words if (word.author, word.journal) == (self._name, self._journal)), None)
+            seen = self.store.cell(place("t", write.name, self._name), partial=True).context()
+            write = Put(shape="t", name=write.name, member=self._name, value=value, seen=seen)
+        member = write.member or (self._new_member(stamp, write.after) if write.shape == "l" else "")
+        key = place(write.shape, write.name, member)
+        stamp = self.store.cell(key, partial=True).later(self._name, stamp)
+        return Cell(
+            key=key,
+            stamp=self.store.clears(write.shape, write.name, partial=True).later(self._name, stamp),
+            author=self._name,
+            value=write.value,
+            seen=write.seen,
+            expires_ms=write.expires_ms,
+            task=task,
+        )
+
+    def _new_member(self, stamp: int, after: str) -> str:
+        """A list member that sorts behind `after` and behind our earlier ones, even if our clock is behind."""
+        position = int(after[:16], 16) + 1 if after else 0
+        if stamp > position:
+            return f"{stamp:016x}.{self._name}"
+        return f"{position:016x}.{self._name}.{stamp:016x}"
+
+    def _tally(self, count: Count, stamp: int, task: str) -> Tally:
+        key = place("c", count.name)
+        journal = self._journal
+        if self.store.is_damaged(key):
+            journal = f"{journal}.{stamp:x}"  # our totals are unknown, so these start from zero beside them
+        words = self.store.tally(count.name, partial=True).words
+        mine = next((word for word in words if (word.author, word.journal) == (self._name, journal)), None)
         seq, plus, minus = (mine.seq, mine.plus, mine.minus) if mine is not None else (0, 0, 0)
-        plus = min(plus + write.plus, COUNT_MAX)
-        minus = min(minus + write.minus, COUNT_MAX)
-        return Tally(key, stamp, self._name, self._journal, seq + 1, plus, minus, task)
+        return Tally(
+            key=key,
+            stamp=self.store.clears("c", count.name, partial=True).later(self._name, stamp),
+            author=self._name,
+            journal=journal,
+            seq=seq + 1,
+            plus=min(plus + count.plus, COUNT_MAX),
+            minus=min(minus + count.minus, COUNT_MAX),
+            task=task,
+        )
+
+    def _wipe(self, wipe: Wipe, task: str) -> Clear:
+        """Write what goes with a deletion, and return its entry."""
+        for tally in wipe.tallies:
+            self._void(tally, plus=tally.plus, minus=tally.minus)
+        return Clear(
+            key=clear_key(wipe.name, trim=bool(wipe.upto)),
+            stamp=self._ledger.stamp(),
+            author=self._name,
+            seen=wipe.seen,
+            others=wipe.others,
+            upto=wipe.upto,
+            task=task,
+        )
+
+    def _void(self, of: Tally | Void, *, plus: int, minus: int) -> None:
+        """Void the totals of one author and journal from zero up to these."""
+        self._ledger.write(
+            Void(
+                key=of.key,
+                stamp=of.stamp,
+                author=of.author,
+                journal=of.journal,
+                plus=span(0, plus),
+                minus=span(0, minus),
+            )
+        )
+
+    def _merge_voids(self, name: str) -> None:
+        """Keep the void ranges in our own totals few: void the gaps between them too, and add their sum again.
+
+        A correction for an increment in a gap would then be ignored, so this waits until they are below every floor.
+        """
+        voids = self.store.tally(name, partial=True).voids
+        void = next((one for one in voids if (one.author, one.journal) == (self._name, self._journal)), None)
+        if void is None:
+            return
+        fragments = (len(void.plus) + len(void.minus)) // 2
+        is_old = void.stamp <= min((floor.until for floor in self._ledger.state.floors), default=0)
+        if fragments >= (FRAGMENTS_TIDY if is_old else FRAGMENTS_MAX):
+            plus = max(void.plus, default=0)
+            minus = max(void.minus, default=0)
+            gaps = Count(name, plus - count_below(void.plus, plus), minus - count_below(void.minus, minus))
+            self._void(void, plus=plus, minus=minus)
+            self._ledger.write(self._record(gaps, ""))
+
+    def _written(self, task: str, made: Sequence[tuple[Write, Cell | Tally | Clear]]) -> Written:
+        counts = []
+        items: list[tuple[str, int]] = []
+        cells: list[tuple[str, int]] = []
+        final: list[tuple[str, int]] = []
+        for write, record in made:
+            if isinstance(write, Count) and isinstance(record, Tally):
+                plus = max(0, record.plus - write.plus), record.plus
+                minus = max(0, record.minus - write.minus), record.minus
+                counts.append((record.key, record.journal, *plus, *minus))
+            elif isinstance(write, Put) and write.shape != "l":
+                cells.append((record.key, record.stamp))
+            elif isinstance(write, Put) and write.value:
+                items.append((record.key, record.stamp))
+            else:
+                final.append((record.key, record.stamp))
+        return Written(
+            key=task,
+            stamp=self._ledger.stamp(),
+            author=self._name,
+            counts=tuple(counts),
+            items=tuple(items),
+            cells=tuple(cells),
+            final=tuple(final),
+        )

@@ -73,6 +73,9 @@ class SimArchive:
         matching = (row for row in self.rows() if row.state == LIVE and above < row.key < below)
         return sorted(matching, key=lambda row: row.key, reverse=reverse)[:limit]
 
+    def rows_between(self, above: str, below: str, limit: int) -> list[ArchiveRow]:
+        return sorted((row for row in self.rows() if above < row.key < below), key=lambda row: row.key)[:limit]
+
     def refers_to(self, digest: bytes) -> bool:
         return any(digest in write.blobs for write in self.stored.values())
 

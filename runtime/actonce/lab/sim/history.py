@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+
+from actonce.model.writes import Write
+from actonce_crdt import Done
 
 Value = str | int | float
 
@@ -35,6 +38,10 @@ class History:
         """How often a rare branch was reached: a batch of seeds that never gets there proves nothing about it."""
         self.outcomes: dict[str, tuple[float, str, int]] = {}
         """Task -> when, by whom (name, pid) its outcome was first known, also if everybody has forgotten it since."""
+        self.commits: dict[Done, Sequence[Write]] = {}
+        """Each outcome that was written with memory writes, also if its process died before anybody read it."""
+        self.uncorrected: set[str] = set()
+        """Names in memory that were written by an operator, or by a task below mesh version 2."""
 
     def add(self, what: str, pid: int, *facts: Value) -> None:
         event = Event(self._now(), what, pid, facts)

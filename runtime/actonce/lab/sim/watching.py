@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from actonce.engine.engine import Engine
 from actonce.lab.sim.history import History
@@ -10,7 +10,8 @@ from actonce.lab.sim.world import SimWorld
 from actonce.mesh.catch_up import Settled
 from actonce.mesh.wire.messages import Append, Edit, Push, decode
 from actonce.model.run import Run
-from actonce_crdt import TaskState, unpack_value
+from actonce.model.writes import Write
+from actonce_crdt import Done, TaskState, unpack_value
 from actonce_crdt.appends import lengthen
 
 NOTED = {
@@ -40,6 +41,7 @@ def facts(history: History, world: SimWorld, engine: Engine) -> None:
     cancels(history, world, engine)
     halts(history, world, engine)
     outcomes(history, world, engine)
+    commits(history, engine)
 
 
 def unrecorded_permits(before: Engine | None, engine: Engine) -> Iterator[str]:
@@ -113,6 +115,30 @@ def outcomes(history: History, world: SimWorld, engine: Engine) -> None:
                 history.outcomes.setdefault(key, (world.loop.time(), world.name, world.process.pid))
 
     engine.inbox.changed = looked  # type: ignore[method-assign]
+
+
+def commits(history: History, engine: Engine) -> None:
+    """Record the memory writes that go with each outcome of this process."""
+    ledger = engine.ledger
+    write = engine.memory.write
+    pending: dict[str, Sequence[Write]] = {}
+
+    def watched(writes: Sequence[Write], task: str) -> int:
+        clock = write(writes, task)
+        if writes and task and engine.memory.is_archived:
+            pending[task] = tuple(writes)
+        else:
+            history.uncorrected.update(one.name for one in writes)
+        return clock
+
+    def changed(keys: list[str]) -> None:
+        for task in pending.keys() & keys:
+            for (client, _), record in ledger.state.entries_of_task(task).items():
+                if client == ledger.client_id and isinstance(record, Done) and record.ok and task in pending:
+                    history.commits[record] = pending.pop(task)
+
+    engine.memory.write = watched  # type: ignore[method-assign]
+    ledger.changed.subscribe(changed)
 
 
 def count(history: History, engine: Engine) -> None:

@@ -10,6 +10,7 @@ from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.checkers import Checker, long_apart
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.history import Event, Runner
+from actonce.lab.sim.memory_checker import memory_counts_once
 
 
 def steps_once(cluster: Cluster) -> Iterator[str]:
@@ -72,4 +73,4 @@ def _started_over(cluster: Cluster) -> set[str]:
 
 
 SAFETY: tuple[Checker, ...] = (*checkers.SAFETY, steps_once, steps_ran, cancelled_quiet)
-LIVENESS: tuple[Checker, ...] = checkers.LIVENESS
+LIVENESS: tuple[Checker, ...] = (*checkers.LIVENESS, memory_counts_once)

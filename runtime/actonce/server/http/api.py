@@ -13,9 +13,11 @@ from functools import partial
 from typing import Any, cast
 
 import anyio
+import anyio.lowlevel
 
 from actonce.core.errors import (
     ActonceError,
+    ArchiveDamaged,
     Draining,
     KeyReused,
     MemoryInvalid,
@@ -35,6 +37,7 @@ from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
 from actonce.engine.status.control import CONFIRM_S, CONFIRM_S_MAX, unconfirmed, undone
+from actonce.engine.status.memory import paced
 from actonce.features.effects.doubts import ANSWERS
 from actonce.features.memory.edits import MemoryEdit
 from actonce.server.http import metrics
@@ -61,6 +64,7 @@ STATUS = {
     RosterRefused: 409,
     WrongState: 409,
     KeyReused: 422,
+    ArchiveDamaged: 503,
     Draining: 503,
     NotSettled: 503,
 }
@@ -169,10 +173,9 @@ class HttpApi:
             case "POST", ["upgrade"]:
                 return await self._retire(request)
             case "GET", ["memory"]:
-                return _answer(200, queries.memory_names(prefix=request.query.get("prefix", ""), limit=_limit(request)))
+                return await self._list_memory(request)
             case "GET", ["memory", name]:
-                value = queries.memory_history(name) if "history" in request.query else queries.recall(name)
-                return _answer(200, value) if value else _error(404, f"nothing is remembered under {name!r}")
+                return await self._recall(request, name)
             case "POST", ["memory", name]:
                 return await self._remember(request, name)
             case "GET", ["report"]:
@@ -270,6 +273,20 @@ class HttpApi:
         except TimeoutError:
             return _error(503, f"no disk and live peer confirmed it within {limit_s:g} s: send it again")
         return _answer(200, self._queries.upgrade())
+
+    async def _list_memory(self, request: HttpRequest) -> HttpResponse:
+        prefix = request.query.get("prefix", "")
+        after = request.query.get("after", "")
+        steps = self._queries.memory_names(prefix=prefix, limit=_limit(request), after=after)
+        return _answer(200, await paced(steps))
+
+    async def _recall(self, request: HttpRequest, name: str) -> HttpResponse:
+        if "history" in request.query:
+            value = self._queries.memory_history(name)
+        else:
+            limit = {"limit": _limit(request)} if "limit" in request.query else {}
+            value = await paced(self._queries.recall(name, after=request.query.get("after", ""), **limit))
+        return _answer(200, value) if value else _error(404, f"nothing is remembered under {name!r}")
 
     async def _remember(self, request: HttpRequest, name: str) -> HttpResponse:
         limit_s = self._queries.submit_timeout_s()

@@ -153,6 +153,10 @@ class SqliteArchive:
         sql = f"SELECT {COLUMNS} FROM {source} ORDER BY key {'DESC' if reverse else 'ASC'} LIMIT ?"
         return [to_row(values) for values in self._query(sql, [above.encode(), below.encode(), limit])]
 
+    def rows_between(self, above: str, below: str, limit: int) -> list[ArchiveRow]:
+        sql = f"SELECT {COLUMNS} FROM archive WHERE key > ? AND key < ? ORDER BY key LIMIT ?"
+        return [to_row(values) for values in self._query(sql, [above.encode(), below.encode(), limit])]
+
     def refers_to(self, digest: bytes) -> bool:
         return bool(self._query("SELECT 1 FROM archive_blobs WHERE digest = ? LIMIT 1", [digest]))
 

@@ -21,7 +21,7 @@ def test_orders_over_http() -> None:
         assert (await api.ask("GET", "/memory/users"))[1]["value"] == {"ada": 1}
         rows = (await api.ask("GET", "/memory", query={"prefix": "u"}))[1]
         assert rows == [{"name": "users", "shape": "map", "values": 1, "conflicts": 0}]
-        whole = await api.ask("POST", "/memory/users", {"remove": True}, headers=JSON)
+        whole = await api.ask("POST", "/memory/users", {"value": 1}, headers=JSON)
         assert whole == (400, {"error": "'users' is a map: it cannot be used as a register"})
         gone = await api.ask("POST", "/memory/users", {"remove": True, "field": "ada"}, headers=JSON)
         assert gone == (200, {"name": "users", "state": "forgotten"})

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from tests.runtime.features.memory.reading import names, recall
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.test_http_api import JSON, Api
 
@@ -31,11 +32,11 @@ def agent_of(*bodies: Any) -> Agent:
     return agent
 
 
-def outcomes(*bodies: Any, names: str = "a") -> list[tuple[bool, Any]]:
+def outcomes(*bodies: Any, names: str = "a", version: int = 2) -> list[tuple[bool, Any]]:
     """Each body is a task, one after the other, on whichever replica; its outcome."""
 
     async def scenario() -> list[tuple[bool, Any]]:
-        lab = Lab(agent_of(*bodies), names)
+        lab = Lab(agent_of(*bodies), names, version=version)
         await lab.form()
         return [await lab.outcome(str(number)) for number in range(len(bodies))]
 
@@ -140,12 +141,12 @@ def test_a_name_can_be_of_another_shape_once_nothing_is_left_there() -> None:
 
 def test_a_write_to_a_large_set_looks_at_none_of_its_members(monkeypatch: pytest.MonkeyPatch) -> None:
     looked: list[str] = []
-    monkeypatch.setattr(State, "places", lambda state, shape, name: looked.append(name))
+    monkeypatch.setattr(State, "places", lambda state, shape, name: looked.append(shape) or [])
 
     def fill(memory: MemoryView) -> int:
         for number in range(100):
             memory.set("seen").add(str(number))
-        return len(looked)
+        return looked.count("s")
 
     assert outcomes(fill, fill) == [(True, 0), (True, 0)]
 
@@ -166,7 +167,10 @@ def test_a_write_to_a_large_set_looks_at_none_of_its_members(monkeypatch: pytest
         (lambda memory: memory.counter("c").add(True), MemoryInvalid, "a whole number"),
         (lambda memory: memory.counter("kept").add(1), MemoryInvalid, "is a register: it cannot be used as a counter"),
         (lambda memory: [memory.list("l").append(n) for n in range(WRITES_MAX + 1)], MemoryFull, "1,000 writes"),
-        (lambda memory: [memory.list("l").append("x" * 60_000) for _ in range(150)], MemoryFull, "8,388,608 bytes"),
+        (lambda memory: memory.list("l").trim(-1), MemoryInvalid, "-1 is no number of items"),
+        (lambda memory: memory.list("l").last("3"), MemoryInvalid, "'3' is no number of items"),
+        (lambda memory: memory.list("l").pop(), IndexError, "the list 'l' has no item -1"),
+        (lambda memory: memory.list("kept").clear(), MemoryInvalid, "is a register: it cannot be used as a list"),
     ],
 )
 def test_what_cannot_be_remembered_is_refused_and_changes_nothing(wrong: Any, error: Any, words: str) -> None:
@@ -179,6 +183,16 @@ def test_what_cannot_be_remembered_is_refused_and_changes_nothing(wrong: Any, er
         return memory["kept"]
 
     assert outcomes(write, attempt)[1] == (True, 1)
+
+
+@pytest.mark.parametrize(("version", "fits"), [(1, False), (2, True)])
+def test_only_version_1_limits_memory_to_8_mib(version: int, fits: bool) -> None:
+    def fill(memory: MemoryView) -> None:
+        for _ in range(150):
+            memory.list("l").append("x" * 60_000)
+
+    ((ok, result),) = outcomes(fill, version=version)
+    assert (ok, "8,388,608 bytes" in str(result)) == (fits, not fits)
 
 
 def test_concurrent_writers_conflict_until_one_has_seen_both() -> None:
@@ -197,21 +211,19 @@ def test_concurrent_writers_conflict_until_one_has_seen_both() -> None:
         for engine, text in zip(engines, ("left", "right"), strict=True):
             engine.memory.write([_put(engine, text)], f"by {engine.me.name}")  # in one turn: neither has seen the other
         await lab.sure(lambda: all(list(partition_report.memory(engine.ledger.state, [])) for engine in engines))
-        state, now = engines[0].ledger.state, 0
+        state = engines[0].ledger.state
         (clash,) = partition_report.memory(state, [])
         assert (clash["name"], {(one["value"], one["by"]) for one in clash["values"]}) == (
             *("mood",),
             {("left", "a"), ("right", "b")},
         )
-        assert memory_report.names(state, "mo", now, 9) == [
-            {"name": "mood", "shape": "register", "values": 1, "conflicts": 1}
-        ]
+        assert names(engines[0], "mo") == [{"name": "mood", "shape": "register", "values": 1, "conflicts": 1}]
         api = Api(lab)
         status, found = await api.ask("GET", "/memory/mood")
         assert (status, len(found["conflicts"][0]["values"])) == (200, 2)
         assert sorted((await lab.outcome("write", "both"))[1]) == ["left", "right"]
         assert not list(partition_report.memory(engines[0].ledger.state, []))
-        rows = memory_report.history(engines[0].ledger.state, "mood")
+        rows = memory_report.history(engines[0].memory, "mood")
         assert [(row["value"], row["counts"]) for row in rows][-1] == ("both", True)
         assert {row["counts"] for row in rows[:-1]} == {False}
 
@@ -223,9 +235,8 @@ def test_equal_values_do_not_conflict() -> None:
         lab = Lab(agent_of(lambda memory: memory.conflicts("mood")), "a")
         engine = await lab.form()
         engine.memory.write([_put(engine, "good"), _put(engine, "good")], "")
-        state = engine.ledger.state
-        assert memory_report.names(state, "", 0, 9)[0]["conflicts"] == 0
-        assert memory_report.recall(state, "mood", 0)["conflicts"] == []  # type: ignore[index]
+        assert names(engine)[0]["conflicts"] == 0
+        assert recall(engine, "mood")["conflicts"] == []
         assert await lab.outcome("0") == (True, [])
 
     run(scenario)
@@ -277,12 +288,12 @@ def test_a_step_cannot_write_since_it_does_not_run_again(plain: bool) -> None:
         lab = Lab(agent)
         engine = await lab.form()
         assert await lab.outcome("plain" if plain else "async") == (True, None)
-        assert memory_report.recall(engine.ledger.state, "mood", 0)["value"] == "none"  # type: ignore[index]
+        assert recall(engine, "mood")["value"] == "none"
 
     run(scenario)
 
 
-def test_the_number_of_places_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_places_has_a_limit_at_version_1(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("actonce.features.memory.service.PLACES_MAX", 3)
 
     def write(memory: MemoryView) -> Any:
@@ -301,7 +312,7 @@ def test_the_number_of_places_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> No
         memory.counter("c").add()
         return memory["a"]
 
-    assert outcomes(write, write_again, lambda memory: memory["a"]) == [(True, None), (True, 2), (True, 2)]
+    assert outcomes(write, write_again, lambda memory: memory["a"], version=1) == [(True, None), (True, 2), (True, 2)]
 
 
 def test_a_field_of_a_map_expires_alone() -> None:
@@ -352,7 +363,7 @@ def test_what_has_expired_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
         return [len(memory["kept"]), len(memory.map("offers")["late"])]
 
     async def scenario() -> None:
-        lab = Lab(agent_of(fill, write), "ab")
+        lab = Lab(agent_of(fill, write), "ab", version=1)
         await lab.form()
         assert await lab.outcome("0") == (True, None)
         await lab.until(lambda: False, 300.0)

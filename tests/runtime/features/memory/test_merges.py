@@ -107,8 +107,8 @@ def test_what_would_expire_expires_when_the_last_of_the_values_would_have() -> N
                 lab.engine(name).memory.write([Put("r", where, "", pack_memory(name), (), ends)], "")
         same = [Put("r", "same", "", pack_memory(value), (), ends) for value, ends in ((1, 0), (1, now_ms + 60_000))]
         lab.engine("a").memory.write([*same, Put("r", "same", "", pack_memory(2), (), now_ms + 60_000)], "")
-        cells = lab.engine("a").memory.cells
-        tallies = lab.engine("a").memory.tallies
+        cells = lab.engine("a").ledger.state.cells
+        tallies = lab.engine("a").ledger.state.tallies
         await lab.sure(lambda: place("c", "merged") in tallies and tallies[place("c", "merged")].value == 3)
         assert cells[place("r", "soon")].live[0].expires_ms == now_ms + 90_000
         assert cells[place("r", "never")].live[0].expires_ms == cells[place("r", "same")].live[0].expires_ms == 0
@@ -128,9 +128,9 @@ def test_a_conflict_that_was_resolved_meanwhile_is_left_alone() -> None:
         lab = Lab(agent, "a")
         engine = await lab.form()
         engine.memory.write([Put("r", "mood", "", pack_memory(1)), Put("r", "mood", "", pack_memory(2))], "")
-        dispute = find_dispute(place("r", "mood"), engine.memory.cells[place("r", "mood")], 0)
+        dispute = find_dispute(place("r", "mood"), engine.ledger.state.cells[place("r", "mood")], 0)
         assert dispute is not None
-        seen = engine.memory.cells[place("r", "mood")].context()
+        seen = engine.ledger.state.cells[place("r", "mood")].context()
         engine.memory.write([Put("r", "mood", "", pack_memory(3), seen)], "")
         assert await lab.outcome("merge:first", {"place": dispute.place, "writes": list(dispute.writes)}) == (
             *(True,),
@@ -239,6 +239,7 @@ def look_too_late(memory: MemoryView) -> None:
 @pytest.mark.parametrize("do", [write_too_much, look_too_late])
 def test_what_a_handler_was_not_shown_is_left_to_the_merge(do: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("actonce.features.memory.service.MEMORY_BYTES_MAX", 100)
+    monkeypatch.setattr("actonce.features.memory.service.Memory.is_archived", False)
     left = left_by(do, "xy")
     assert (len(left), "new" in left) == (2, True)
 
@@ -254,16 +255,16 @@ def test_an_open_merge_that_nobody_has_a_function_for_holds_no_other_one_back() 
         lab = Lab(agent, "a")
         engine, key = await lab.form(), place("r", "mood")
         engine.memory.write([Put("r", "mood", "", pack_memory(one)) for one in (1, 2)], "")
-        dispute = find_dispute(key, engine.memory.cells[key], 0)
+        dispute = find_dispute(key, engine.ledger.state.cells[key], 0)
         assert dispute is not None
         engine.inbox.add("merge:old/mood/1", "merge:old", dispute.pack(), Terms())
-        await lab.sure(lambda: [one.value for one in engine.memory.cells[key].live] == [pack_memory("merged")])
+        await lab.sure(lambda: [one.value for one in engine.ledger.state.cells[key].live] == [pack_memory("merged")])
 
     run(scenario)
 
 
 def test_what_a_merge_that_always_fails_leaves_has_an_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("actonce.features.memory.api.VALUES_MAX", 5)
+    monkeypatch.setattr("actonce.features.memory.transaction.VALUES_MAX", 5)
 
     async def scenario() -> None:
         agent = Agent("kevin")
@@ -280,7 +281,7 @@ def test_what_a_merge_that_always_fails_leaves_has_an_end(monkeypatch: pytest.Mo
         engine = await lab.form()
         engine.memory.write([Put("r", "mood", "", pack_memory([one])) for one in (1, 2)], "")
         outcomes = [await lab.outcome("write", key=str(number)) for number in range(6)]
-        assert len(engine.memory.cells[place("r", "mood")].live) == 5
+        assert len(engine.ledger.state.cells[place("r", "mood")].live) == 5
         assert "'mood' has 5 values in conflict: `actonce dead list` shows the merges that failed" in outcomes[-1][1]
 
     run(scenario)

@@ -1,0 +1,198 @@
+"""Reads memory: the join of the document and the archive, without what was deleted. For any thread.
+
+An entry is archived before it leaves the document. Every read therefore looks at the document first and at the archive
+second, and finds an entry that is being moved in at least one of them.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator
+from itertools import groupby, islice
+
+from actonce.core.archive import ArchiveRow, RowFlag
+from actonce.core.errors import ArchiveDamaged
+from actonce.storage.archive import Archive
+from actonce.storage.archive_rows import is_incomplete, memory_key, read_contents, subject
+from actonce.storage.archived_memory import row_range
+from actonce_crdt import (
+    SHAPES,
+    Cell,
+    CellState,
+    Clear,
+    ClearState,
+    Lost,
+    Record,
+    State,
+    Tally,
+    TallyState,
+    Void,
+    parse_place,
+    place,
+)
+from actonce_crdt.memory.clears import Writers, clear_keys, join_writers, key_name, lift_clears
+from actonce_crdt.memory.state import join_cells, join_tallies, lift_cells, lift_tallies
+
+PROBE_PLACES = 256
+"""Places that `MemoryStore.holds` looks at. More dead ones in a row exist only until the sweep has removed them."""
+
+_LAST = "\U0010ffff"
+_NO_CELLS = CellState()
+
+
+class MemoryStore:
+    """The memory of one state and its archive.
+
+    A read that needs a damaged row raises `ArchiveDamaged`. With `partial`, it returns what is left instead.
+    """
+
+    def __init__(self, state: State, archive: Archive | None = None) -> None:
+        self.state = state
+        self._archive = archive
+
+    # Single keys
+
+    def cell(self, key: str, *, partial: bool = False) -> CellState:
+        """The state of a place."""
+        recent = self.state.cells.get(key, _NO_CELLS)
+        joined = _join_row(recent, self._row(key), partial=partial)
+        parsed = parse_place(key)
+        return without(joined, self.clears(parsed[0], parsed[1], partial=partial)) if parsed is not None else joined
+
+    def tally(self, name: str, *, partial: bool = False) -> TallyState:
+        """The state of a counter."""
+        key = place("c", name)
+        recent = self.state.tallies.get(key, TallyState())
+        archived = [one for one in _records(self._row(key), partial=partial) if isinstance(one, Tally | Void)]
+        return join_tallies(recent, lift_tallies(archived)) if archived else recent
+
+    def clears(self, shape: str, name: str, *, partial: bool = False) -> ClearState:
+        """The deletions that apply to one shape under a name."""
+        found: list[Clear] = []
+        for key in clear_keys(shape, name):
+            found += self.state.clears.get(key, ClearState()).clears
+            found += (one for one in _records(self._row(key), partial=partial) if isinstance(one, Clear))
+        return lift_clears(found)
+
+    def writers(self) -> Writers:
+        """The writes that this replica has read: what a deletion covers."""
+        recent = self.state.writers.copy()
+        return join_writers(recent, self._archive.head.writers.copy() if self._archive is not None else {})
+
+    def is_damaged(self, key: str) -> bool:
+        """Whether the row of this key waits for a repair."""
+        row = self._row(key)
+        return row is not None and is_incomplete(row)
+
+    def _row(self, key: str) -> ArchiveRow | None:
+        return self._archive.get(memory_key(key)) if self._archive is not None else None
+
+    # Collections
+
+    def scan(self, shape: str, name: str, *, after: str = "", reverse: bool = False) -> Iterator[tuple[str, CellState]]:
+        """The members under a name with their states, in order and a page at a time. Some may hold no value.
+
+        Args:
+            after: start behind this member.
+        """
+        prefix = place(shape, name)
+        above, below = row_range(shape, name)
+        if after:
+            above, below = (above, memory_key(prefix + after)) if reverse else (memory_key(prefix + after), below)
+        keys = sorted(self.state.places(shape, name), reverse=reverse)
+        recent = ((key, None) for key in keys if above < memory_key(key) < below)
+        rows = self._archive.live_rows(above, below, reverse=reverse) if self._archive is not None else ()
+        archived = ((subject(row.key), row) for row in rows)
+        clears = self.clears(shape, name)
+        merged: Iterator[tuple[str, ArchiveRow | None]] = heapq.merge(recent, archived, key=_first, reverse=reverse)
+        for key, found in groupby(merged, key=_first):
+            row = next(found)[1]
+            if row is None:  # it was in the document, and may have moved since the page was read
+                state = _join_row(self.state.cells.get(key, _NO_CELLS), self._row(key))
+            else:
+                state = _join_row(_NO_CELLS, row)
+            yield key[len(prefix) :], without(state, clears)
+
+    def holds(self, shape: str, name: str, now_ms: int, *, unsure: bool = False) -> bool:
+        """Whether a register, counter or collection has a value. `unsure` is the answer if the probe finds only dead
+        places and there are more."""
+        if shape == "r":
+            return bool(self.cell(place("r", name)).values(now_ms))
+        if shape == "c":
+            words = self.tally(name).words
+            return bool(words) and not all(map(self.clears("c", name).covers, words))
+        for number, (_, state) in enumerate(self.scan(shape, name, reverse=True)):
+            if state.values(now_ms):
+                return True
+            if number >= PROBE_PLACES + len(self.state.cells):
+                return unsure
+        return False
+
+    # Names
+
+    def names(self, prefix: str = "", after: str = "") -> Iterator[tuple[str, str]]:
+        """(name, shape) of what may hold a value, sorted: the names that start with `prefix`, behind `after`."""
+        state = self.state
+        wanted = (name for name in state.remembered if name.startswith(prefix) and name > after)
+        recent = [(name, shape) for name in wanted for shape in state.shapes(name)]
+        archived = [self._archived_names(shape, prefix, after) for shape in SHAPES]
+        return (pair for pair, _ in groupby(heapq.merge(recent, *archived)))
+
+    def _archived_names(self, shape: str, prefix: str, after: str) -> Iterator[tuple[str, str]]:
+        """Skips from name to name, so that the size of a collection does not matter."""
+        if self._archive is None:
+            return
+        start = memory_key(f"{shape}:")
+        above = max(start + prefix, start + after + "\1")
+        below = start + prefix + _LAST
+        while True:
+            last = ""
+            for row in self._archive.live_rows(above, below):
+                name = row.key[len(start) :].partition("\0")[0]
+                if name == last:
+                    break
+                last = name
+                yield name, shape
+            else:
+                return
+            above = start + last + "\1"
+
+    def archived_conflicts(self) -> Iterator[str]:
+        """The places whose archived values are in conflict."""
+        rows = self._archive.flagged(RowFlag.CONFLICT) if self._archive is not None else ()
+        return (subject(row.key) for row in rows)
+
+    def conflicts(self, limit: int) -> Iterator[tuple[str, CellState]]:
+        """The places with concurrent writes, by key: those in the document, and up to `limit` from the archive."""
+        keys = {key for key in list(self.state.cells) if not key.startswith(("l:", "t:"))}
+        for key in sorted(keys.union(islice(self.archived_conflicts(), limit))):
+            state = _join_row(self.state.cells.get(key, _NO_CELLS), self._row(key), partial=True)
+            if len(state.live) > 1:
+                yield key, self.cell(key, partial=True)
+
+
+def without(state: CellState, clears: ClearState) -> CellState:
+    """The state of a place after these deletions. The deleted writes count as replaced."""
+    covered = [cell for cell in state.live if clears.covers(cell)] if clears.clears else []
+    return join_cells(state, CellState(seen=CellState(live=tuple(covered)).context())) if covered else state
+
+
+def _join_row(recent: CellState, row: ArchiveRow | None, *, partial: bool = False) -> CellState:
+    archived = [one for one in _records(row, partial=partial) if isinstance(one, Cell | Lost)]
+    return join_cells(recent, lift_cells(archived)) if archived else recent
+
+
+def _records(row: ArchiveRow | None, *, partial: bool) -> list[Record]:
+    if row is None:
+        return []
+    if is_incomplete(row) and not partial:
+        name = key_name(subject(row.key))
+        raise ArchiveDamaged(
+            f"a part of {name!r} in memory is damaged on this replica. Try again once a peer has repaired it. "
+            "If no replica has a copy, delete the name with `actonce memory rm`."
+        )
+    return read_contents(row.data).records
+
+
+def _first(pair: tuple[str, object]) -> str:
+    return pair[0]

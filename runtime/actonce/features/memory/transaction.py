@@ -1,0 +1,288 @@
+"""One handler's pending memory writes, and its reads of memory with those writes on top."""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from itertools import chain, count, groupby, islice
+from threading import RLock
+
+from actonce.core.errors import ArchiveDamaged, MemoryFull, MemoryInvalid
+from actonce.core.naming import parse_duration_s
+from actonce.features.memory.service import COUNT_MAX, VALUES_MAX, Memory, check_shape, shape_of
+from actonce.features.memory.store import without
+from actonce.features.steps.api import inside
+from actonce.model.merges import Merge
+from actonce.model.run import Run
+from actonce.model.writes import Context, Count, Put, Revision, Wipe, Write
+from actonce_crdt import Cell, CellState, Clear, ClearState, Version, clear_key, place
+from actonce_crdt.drafts import Draft
+from actonce_crdt.memory.clears import includes
+
+Item = tuple[str | int, bytes]
+"""A list item and its packed value: a stored one by its member, a pending one by its number."""
+
+
+class Transaction:
+    """Deals in packed values and checked names; `api` is its public face. `Run.writes` is kept equal to its writes."""
+
+    def __init__(self, *, memory: Memory, run: Run, wall: Callable[[], float], merges: Mapping[str, Merge]) -> None:
+        self._memory = memory
+        self._store = memory.store
+        self._run = run
+        self._wall = wall
+        self._merges = tuple(merges.values())
+        self._writes: dict[Hashable, Write] = {}
+        """In order. A new list item or a `Wipe` is found under a number, any other write under its entry key."""
+        self._numbers = count()
+        self._wipes: dict[str, dict[int, Clear]] = {}
+        self._shapes: dict[str, str | None] = {}
+        """The names that this handler has written, or deleted (None)."""
+        self._seen: dict[str, Context] = {}
+        self._last_members: dict[str, str] = {}
+        self._drafts: dict[str, tuple[Version, Draft]] = {}
+        self.lock = RLock()
+        """Held across each read-modify-write of the pending writes, because a sync handler may use threads."""
+
+    @property
+    def now_ms(self) -> int:
+        """The wall clock, by which values expire."""
+        return int(self._wall() * 1000)
+
+    def _change(self, *, drop: Sequence[Hashable] = (), key: Hashable = None, write: Write | None = None) -> None:
+        """Drop some pending writes and add one, or raise and change nothing."""
+        if inside.get():  # the next attempt finds the step finished: it would not run, and not write
+            raise MemoryInvalid(f"step {inside.get()!r} cannot write to memory: return the value, and write it after")
+        writes = self._writes.copy()  # another thread may be reading the old one
+        for dropped in (*drop, key):
+            writes.pop(dropped, None)
+        if write is not None:
+            writes[key] = write
+            name = write.name
+            shape = shape_of(write)
+            if shape is not None:
+                current = self._shapes[name] if name in self._shapes else self._memory.shape(name, likely=shape)
+                check_shape(name, current, shape)
+            self._memory.check_limits(list(writes.values()), new=[write])
+            if shape is not None:
+                self._shapes[name] = shape
+        self._writes = writes
+        self._run.writes = list(writes.values())
+
+    # Registers, sets and maps
+
+    def own(self, shape: str, name: str, member: str = "") -> Put | None:
+        """This handler's last write to a place."""
+        write = self._writes.get(place(shape, name, member))
+        return write if isinstance(write, Put) else None
+
+    def stored(self, shape: str, name: str, member: str = "") -> CellState:
+        """The state of a place, without what this handler has deleted with the whole name."""
+        return without(self._store.cell(place(shape, name, member)), self._cleared(name))
+
+    def read(self, shape: str, name: str, member: str = "") -> bytes:
+        """The value of a place; empty if there is none."""
+        own = self.own(shape, name, member)
+        return own.value if own is not None else self._observe(shape, name, member, self.stored(shape, name, member))
+
+    def read_conflict(self, name: str) -> list[Cell]:
+        """The different values of a register. The next write replaces them all."""
+        state = self.stored("r", name)
+        self._seen[place("r", name)] = state.context()
+        return state.different(self.now_ms)
+
+    def _observe(self, shape: str, name: str, member: str, state: CellState) -> bytes:
+        """Note what a later write to this place replaces, and return its value."""
+        key = place(shape, name, member)
+        now_ms = self.now_ms
+        found = state.values(now_ms)
+        has_merge = shape in "rm" and any(merge.takes(name) for merge in self._merges)
+        is_merged = has_merge and len(state.different(now_ms)) > 1
+        self._seen[key] = _only(found, state, self._seen.get(key, ())) if is_merged else state.context()
+        return found[0].value if found else b""
+
+    def write(self, shape: str, name: str, member: str, value: bytes, ttl: str | float | None = None) -> None:
+        """Replace what this handler has read at a place, or what is there now if it has read nothing."""
+        key = place(shape, name, member)
+        expires_ms = 0 if ttl is None else min(COUNT_MAX, int((self._wall() + parse_duration_s(ttl)) * 1000))
+        current = self.stored(shape, name, member)
+        seen = self._seen.get(key, current.context())
+        if len(current.live) >= VALUES_MAX and seen != current.context():
+            why = "`actonce dead list` shows the merges that failed"
+            raise MemoryFull(f"{name!r} has {len(current.live):,} values in conflict: {why}")
+        with self.lock:
+            put = Put(shape=shape, name=name, member=member, value=value, seen=seen, expires_ms=expires_ms)
+            self._change(key=key, write=put)
+        self._seen[key] = seen
+
+    def remove(self, shape: str, name: str, member: str = "") -> None:
+        """Delete every value at a place, including those this handler has not read: a deletion is not merged."""
+        self._seen[place(shape, name, member)] = self.stored(shape, name, member).context()
+        self.write(shape, name, member, b"")
+
+    def members(self, shape: str, name: str) -> Iterator[str]:
+        """The members of a set or the fields of a map, in order."""
+        puts = (write for write in self._writes.values() if isinstance(write, Put))
+        own = sorted(put.member for put in puts if (put.shape, put.name) == (shape, name))
+        stored = (member for member, state in self._scan(shape, name) if self._is_present(shape, name, member, state))
+        for member, _ in groupby(heapq.merge(own, stored)):
+            put = self.own(shape, name, member)
+            if put is None or put.value:
+                yield member
+
+    def _is_present(self, shape: str, name: str, member: str, state: CellState) -> bool:
+        return self.own(shape, name, member) is None and bool(self._observe(shape, name, member, state))
+
+    def _scan(self, shape: str, name: str, *, reverse: bool = False) -> Iterator[tuple[str, CellState]]:
+        for member, state in self._store.scan(shape, name, reverse=reverse):
+            yield member, without(state, self._cleared(name))
+
+    # Counters
+
+    def total(self, name: str) -> int:
+        """The value of a counter."""
+        own = self._writes.get(place("c", name))
+        is_wiped = any(not clear.upto for clear in self._cleared(name).clears)
+        stored = 0 if is_wiped else self._store.tally(name).value
+        return stored + (own.plus - own.minus if isinstance(own, Count) else 0)
+
+    def add(self, name: str, by: int) -> None:
+        """Add to a counter."""
+        key = place("c", name)
+        with self.lock:
+            own = self._writes.get(key)
+            before = own if isinstance(own, Count) else Count(name, 0, 0)
+            self._change(key=key, write=Count(name, before.plus + max(by, 0), before.minus + max(-by, 0)))
+
+    # Lists
+
+    def items(self, name: str, *, reverse: bool = False) -> Iterator[Item]:
+        """The items of a list: the stored ones, then those that this handler has appended so far."""
+        pending: list[Item] = [
+            (number, write.value)
+            for number, write in self._writes.items()
+            if isinstance(number, int) and isinstance(write, Put) and write.name == name
+        ]
+        stored = self._stored_items(name, reverse=reverse)
+        return chain(reversed(pending), stored) if reverse else chain(stored, pending)
+
+    def _stored_items(self, name: str, *, reverse: bool) -> Iterator[Item]:
+        for member, state in self._scan("l", name, reverse=reverse):
+            values = state.values(self.now_ms)
+            if values and self.own("l", name, member) is None:
+                self._last_members[name] = max(member, self._last_members.get(name, ""))
+                yield member, values[0].value
+
+    def append(self, name: str, value: bytes) -> None:
+        """Append behind the stored items, whatever this replica's clock says."""
+        with self.lock:
+            last = next(self._store.scan("l", name, reverse=True), None) if self._shapes.get(name) != "l" else None
+            after = self._last_members[name] = max(last[0] if last else "", self._last_members.get(name, ""))
+            self._change(key=next(self._numbers), write=Put(shape="l", name=name, member="", value=value, after=after))
+
+    def remove_item(self, name: str, item: str | int) -> None:
+        """Remove an item that `items` returned."""
+        with self.lock:
+            if isinstance(item, int):
+                self._change(drop=[item])
+            else:
+                self.remove("l", name, item)
+
+    def trim(self, name: str, keep: int) -> None:
+        """Remove all but the last `keep` items. One write covers the stored ones."""
+        with self.lock:
+            pending: list[int] = []
+            for item, _ in islice(self.items(name, reverse=True), keep, None):
+                if isinstance(item, str):
+                    self._wipe(self._memory.plan_wipe(name, upto=item), drop=pending)
+                    return
+                pending.append(item)
+            self._change(drop=pending)
+
+    # Whole names
+
+    def clear(self, shape: str, name: str) -> None:
+        """Delete a counter or collection."""
+        with self.lock:
+            current = self._shapes[name] if name in self._shapes else self._memory.shape(name, likely=shape)
+            check_shape(name, current, shape)
+            self._wipe_name(name)
+
+    def delete(self, name: str) -> bool:
+        """Delete whatever a name holds. Returns whether it held anything."""
+        with self.lock:
+            try:
+                shapes = self._current_shapes(name)
+            except ArchiveDamaged:
+                self._wipe_name(name)
+                return True
+            if "t" in shapes:
+                self.splice(name, 0, len(self.draft(name).text), "")
+            if shapes == ["r"]:
+                self.remove("r", name)
+            elif shapes and shapes != ["t"]:
+                self._wipe_name(name)
+            if shapes:
+                self._shapes[name] = None
+            return bool(shapes)
+
+    def _current_shapes(self, name: str) -> list[str]:
+        if name in self._shapes:
+            shape = self._shapes[name]
+            shapes = [shape] if shape is not None else []
+        else:
+            shapes = self._memory.shapes(name, unsure=True)
+        return [shape for shape in shapes if shape != "r" or self.read("r", name)]
+
+    def _wipe_name(self, name: str) -> None:
+        own = [key for key, write in self._writes.items() if write.name == name and not isinstance(write, Revision)]
+        self._wipe(self._memory.plan_wipe(name), drop=own)
+        self._shapes[name] = None
+
+    def _wipe(self, wipe: Wipe, *, drop: Sequence[Hashable]) -> None:
+        key = clear_key(wipe.name, trim=bool(wipe.upto))
+        clear = Clear(key=key, stamp=0, author="", seen=wipe.seen, others=wipe.others, upto=wipe.upto, task="")
+        earlier = self._wipes.get(wipe.name, {})
+        kept = {number: one for number, one in earlier.items() if number not in drop and not includes(clear, one)}
+        number = next(self._numbers)
+        self._change(drop=[*drop, *earlier.keys() - kept.keys()], key=number, write=wipe)
+        self._wipes[wipe.name] = {**kept, number: clear}
+
+    def _cleared(self, name: str) -> ClearState:
+        return ClearState(tuple(self._wipes.get(name, {}).values()))
+
+    # Texts
+
+    def draft(self, name: str) -> Draft:
+        """The text as this handler first read it, with its own edits, so that positions hold still while it works."""
+        with self.lock:
+            if name not in self._drafts:
+                base = self._memory.texts.read(name)
+                self._drafts[name] = base, Draft(base.text)
+            return self._drafts[name][1]
+
+    def splice(self, name: str, start: int, stop: int, new: str) -> None:
+        """Replace a part of a text."""
+        with self.lock:
+            draft = self.draft(name).fork()
+            base = self._drafts[name][0]
+            draft.splice(start, stop, new)
+            revision = Revision(name, base, draft.pieces, draft.text) if draft.is_changed else None
+            self._change(key=place("t", name), write=revision)
+            self._drafts[name] = base, draft
+
+
+def _only(values: Sequence[Cell], state: CellState, before: Context) -> Context:
+    """The causal context of a write that has read only the first of `values`, added to the handler's `before`.
+
+    It covers each copy of that value and everything already replaced (see `merges.seen_by`). It omits a copy whose
+    author wrote a different value earlier, because replacing an author's later write also replaces the earlier one.
+    """
+    read = values[0].value
+    seen = dict(state.seen)
+    others = {one.author: one.stamp for one in values if one.value != read}  # of each author the oldest: it is last
+    copies = [one for one in values if one.value == read and one.stamp < others.get(one.author, math.inf)]
+    for author, stamp in (*before, *((one.author, one.stamp) for one in copies)):
+        seen[author] = max(stamp, seen.get(author, 0))
+    return tuple(sorted(seen.items()))
