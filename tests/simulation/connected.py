@@ -24,6 +24,7 @@ import anyio
 
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
+from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.feed import Feed
 from actonce.lab.sim.plan import Mix, Plan, to_json
@@ -99,7 +100,7 @@ async def one_day(seed: int, plan: Plan | None = None) -> tuple[Outcome, Counter
 def count(run: Run) -> Counter[str]:
     """Of all acknowledged tasks: lost, doubled, missing but listed."""
     posts = Counter(run.cluster.feed.keys())
-    state = run.cluster.live()[0].ledger.state
+    state = whole_state(run.cluster.live()[0])
     counts = Counter(doubled=sum(posts.values()) - len(posts))
     for task in set(run.cluster.acknowledged):
         known = state.tasks.get(task)

@@ -74,7 +74,7 @@ class Forgetful(Run):
         for engine in self.cluster.live():
             found.sometimes["late"] += len(engine.ledger.state.late)
             found.sometimes["passes"] += engine.compactor.passes
-            found.sometimes["forgotten"] += engine.compactor.forgotten
+            found.sometimes["forgotten"] += engine.compactor.forgotten + engine.ledger.expiry.expired
         return found
 
 
@@ -84,7 +84,7 @@ class Never(Forgetful):
 
 def run(seed: int, scenario: Scenario) -> Outcome:
     """Deterministic."""
-    kind = Never if scenario is NEAR else Forgetful
+    kind = Never if scenario.mix == NEAR.mix else Forgetful
 
     async def go() -> Outcome:
         return await kind(seed, scenario, make_agent, None).outcome()

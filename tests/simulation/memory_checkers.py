@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
+from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.checkers import long_apart, runs
 from actonce.lab.sim.cluster import Cluster
 from actonce_crdt import State, is_settled
@@ -38,7 +39,8 @@ def nothing_late(cluster: Cluster) -> Iterator[str]:
 def all_forgotten(cluster: Cluster) -> Iterator[str]:
     """After a while without work only what lives for ever, or waits for a person, is left."""
     for engine in cluster.live():
-        state, document = engine.ledger.state, engine.ledger.document
+        state = whole_state(engine)
+        document = engine.ledger.document
         waiting = {key for key in state.tasks if key in state.late or not _is_settled(state, key)}
         left = [task for task in state.tasks if task not in waiting]
         if left:

@@ -40,10 +40,11 @@ Patch = pytest.MonkeyPatch
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_nothing_begins_again_whoever_was_away(seed: int) -> None:
+def test_nothing_begins_again_whoever_was_away(seed: int, version: int) -> None:
     for scenario in SCENARIOS:
-        found = run(seed, scenario)
+        found = run(seed, replace(scenario, version=version))
         assert not found.violations, (seed, found.violations[:5])
 
 
@@ -375,6 +376,8 @@ def test_a_key_is_used_anew_while_voters_remember_their_grants(monkeypatch: Patc
         cluster = Guarded("abc", "majority", SOON, tuple("abc"))
         key = next(f"k{n}" for n in range(1000) if first_of(f"tries/k{n}", "abc") == "a")
         cluster.fails = False
+        for node in cluster.nodes.values():
+            node.version = 1  # with an archive, a task is forgotten whole
         await cluster.form("abc")
         assert await cluster.until(lambda: all(engine.electorate.votes for engine in cluster.live()), 10.0)
         await asyncio.sleep(1.0)
