@@ -32,7 +32,7 @@ STATES = {
 @click.option("--without-absent", is_flag=True, help="The same for every replica that is not connected.")
 @client_options
 def upgrade(without: tuple[str, ...], without_absent: bool, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Show the mesh version and the replicas that hold it back.
+    """Show the mesh version and who holds it back.
 
     The version rises by itself once every replica that the mesh remembers runs the new release or is retired.
     """

@@ -1,0 +1,97 @@
+"""The bytes of each wire version stay readable, and a version 1 peer gets exactly what release 0.1.0 would send.
+
+`wire/version-1.json` was encoded by the release, `wire/version-2.json` by the first code that spoke version 2. Add a
+sample and its bytes for a new message or entry type. Never change recorded bytes.
+"""
+
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import actonce_crdt
+from actonce.core.ownership import Member, View
+from actonce.core.world import ProcessId
+from actonce.mesh.peer_metadata import PeerMetadata
+from actonce.mesh.wire import anti_entropy_messages, messages, overlay_messages, transfer_messages
+from actonce.mesh.wire.compatibility import VERSION_1_FIELDS, encode_for_version_1
+
+DIGEST = bytes(range(16))
+CONTACT = overlay_messages.Contact("b", "host:1", True)
+METADATA = PeerMetadata("kit", "journal", 3, 4, {"reply": "spread"}, "host:1", 1.0, ProcessId("host", 5, 6))
+MESSAGES = (
+    messages.Heartbeat(1.0, 2.0, 3, bytes(8), {4: 5}, 6, 7, ("b",), 8.0, 9, False, ("reply",)),
+    messages.Announce(View(1, frozenset({Member("a", 2)})), True, False, addresses=("host:1",)),
+    messages.Push(b"update"),
+    messages.Append(b"append"),
+    messages.Ack(1),
+    messages.Ask(b"vector"),
+    messages.Chunk(0, 2, b"part"),
+    messages.Bye(),
+    messages.Kept(1),
+    messages.Want({"llm": (1, 2, 3, 4, 5)}),
+    messages.Edit(b"update", b"text"),
+    messages.TextAsk(b"vector"),
+    messages.TextDigest(DIGEST),
+    overlay_messages.Hello("join"),
+    overlay_messages.Elsewhere((CONTACT,)),
+    overlay_messages.Walk(CONTACT, 1),
+    overlay_messages.Swap((CONTACT,), True),
+    overlay_messages.Pulse(DIGEST, 1, 2.0, 3),
+    overlay_messages.Have({1: 2}),
+    overlay_messages.Graft(b"vector"),
+    overlay_messages.Prune(),
+    anti_entropy_messages.Sums(1, b"sums", True),
+    anti_entropy_messages.Rows(1, 2, b"rows", True),
+    transfer_messages.Offer(DIGEST, 1),
+    transfer_messages.Take(DIGEST, 1, 2),
+    transfer_messages.Part(DIGEST, 1, b"data"),
+)
+"""One of each message of version 1."""
+ENTRIES = (
+    actonce_crdt.MeshVersion("version", 1, "a", 2),
+    actonce_crdt.Upgrade("b", 1, "a", 2, 3, "agreed"),
+)
+"""One of each entry type that version 2 added."""
+
+
+def name_of(sample):
+    return type(sample).__name__
+
+
+def recorded(version, name):
+    found = json.loads((Path(__file__).parent / "wire" / f"version-{version}.json").read_text())
+    return bytes.fromhex(found[name])
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("message", MESSAGES, ids=name_of)
+def test_a_recorded_message_is_read(message, version):
+    assert messages.decode(recorded(version, name_of(message))) == message
+
+
+@pytest.mark.parametrize("message", MESSAGES, ids=name_of)
+def test_a_version_1_peer_gets_the_bytes_of_the_release(message):
+    assert encode_for_version_1(message) == recorded(1, name_of(message))
+
+
+def test_every_message_of_version_1_has_a_sample():
+    assert {messages.to_wire(message).__struct_config__.tag for message in MESSAGES} == set(VERSION_1_FIELDS)
+
+
+def test_updates_have_one_encoding_for_all_peers():
+    """They are encoded once and sent on every link, whatever its version."""
+    for message in (messages.Push(b"update"), messages.Append(b"append"), messages.Edit(b"update", b"text")):
+        assert messages.encode(message) == encode_for_version_1(message)
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_recorded_metadata_is_read(version):
+    assert PeerMetadata.decode(recorded(version, "PeerMetadata")) == replace(METADATA, version=version)
+
+
+@pytest.mark.parametrize("entry", ENTRIES, ids=name_of)
+def test_an_entry_of_version_2_keeps_its_bytes(entry):
+    assert actonce_crdt.encode(entry) == recorded(2, name_of(entry))
+    assert actonce_crdt.decode(recorded(2, name_of(entry))) == entry
