@@ -70,10 +70,7 @@ class Versions:
         self._me = membership.me
         self.target = ledger.highest_version
         """The version that this replica wants the mesh to reach."""
-        self.committed: Event[[int]] = Event()
-        """The journal must from now on be closed to releases below this version. Precedes the agreement's entry."""
         self.failed: Event[[ActonceError]] = Event()
-        self._committed_to = FIRST_VERSION
         self._refused_at: dict[str, float] = {}
         self._viewed = _names(membership.view)
         """Names in the view that the journal held, and in every view since."""
@@ -124,14 +121,12 @@ class Versions:
             self._record_pending()
 
     def raised(self, version: int) -> None:
-        """The document's version has grown, or was read from the journal."""
+        """Stop if the document's version, just raised or read from the journal, is beyond this release."""
         if self.target == FIRST_VERSION:
             return  # release 0.1.0 does not read these entries
         if version > self.target:
             reason = f"the mesh is at version {version}, and this release reads up to {self.target}: upgrade Actonce"
             self.failed.emit(ReplicaFailed(reason))
-            return
-        self._commit(version)
 
     def tick(self, *, in_contact: bool) -> None:
         """Take the next step towards the raise. `in_contact`: contact with all members is fresh."""
@@ -139,21 +134,16 @@ class Versions:
             return
         self._record_pending()
         if self._has_agreed(self._me.name):
-            self._commit(self.target)  # the agreement may come from a journal that this one replaced
+            self._ledger.migrate_journal()  # the agreement may come from a journal that this one replaced
         if not in_contact or self.holdouts():
             return
         if not self._has_agreed(self._me.name):
-            self._commit(self.target)
+            self._ledger.migrate_journal()
             self._write(self._me.name, Stance.AGREED, self._me.incarnation)
             self._note(f"agreed to mesh version {self.target}")
         if UpgradeState.READY not in self.states().values():
             self._ledger.raise_version(self.target)
             self._note(f"raised the mesh to version {self.target}")
-
-    def _commit(self, version: int) -> None:
-        if version > self._committed_to:
-            self._committed_to = version
-            self.committed.emit(version)
 
     def _record_pending(self) -> None:
         """Write down the replicas that only this process knows of, and void what an old process has outdated."""

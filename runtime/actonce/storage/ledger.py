@@ -327,6 +327,12 @@ class Ledger:
         self._add(entry, encode(entry))
         self.version_raised.emit(version)
 
+    def migrate_journal(self) -> None:
+        """Move the journal to the format of version 2, ahead of every later write. Release 0.1.0 cannot open that."""
+        if not self.archive.exists:
+            self.archive.create()
+            self.archive.commit()
+
     def _declare_version(self) -> None:
         """Copy the raise into our own chain before anything else is appended under it.
 

@@ -26,8 +26,10 @@ def waits(engine: Engine, task: str, state: TaskState, owner: Member | None) -> 
         return followers.waits(state)
     if state.done is not None or state.task is None or task in engine.executor.running:
         return None
-    if engine.ledger.is_blocked(task):
+    if task in engine.ledger.unreadable.blocked:
         return "it has an entry that this replica cannot read: upgrade Actonce here, or cancel the task"
+    if engine.ledger.is_blocked(task):
+        return "its archived row is damaged here, and no peer has repaired it yet"
     guard = engine.fenced.waiting(task) or elections.waits(engine, state)
     if guard:
         return guard

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
-from actonce.core.errors import Draining, Overloaded
+from actonce.core.errors import Draining, JournalTooNew, Overloaded
 from actonce.core.payloads import pack_payload
 from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import LAN, Settings
@@ -34,7 +34,7 @@ from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.tasks.inbox import Submitted
 from actonce.tasks.readiness import make_terms, waits
-from actonce_crdt import VERSION, Json, pack_value
+from actonce_crdt import FIRST_VERSION, VERSION, Json, pack_value
 
 Result = TypeVar("Result")
 
@@ -118,6 +118,8 @@ class Cluster:
         """A new process for this replica, on its own disk."""
         node = self.nodes[name]
         assert node.world is None or node.world.dead, f"{name} runs already"
+        if node.version == FIRST_VERSION and node.disk.archive.head:
+            raise JournalTooNew(f"the journal of {name} has an archive, which release 0.1.0 cannot open")
         self._pids += 1
         rng = self._rng(f"world/{name}/{self._pids}")
         world = SimWorld(self.network, node.disk, name, rng, self._pids, self._gone.__contains__, self.locks)
