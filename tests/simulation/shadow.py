@@ -47,11 +47,11 @@ class Shadow:
                 pending[entry_id] = record
             else:
                 self._add(entry_id, record)
-        write, fold, durable = ledger.write, ledger._fold, ledger._durable
+        add, fold, durable = ledger._add, ledger._fold, ledger._durable
 
-        def written(record: Record) -> int:
+        def written(record: Record, data: bytes) -> None:
             pending[ledger.client_id, ledger.next_clock] = record
-            return write(record)
+            add(record, data)
 
         def folded(change: Change) -> list[str]:
             floor = engine.compactor.until
@@ -72,7 +72,7 @@ class Shadow:
                 self._add(entry_id, pending.pop(entry_id))
             durable(clock, update)
 
-        ledger.write, ledger._fold, ledger._durable = written, folded, synced  # type: ignore[method-assign]
+        ledger._add, ledger._fold, ledger._durable = written, folded, synced  # type: ignore[method-assign]
 
     def _add(self, entry_id: EntryId, record: Record) -> None:
         if entry_id not in self._seen:
