@@ -119,3 +119,8 @@ def test_a_retired_replica_is_refused_and_rejoins_once_it_is_upgraded(rig):
     rig.wait_for_route("/readyz")
     wait_for_version_2(rig)
     assert not rig.submit("reply/before", at="b")["new"]
+
+    rig.kill()
+    rig.start("b", *FLAGS, join=["a"], program=old_release())
+    assert rig.processes.pop("b").wait(WAIT_S) == 1
+    assert "has format 2" in (rig.folder / "b.log").read_text()

@@ -192,12 +192,13 @@ async def old_newcomer_meets_a_replica_that_has_agreed(seed):
 
 
 async def old_newcomer_meets_a_replica_that_has_not_agreed(seed):
-    """It becomes a member, so the replica that has agreed must accept it too."""
+    """It becomes a member, so the replica that has agreed must accept it once it has read that."""
     mesh = OldMesh(seed, "abd")
     go_on = await only_a_has_agreed(mesh)
-    mesh.nodes["d"].join = ("b",)
-    mesh.nodes["a"].world.transport.undial("d")
+    mesh.network.cut({"a"}, {"d"})
     mesh.start("d")
+    assert await mesh.until(lambda: "d" in mesh.engine("a").ledger.state.upgrades, SETTLE_S), mesh.story()
+    mesh.network.heal()
     assert await mesh.formed(), mesh.story()
     go_on()
     await mesh.stays("ab", held_back_by="d")
