@@ -4,7 +4,7 @@ The package is pure. It reads no clock, draws no random numbers and does no I/O:
 README.md.
 """
 
-from .blobs import BLOB_DIGEST_BYTES, BlobRef, blob_refs, parse_ref, same_value
+from .blobs import BLOB_DIGEST_BYTES, BlobRef, blob_refs, parse_ref, same_value, value_size
 from .chains import Entry
 from .compaction import Rules, is_forgotten, rewrite
 from .control.entries import Shut, Switch
@@ -222,4 +222,5 @@ __all__ = [
     "stamp_wall_s",
     "step_key",
     "unpack_value",
+    "value_size",
 ]

@@ -16,7 +16,7 @@ BLOB_DIGEST_BYTES: Final = 32
 _MARKER: Final = b"\xc1"
 _SIZE_BYTES: Final = 4
 _REFERENCE_BYTES: Final = len(_MARKER) + BLOB_DIGEST_BYTES + _SIZE_BYTES
-_VALUE_FIELDS: Final = {
+VALUE_FIELDS: Final = {
     Task: attrgetter("payload"),
     Done: attrgetter("result"),
     Step: attrgetter("result"),
@@ -24,6 +24,7 @@ _VALUE_FIELDS: Final = {
     Receipt: attrgetter("receipt"),
     Cell: attrgetter("value"),
 }
+"""The entry types that may refer to a blob, and how to get the field that does."""
 
 
 class BlobRef(NamedTuple):
@@ -49,9 +50,15 @@ def parse_ref(stored: bytes) -> BlobRef | None:
     return BlobRef(stored[1:-_SIZE_BYTES], int.from_bytes(stored[-_SIZE_BYTES:]))
 
 
+def value_size(stored: bytes) -> int:
+    """The size of the packed value that an entry's field holds or refers to."""
+    ref = parse_ref(stored)
+    return len(stored) if ref is None else ref.size
+
+
 def blob_refs(record: Record) -> tuple[bytes, ...]:
     """The digests of the blobs that a record refers to."""
-    value_of = _VALUE_FIELDS.get(type(record))
+    value_of = VALUE_FIELDS.get(type(record))
     ref = parse_ref(value_of(record)) if value_of is not None else None
     return (ref.digest,) if ref is not None else ()
 

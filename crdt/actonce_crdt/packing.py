@@ -6,13 +6,17 @@ length, floats always 64 bits. So "re-encodes to the same bytes" is the test for
 
 import msgpack
 
-_pack = msgpack.Packer(autoreset=True, use_bin_type=True).pack
+_BUFFER_BYTES_MAX = 1 << 20
+_packer = [msgpack.Packer(autoreset=True, use_bin_type=True)]
+"""A packer keeps its largest buffer, so it is replaced after a large value."""
 _unpackb = msgpack.unpackb
 
 
 def pack(value: object) -> bytes:
     """Msgpack of `value`. Raises ValueError, TypeError or OverflowError for what msgpack cannot hold."""
-    data: bytes = _pack(value)
+    data: bytes = _packer[0].pack(value)
+    if len(data) > _BUFFER_BYTES_MAX:
+        _packer[0] = msgpack.Packer(autoreset=True, use_bin_type=True)
     return data
 
 

@@ -10,6 +10,7 @@ from types import MappingProxyType
 from typing import Any
 
 from . import effect, roster, step, task
+from .blobs import VALUE_FIELDS, blob_refs
 from .control import state as control
 from .control.entries import Shut, Switch
 from .control.state import ControlState
@@ -101,6 +102,9 @@ class State:
             **{MeshVersion: self._versions, Upgrade: self._upgrades},
         }
         self._present: dict[EntryId, Record] = {}
+        self.blobs: dict[bytes, int] = {}
+        """Blob digest -> the number of present entries that refer to it. Holds no zeros; do not change it."""
+        self._new_blobs: list[bytes] = []
         self.tasks: Mapping[str, TaskState] = self._tasks.states
         """Task id -> state: a live, read-only view. Of some tasks only a claim or a result may be known yet."""
         self.late: Mapping[str, Task] = self._tasks.late
@@ -154,6 +158,10 @@ class State:
             if kind in ABOUT:
                 self.disputes.before(record, index.entries)
             index.add(entry_id, record)
+            if kind in VALUE_FIELDS:
+                for digest in blob_refs(record):
+                    self.blobs[digest] = self.blobs.get(digest, 0) + 1
+                    self._new_blobs.append(digest)
             if kind in ABOUT_EFFECTS:
                 self.disputes.after(record)
         elif present != record:
@@ -167,6 +175,8 @@ class State:
         record = self._present.pop(entry_id, None)
         if record is not None:
             self._indexes[type(record)].remove(entry_id, record)
+            if self.blobs:
+                self._release_blobs(record)
             if type(record) in ABOUT or record.key in self.disputes.disputed:
                 self.disputes.after(record)
 
@@ -177,7 +187,9 @@ class State:
             entries = index.entries.pop(record.key, None)
             if entries is not None:
                 for entry_id in entries:
-                    del self._present[entry_id]
+                    gone = self._present.pop(entry_id)
+                    if self.blobs:
+                        self._release_blobs(gone)
                 index.fold(record.key)
                 self.disputes.after(record)
 
@@ -211,6 +223,18 @@ class State:
             for key in sorted(index.of_task.get(task_id, ())):
                 found.update(index.entries[key])
         return found
+
+    def _release_blobs(self, record: Record) -> None:
+        for digest in blob_refs(record):
+            self.blobs[digest] -= 1
+            if not self.blobs[digest]:
+                del self.blobs[digest]
+
+    def take_new_blobs(self) -> list[bytes]:
+        """Return and clear the blob digests of the entries that were added since the last call."""
+        digests = self._new_blobs
+        self._new_blobs = []
+        return digests
 
     @property
     def floors(self) -> tuple[Floor, ...]:

@@ -41,6 +41,7 @@ from actonce.core.errors import (
     StepsChanged,
     TaskFailed,
     UnknownKind,
+    ValueUnavailable,
     WrongState,
 )
 from actonce.core.placement import Traits
@@ -115,6 +116,7 @@ __all__ = [
     "Traits",
     "UnknownKind",
     "Value",
+    "ValueUnavailable",
     "WrongState",
     "__version__",
     "follow_jsonl",

@@ -41,6 +41,7 @@ from actonce.core.errors import (
     StepsChanged,
     TaskFailed,
     UnknownKind,
+    ValueUnavailable,
     WrongState,
 )
 
@@ -85,5 +86,6 @@ __all__ = [
     "StepsChanged",
     "TaskFailed",
     "UnknownKind",
+    "ValueUnavailable",
     "WrongState",
 ]

@@ -47,7 +47,7 @@ HEAD_BYTES_MAX: Final = 16 << 10
 """The longest head (request line and headers) of an HTTP request (16 KiB)."""
 
 HTTP_BODY_BYTES_MAX: Final = 1 << 20
-"""The largest body of an HTTP request (1 MiB); beyond it the answer is 413."""
+"""The default for the largest body of an HTTP request (1 MiB); beyond it the answer is 413."""
 
 CONNECTIONS_MAX: Final = 512
 """The most accepted connections at one time, of all kinds. Further ones are closed at once."""

@@ -47,12 +47,14 @@ class Listener:
         hub: of the transport.
         handler: answers HTTP requests.
         guard: may refuse one before its body is read.
+        body_bytes_max: the largest body of a request.
     """
 
-    def __init__(self, hub: Hub, handler: HttpHandler, guard: HttpGuard) -> None:
+    def __init__(self, hub: Hub, handler: HttpHandler, guard: HttpGuard, body_bytes_max: int) -> None:
         self.hub = hub
         self.handler = handler
         self.guard = guard
+        self._body_bytes_max = body_bytes_max
         self.unknown: set[FirstBytes] = set()
         self.http: set[HttpConnection] = set()
         self._idle = asyncio.Event()
@@ -144,7 +146,14 @@ class Listener:
             self.http.discard(connection)
             self.one_less()
 
-        connection = HttpConnection(self._answer, self.guard, loopback=loopback, timings=self.hub.timings, gone=gone)
+        connection = HttpConnection(
+            self._answer,
+            self.guard,
+            loopback=loopback,
+            timings=self.hub.timings,
+            gone=gone,
+            body_bytes_max=self._body_bytes_max,
+        )
         self.http.add(connection)
         self._idle.clear()
         return connection

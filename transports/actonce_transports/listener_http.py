@@ -31,16 +31,25 @@ class HttpConnection(asyncio.Protocol):
         loopback: the client is on this host.
         timings: waits.
         gone: called once, when the connection is gone.
+        body_bytes_max: a larger body is answered with 413.
     """
 
     def __init__(
-        self, handler: HttpHandler, guard: HttpGuard, *, loopback: bool, timings: Timings, gone: Callable[[], None]
+        self,
+        handler: HttpHandler,
+        guard: HttpGuard,
+        *,
+        loopback: bool,
+        timings: Timings,
+        gone: Callable[[], None],
+        body_bytes_max: int = HTTP_BODY_BYTES_MAX,
     ) -> None:
         self._handler = handler
         self._guard = guard
         self._loopback = loopback
         self._timings = timings
         self._gone = gone
+        self._body_bytes_max = body_bytes_max
         self._h11 = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
         self._transport: asyncio.Transport | None = None
         self._method = b""
@@ -124,7 +133,7 @@ class HttpConnection(asyncio.Protocol):
                     self._begin(event)
                 elif isinstance(event, h11.Data):
                     self._body += event.data
-                    if len(self._body) > HTTP_BODY_BYTES_MAX:
+                    if len(self._body) > self._body_bytes_max:
                         self._too_large()
                 elif isinstance(event, h11.EndOfMessage):
                     self._answer()
@@ -145,7 +154,7 @@ class HttpConnection(asyncio.Protocol):
             return
         self._request = request
         length = int(request.headers.get("content-length", "0"))
-        if length > HTTP_BODY_BYTES_MAX:
+        if length > self._body_bytes_max:
             self._too_large()
         elif length or "transfer-encoding" in request.headers:
             refusal = self._guard(request)
@@ -153,7 +162,7 @@ class HttpConnection(asyncio.Protocol):
                 self._last(refusal)
 
     def _too_large(self) -> None:
-        self._last(HttpResponse(413, f"a body has at most {HTTP_BODY_BYTES_MAX} bytes\n".encode()))
+        self._last(HttpResponse(413, f"a body has at most {self._body_bytes_max} bytes\n".encode()))
 
     def _answer(self) -> None:
         assert self._request is not None

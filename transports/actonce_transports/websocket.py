@@ -14,7 +14,7 @@ from .contract import Identity, Reach, Receiver
 from .dialer import Dialer, Unreached, connect
 from .errors import AddressBusy, AddressInvalid, NotRunning, SecretNeeded
 from .http import HttpGuard, HttpHandler, HttpRequest, HttpResponse
-from .limits import Timings
+from .limits import HTTP_BODY_BYTES_MAX, Timings
 from .listener import Listener
 
 __all__ = ["WebsocketTransport"]
@@ -35,6 +35,7 @@ class WebsocketTransport:
         secret: shared by all replicas of the mesh; needed as soon as an address leaves this host.
         http: answers HTTP requests on the same port.
         guard: may refuse one before its body is read.
+        body_bytes_max: the largest body of a request; beyond it the answer is 413.
         nonce: gives n random bytes, unpredictable and never repeated.
         jitter: gives numbers in [0, 1) that spread redials.
         timings: all waits.
@@ -49,6 +50,7 @@ class WebsocketTransport:
         http: HttpHandler | None = None,
         *,
         guard: HttpGuard = lambda head: None,
+        body_bytes_max: int = HTTP_BODY_BYTES_MAX,
         nonce: Callable[[int], bytes] = urandom,
         jitter: Callable[[], float] = random.random,
         timings: Timings | None = None,
@@ -58,6 +60,7 @@ class WebsocketTransport:
         self._secret = secret
         self._http = http or no_pages
         self._guard = guard
+        self._body_bytes_max = body_bytes_max
         self._nonce = nonce
         self._jitter = jitter
         self._timings = timings or Timings()
@@ -85,7 +88,7 @@ class WebsocketTransport:
             timings=self._timings,
             link_ended=self._link_ended,
         )
-        listener = Listener(hub, self._http, self._guard)
+        listener = Listener(hub, self._http, self._guard, self._body_bytes_max)
         try:
             found = await loop.getaddrinfo(self._address.host, self._address.port, type=SOCK_STREAM)
             host = str(found[0][4][0])

@@ -11,8 +11,9 @@ import httpx
 
 from actonce.cli.options import read_secret
 from actonce.core.errors import ActonceError, ConfigError, PayloadTooLarge
+from actonce.core.settings import REQUEST_BYTES_MAX
 from actonce.server.http.api import http_token
-from actonce_transports import HTTP_BODY_BYTES_MAX, TransportError
+from actonce_transports import TransportError
 from actonce_transports.address import parse_address
 
 ANSWER_TIMEOUT_S = 15.0
@@ -83,9 +84,10 @@ class Client:
         Raises:
             PayloadTooLarge: the body is larger than a replica accepts.
         """
-        packed = json.dumps(body)  # not httpx's encoder: the replica itself explains a value it cannot store
-        if len(packed) > HTTP_BODY_BYTES_MAX:
-            raise PayloadTooLarge(f"{len(packed):,} bytes to send; a replica reads at most {HTTP_BODY_BYTES_MAX:,}")
+        # Not httpx's encoder: the replica itself explains a value that it cannot store.
+        packed = json.dumps(body, ensure_ascii=False).encode("utf-8", "backslashreplace")
+        if len(packed) > REQUEST_BYTES_MAX:
+            raise PayloadTooLarge(f"{len(packed):,} bytes to send; a replica reads at most {REQUEST_BYTES_MAX:,}")
         return self._answer("POST", path, ANSWER_TIMEOUT_S + wait_s, content=packed)[1]
 
     def outcome(self, task: str, wait_s: float) -> Any:

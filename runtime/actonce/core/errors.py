@@ -6,6 +6,7 @@
     ├── UnknownKind            no handler is registered for this kind of task
     ├── PayloadInvalid         the payload, effect body or result is not JSON-like
     ├── PayloadTooLarge        ... or has more bytes than the limit that the message names
+    ├── ValueUnavailable       a large value cannot be written to disk, or no reachable replica has it
     ├── PollInvalid            a polled source returned an invalid result
     ├── KeyReused              one key, two different tasks, steps or effects
     ├── MemoryInvalid          a name or a value that cannot be stored in memory
@@ -48,6 +49,10 @@ have their own roots, `actonce_crdt.CrdtError` and `actonce_transports.Transport
 
 from __future__ import annotations
 
+from typing import TypeVar
+
+_Answer = TypeVar("_Answer")
+
 
 class ActonceError(Exception):
     """Base class of all errors that the runtime raises."""
@@ -71,6 +76,10 @@ class PayloadInvalid(ActonceError):
 
 class PayloadTooLarge(ActonceError):
     """A payload, an effect body or a result has more bytes than its limit, which the message names."""
+
+
+class ValueUnavailable(ActonceError):
+    """A large value cannot be written to disk, or no reachable replica has an intact copy. Trying again may help."""
 
 
 class PollInvalid(ActonceError):
@@ -267,3 +276,10 @@ def told(error: BaseException) -> str:
         return printable(f"{type(error).__name__}: {error}")
     except Exception as other:
         return f"{type(error).__name__}, whose message cannot be had: {type(other).__name__}"
+
+
+def raise_if_error(answer: _Answer | ActonceError) -> _Answer:
+    """Unwrap the reply of an engine call that can fail after it has returned."""
+    if isinstance(answer, ActonceError):
+        raise answer
+    return answer

@@ -17,6 +17,15 @@ from actonce.core.errors import ConfigError
 
 MIB = 1024 * 1024
 
+PAYLOAD_BYTES_MAX = 32 * MIB
+"""A payload, a result, a step result, the body of a post or a receipt, as canonical msgpack."""
+
+REQUEST_BYTES_MAX = 2 * PAYLOAD_BYTES_MAX
+"""The body of an HTTP request. A value takes more room as JSON than as msgpack."""
+
+INLINE_BYTES_LIMIT = 131_072
+"""The largest value that an entry can hold itself. Below mesh version 2 there are no blobs, so this is the limit."""
+
 CONTACT_WINDOW_S_MAX = 3600.0
 """The longest contact window. Peers refuse a replica with a longer one, since they could never declare it dead."""
 
@@ -114,6 +123,9 @@ class Settings:
     pending_submissions_max: int = 20_000
     """New tasks are refused while this many submissions to this replica wait for its disk or for a peer."""
 
+    inline_bytes_max: int = 16_384
+    """A packed value above this size is stored as a blob, outside the replicated document. At most 131,072."""
+
     def __post_init__(self) -> None:
         for one in fields(self):
             self._check(one.name, one.type)
@@ -124,6 +136,8 @@ class Settings:
         for name in ("document_bytes_max", "open_tasks_max", "pending_submissions_max"):
             if not getattr(self, name):
                 raise ConfigError(f"{name} must be above zero")
+        if self.inline_bytes_max > INLINE_BYTES_LIMIT:
+            raise ConfigError(f"inline_bytes_max ({self.inline_bytes_max}) must be {INLINE_BYTES_LIMIT} at most")
         if self.forget_after_s == math.inf:
             raise ConfigError("forget_after_s must be finite: how long somebody may be away cannot be for ever")
         if self.contact_window_s > CONTACT_WINDOW_S_MAX:
@@ -169,9 +183,6 @@ PRESETS = {"lan": LAN, "wan": WAN, "laptop": LAPTOP}
 machines that sleep, join and leave; suspicion is slow, and a replica that wakes up alone waits half as long for its
 peers.
 """
-
-PAYLOAD_BYTES_MAX = 131_072
-"""A task's payload, its result and the body of an effect, as canonical msgpack."""
 
 KEY_BYTES_MAX = 200
 """A caller's key, UTF-8. Entry keys hold it together with the kind or the task (512 bytes in all)."""

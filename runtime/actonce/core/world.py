@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from actonce.core.archive import ArchiveReader
+from actonce.core.blob_store import BlobStore
 from actonce.core.journal import Journal
 from actonce.core.lock_service import LockError, Register
 from actonce_transports import Transport
@@ -103,6 +104,9 @@ class World(Protocol):
 
     @property
     def archive(self) -> ArchiveReader: ...
+
+    @property
+    def blobs(self) -> BlobStore: ...
 
     @property
     def transport(self) -> Transport: ...

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
+from actonce.core.errors import ActonceError, raise_if_error
 from actonce.engine.engine import Engine
 from actonce.features.memory.edits import MemoryEdit, plan_edit
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text, shape_of
+from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.mesh.followers.link_router import LinkRouter
+from actonce.model.writes import Put, Write
 from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
 from actonce.tasks.inbox import Submitted
 from actonce.tasks.readiness import Terms
-from actonce_crdt import Done, Switch
+from actonce_crdt import BlobRef, Done, Switch
 
 
 class Commands:
@@ -29,7 +33,7 @@ class Commands:
 
     def submit(
         self,
-        reply: Callable[[Submitted], None],
+        reply: Callable[[Submitted | ActonceError], None],
         *,
         kind: str,
         payload: bytes,
@@ -37,12 +41,24 @@ class Commands:
         terms: Terms | None = None,
         first_counts: bool = False,
     ) -> None:
-        """Add a task, unless one with this kind and key exists. `payload` comes from `pack_payload`."""
-        self._engine.inbox.submit(kind, payload, key, reply, terms, first_counts=first_counts)
+        """Add a task, unless one with this kind and key exists. `payload` comes from `pack_payload`.
+
+        For a large payload, an error may come later, as the reply.
+        """
+        self._engine.intake.submit(kind, payload, key, reply, terms, first_counts=first_counts)
 
     def result(self, task: str, reply: Callable[[Done], None]) -> Callable[[], None]:
         """Reply with the outcome of a task once it is on disk. Returns a function that cancels the wait."""
         return self._engine.inbox.result(task, reply)
+
+    def load_blob(
+        self, ref: BlobRef, reply: Callable[[bytes | ActonceError], None], *, fetch: bool
+    ) -> Callable[[], None]:
+        """Reply with a large value, or with `ValueUnavailable`. Returns a function that cancels the wait.
+
+        With `fetch`, a blob that is not here is requested from peers, for `submit_timeout_s` without progress.
+        """
+        return self._engine.blobs.load(ref, reply, patience_s=self._engine.settings.submit_timeout_s if fetch else 0)
 
     def cancel(self, task: str, reply: Callable[[str], None]) -> None:
         """Cancel a task. Replies as `Handle.cancel` returns."""
@@ -60,17 +76,37 @@ class Commands:
         """Resolve an in-doubt effect with "posted", "resend" or "skip". Replies with the resolution that counts."""
         self._engine.doubts.resolve(effect, answer, reply)
 
-    def edit_memory(self, name: str, edit: MemoryEdit, reply: Callable[[str], None]) -> None:
-        """Set or remove a value in memory. Replies "remembered" or "forgotten".
+    def edit_memory(
+        self, name: str, edit: MemoryEdit, reply: Callable[[str | ActonceError], None], *, packed: bytes = b""
+    ) -> None:
+        """Set or remove a value in memory. Replies "remembered" or "forgotten", or for a large value a late error.
+
+        `packed` is the edit's value, if the caller has packed it on another thread.
 
         Raises:
             MemoryInvalid, MemoryFull, ArchiveDamaged, NeedsUpgrade: nothing was written.
         """
         memory = self._engine.memory
         name = check_text("the name", name, NAME_BYTES_MAX)
-        writes = plan_edit(memory, name, edit, wall=self._engine.world.wall())
+        writes = plan_edit(memory, name, edit, wall=self._engine.world.wall(), packed=packed)
         memory.check(writes)
-        clock = memory.write(writes, "")
+        put = writes[0]
+        if not isinstance(put, Put) or len(put.value) <= self._engine.blobs.inline_bytes_max:
+            self._write_memory(writes, reply)
+            return
+
+        def saved(stored: bytes | ActonceError) -> None:
+            try:
+                changed = [replace(put, value=raise_if_error(stored))]
+                memory.check(changed)
+                self._write_memory(changed, reply)
+            except ActonceError as error:
+                reply(error)
+
+        self._engine.blobs.save("the value", put.value, UploadTerms(quorum=Quorum.ONE_PEER), saved)
+
+    def _write_memory(self, writes: Sequence[Write], reply: Callable[[str], None]) -> None:
+        clock = self._engine.memory.write(writes, "")
         content = any(map(shape_of, writes))
         self._engine.inbox.when_kept(clock, lambda: reply("remembered" if content else "forgotten"))
 

@@ -9,7 +9,6 @@ from typing import Any
 
 from actonce.core.errors import ConfigError, EffectFailed, KeyReused, PayloadInvalid, TaskFailed
 from actonce.core.naming import parse_duration_s
-from actonce.core.payloads import pack_payload
 from actonce.core.placement import Way
 from actonce.core.sink import Stamping
 from actonce.core.world import RunAsync
@@ -23,7 +22,7 @@ from actonce.tasks.children import check_run, child_key
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.inbox import check_kind, task_id
 from actonce.tasks.readiness import make_terms
-from actonce_crdt import Done, unpack_value
+from actonce_crdt import Done, same_value, unpack_value
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +97,7 @@ class Context:
             The JSON-like result of `fn` after a msgpack round trip, so a tuple comes back as a list.
 
         Raises:
-            PayloadInvalid, PayloadTooLarge: the result cannot be stored; the limit is `PAYLOAD_BYTES_MAX` bytes.
+            PayloadInvalid, PayloadTooLarge: the result cannot be stored; the limit is 32 MiB.
             StepsChanged: the recorded steps differ, and the task's `on_changed` applies. Do not catch it.
             KeyReused: a step of this name is already running.
             GateClosed: another replica has the task; this handler is being cancelled.
@@ -153,8 +152,8 @@ class Context:
         terms = make_terms(services.world.wall(), priority=priority, delay=delay, after=ids)
         name = self._place(self._children) if key is None else key
         task = task_id(kind, child_key(self.task, name))
-        packed = pack_payload("the payload", payload)
-        if self._asked.setdefault(task, packed) != packed:
+        packed = await services.values.store(services.values.pack("the payload", payload), run, self.deadline)
+        if not same_value(self._asked.setdefault(task, packed), packed):
             raise KeyReused(f"key {name!r} names another child of this handler: give each its own key")
 
         def add(reply: Callable[[int], None]) -> None:
@@ -187,7 +186,7 @@ class Context:
         check_run(self._run)
         results: list[Any] = []
         for task, outcome in zip(ids, done, strict=True):
-            value = unpack_value(outcome.result)
+            value = await self._services.values.unpack(outcome.result, self._run, self.deadline)
             failure = None if outcome.ok else TaskFailed(f"task {task!r} failed: {value!s}")
             if failure is not None and not return_exceptions:
                 raise failure
@@ -203,7 +202,7 @@ class Context:
 
         Args:
             sink: the name of one of the agent's sinks.
-            body: JSON-like, at most `PAYLOAD_BYTES_MAX` bytes as msgpack.
+            body: JSON-like, at most 32 MiB as msgpack.
             key: the effect's name within the task. It defaults to the post's position in the handler or in the
                 enclosing step, so posts without a key must be sequential and in the same order in every attempt.
 
@@ -217,9 +216,9 @@ class Context:
             known = ", ".join(sorted(self._services.agent.sinks)) or "none"
             raise ConfigError(f"agent {self._services.agent.name!r} has no sink {sink!r}; it has: {known}")
         target = self._services.agent.sinks[sink]
-        asked = packed = pack_payload("the body", body)
+        asked = packed = self._services.values.pack("the body", body)
         if isinstance(target, Stamping):
-            packed = pack_payload("the body", target.stamped(body, self._services.world.wall()))
+            packed = self._services.values.pack("the body", target.stamped(body, self._services.world.wall()))
         if key is not None:
             effect = task_id(self.task, key)
             return await self._perform((effect, sink, asked), packed, effect)

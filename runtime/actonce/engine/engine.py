@@ -166,6 +166,7 @@ class Engine(Parts):
             self.routes.beat()
             self.close_outdated_links()
         self.archive_sync.tick()
+        self.blobs.tick(caught_up=self.dissemination.in_touch if self.follow else self.membership.settled is not None)
         self.quotas.tick()
         self.stalls.tick()
         self._pump()

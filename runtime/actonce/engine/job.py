@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 
 import anyio
 
 from actonce.core.errors import ActonceError, PayloadInvalid, PayloadTooLarge, StepsChanged, printable, told
-from actonce.core.payloads import pack_payload
 from actonce.engine.calling import call_handler, trace
 from actonce.engine.context import Context
 from actonce.engine.services import HandlerServices
 from actonce.features.memory.merge_runner import resolve
 from actonce.features.sources.poll_runner import poll_forever
 from actonce.features.steps.api import is_cancelled
+from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
+from actonce.model.writes import Put
 from actonce.tasks.executor import Finished
+from actonce.tasks.values import BlobNotHere
 from actonce_crdt import Json, unpack_value
 
 log = logging.getLogger("actonce.handlers")
@@ -52,7 +55,7 @@ def _finish(services: HandlerServices, run: Run, how: Finished, until: float) ->
         # It closed on the way from over there, where other handlers may block the loop for long, or while we slept.
         services.barrier.when_open(run, lambda: _finish(services, run, how, until))
         return
-    if how.again:
+    if how.again and not how.keeps_steps:
         services.steps.start_over(run)
     elif how is CANCELLED and not run.revoked:
         if services.executor.leaving:
@@ -71,9 +74,10 @@ def _finish(services: HandlerServices, run: Run, how: Finished, until: float) ->
 async def _attempt(services: HandlerServices, run: Run) -> Finished:
     no_failures = (anyio.get_cancelled_exc_class(), GeneratorExit, KeyboardInterrupt)
     try:
+        payload = await services.values.load(run.payload, run)
         with anyio.fail_after(run.spec.timeout_s) as scope:
             try:
-                value = await _call(services, run, scope)
+                value = await _call(services, run, payload, scope)
             except ExceptionGroup as group:
                 final = _final(group)
                 if final is None:
@@ -82,7 +86,11 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
             except no_failures[0] as error:
                 _tell_where(run, error, late=scope.cancel_called)
                 raise
-        return Finished(pack_payload("the result", value))
+        result = services.values.pack("the result", value)
+        if run.spec.kind != RECLAIM:  # the engine itself reads the results of these
+            result = await services.values.store(result, run)
+        await _store_writes(services, run)
+        return Finished(result)
     except (PayloadInvalid, PayloadTooLarge) as error:
         log.warning("task %s failed, and is not tried again: %s", run.task, error)
         return Finished(None, str(error), final=True)
@@ -95,12 +103,28 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
     except no_failures:
         raise
     except BaseException as error:  # sys.exit() must not end one replica after the other; and Rust code may panic
+        if (absent := _blob_not_here(error)) is not None:
+            await services.values.load(absent.ref.encode(), run)
+            return Finished(None, again=True, keeps_steps=True)
         return Finished(None, _describe(run, error))
 
 
-async def _call(services: HandlerServices, run: Run, scope: anyio.CancelScope) -> Json:
+async def _store_writes(services: HandlerServices, run: Run) -> None:
+    """Replace the large values among the run's memory writes by references to blobs."""
+    for index, write in enumerate(run.writes):
+        if isinstance(write, Put) and len(write.value) > services.values.blobs.inline_bytes_max:
+            run.writes[index] = replace(write, value=await services.values.store(write.value, run))
+
+
+def _blob_not_here(error: BaseException) -> BlobNotHere | None:
+    if isinstance(error, BaseExceptionGroup):
+        return next(filter(None, map(_blob_not_here, error.exceptions)), None)
+    return error if isinstance(error, BlobNotHere) else None
+
+
+async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio.CancelScope) -> Json:
     context = Context(services, run)
-    payload = unpack_value(run.payload)
+    payload = unpack_value(packed)
     context.deadline.scope = scope
     if run.spec.poll is not None:
         return await poll_forever(services.for_sources, run, run.spec.poll)

@@ -21,6 +21,7 @@ from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import Children
 from actonce.tasks.executor import Executor
 from actonce.tasks.inbox import Inbox
+from actonce.tasks.values import Values
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,6 +45,7 @@ class HandlerServices(ThreadBridge):
     polls: Polls
     endpoints: EndpointPools
     """The endpoint pools of the sinks. Used on the handler loop only."""
+    values: Values
     for_effects: EffectServices
     for_steps: StepServices
     for_quotas: QuotaServices

@@ -41,6 +41,7 @@ from actonce.guards.guard import Available, Guards
 from actonce.guards.majority import Majority
 from actonce.guards.voting import Voting
 from actonce.mesh.archive_sync import ArchiveSync
+from actonce.mesh.blobs.service import Blobs
 from actonce.mesh.catch_up import Settled
 from actonce.mesh.compaction import Compactor
 from actonce.mesh.followers.dissemination import Dissemination
@@ -69,8 +70,10 @@ from actonce.tasks.control import Control
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.executor import Executor
 from actonce.tasks.inbox import Inbox
+from actonce.tasks.intake import Intake
 from actonce.tasks.poison import Poison
 from actonce.tasks.readiness import Terms
+from actonce.tasks.values import Values
 from actonce_crdt import PRIORITY_MAX, Claim
 from actonce_transports import Identity
 
@@ -197,6 +200,15 @@ class Parts:
             gossip=self.gossip,
             note=self.note,
         )
+        self.blobs = Blobs(
+            world=self.world,
+            settings=self.settings,
+            ledger=self.ledger,
+            membership=self.membership,
+            members=self.gossip.sessions,
+            followers=self.dissemination.lines,
+            note=self.note,
+        )
         self.link_router = LinkRouter(
             world=self.world,
             mesh=self.routes,
@@ -297,6 +309,8 @@ class Parts:
             controls=self.controls,
             admission=self.admission,
         )
+        self.intake = Intake(world=self.world, inbox=self.inbox, blobs=self.blobs)
+        self.values = Values(world=self.world, blobs=self.blobs, gate=self.gate, executor=self.executor)
         self.commands = TaskCommands(ledger=self.ledger, membership=self.membership, inbox=self.inbox)
         self.control = Control(
             world=self.world,
@@ -328,7 +342,12 @@ class Parts:
             name=self.me.name, ledger=self.ledger, inbox=self.inbox, outbox=self.outbox, executor=self.executor
         )
         self.memory = Memory(
-            ledger=self.ledger, texts=self.texts, name=self.me.name, journal=journal, wall=self.world.wall
+            ledger=self.ledger,
+            blobs=self.world.blobs,
+            texts=self.texts,
+            name=self.me.name,
+            journal=journal,
+            wall=self.world.wall,
         )
         self.corrector = Corrector(ledger=self.ledger, store=self.memory.store)
         self.merges = Merges(
@@ -399,6 +418,7 @@ class Parts:
             memory=self.memory,
             polls=polls,
             endpoints=endpoints,
+            values=self.values,
             for_effects=EffectServices(
                 world=self.world,
                 settings=self.settings,
@@ -409,11 +429,14 @@ class Parts:
                 doubts=self.doubts,
                 stalls=self.stalls,
                 endpoints=endpoints,
+                values=self.values,
             ),
-            for_steps=StepServices(world=self.world, gate=self.gate, barrier=self.barrier, steps=steps),
+            for_steps=StepServices(
+                world=self.world, gate=self.gate, barrier=self.barrier, steps=steps, values=self.values
+            ),
             for_quotas=QuotaServices(world=self.world, executor=self.executor, quotas=self.quotas),
             for_sources=SourceServices(
-                world=self.world, agent=self.agent, gate=self.gate, inbox=self.inbox, polls=polls
+                world=self.world, agent=self.agent, gate=self.gate, intake=self.intake, polls=polls, values=self.values
             ),
         )
 
@@ -466,6 +489,7 @@ class Parts:
         self.ledger.archive.damage_found.subscribe(self.ledger.residency.restore)
         self.ledger.archive.damage_found.subscribe(self._note_damaged_row)
         self.ledger.archive.read_failed.subscribe(fail)
+        self.ledger.archive.referenced.subscribe(self.blobs.referenced)
 
         # Mesh
         self.membership.view_changed.subscribe(self.versions.view_changed)
@@ -479,8 +503,10 @@ class Parts:
         self.gossip.link_ended.subscribe(self.views.ended)
         self.gossip.denied.subscribe(self.views.denied)
         self.gossip.want_received.subscribe(self.quotas.needs.heard)
+        self.gossip.blob_message.subscribe(self.blobs.take)
         self.gossip.failed.subscribe(fail)
         self.dissemination.denied.subscribe(self.views.denied)
+        self.dissemination.blob_message.subscribe(self.blobs.take)
         self.dissemination.failed.subscribe(fail)
         self.views.progressed.subscribe(wake)
         self.views.failed.subscribe(fail)

@@ -31,6 +31,7 @@ from actonce.mesh.texts import Texts
 from actonce.mesh.versions import Versions
 from actonce.mesh.wire.anti_entropy_messages import Rows, Sums
 from actonce.mesh.wire.archive_messages import ArchiveNews, ArchiveRows, Changes, FetchRows, ListChanges
+from actonce.mesh.wire.blob_messages import BlobMessage
 from actonce.mesh.wire.messages import (
     BEAT_DIGEST_BYTES,
     Ack,
@@ -122,6 +123,8 @@ class Gossip:
         """The replica must restart: its document is unusable, or it is an older copy of itself."""
         self.want_received: Event[[str, Want]] = Event()
         """The named peer reported its demand for quota permits."""
+        self.blob_message: Event[[PeerSession, BlobMessage]] = Event()
+        """A peer sent a message about blobs."""
         self.load: Port[LoadSource] = Port()
         self.disk: Port[DiskSource] = Port()
         self._heartbeat_filters: list[HeartbeatFilter] = []
@@ -301,6 +304,9 @@ class Gossip:
             case Want():
                 membership.hear(name)
                 self.want_received.emit(name, message)
+            case _ if isinstance(message, BlobMessage):
+                membership.hear(name)
+                self.blob_message.emit(session, message)
             case Chunk():
                 self._refuse(session, "a chunk inside a chunk")
             case _:

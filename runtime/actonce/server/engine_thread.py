@@ -16,7 +16,7 @@ from typing import Any
 from actonce.core.errors import ActonceError, ConfigError, ReplicaFailed
 from actonce.core.naming import check_name
 from actonce.core.placement import NO_TRAITS, Traits
-from actonce.core.settings import Settings
+from actonce.core.settings import REQUEST_BYTES_MAX, Settings
 from actonce.core.world import Cancel
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
@@ -28,6 +28,7 @@ from actonce.server.disk_space import DiskSpace
 from actonce.server.locks import open_locks
 from actonce.server.real_world import RealWorld
 from actonce.server.thread_runner import ThreadRunner
+from actonce.storage.blobs.store import FileBlobStore
 from actonce.storage.sqlite.journal import open_journal
 from actonce_transports import HttpGuard, HttpHandler, Timings, TransportError, WebsocketTransport
 from actonce_transports.address import parse_address
@@ -187,13 +188,19 @@ class EngineThread:
             rejoin=bool(setup.join),
         )
         disk_space = DiskSpace(setup.data)
+        blobs = FileBlobStore(setup.data, loop.call_soon_threadsafe)
         try:
             http: list[HttpHandler] = []
             transport = WebsocketTransport(
-                setup.listen, setup.secret, lambda it: http[0](it), guard=self._guard, timings=setup.timings
+                setup.listen,
+                setup.secret,
+                lambda it: http[0](it),
+                guard=self._guard,
+                timings=setup.timings,
+                body_bytes_max=REQUEST_BYTES_MAX,
             )
             locks = open_locks(setup.agent)
-            world = RealWorld(journal, transport, self._runner, locks, disk_space)
+            world = RealWorld(journal, blobs, transport, self._runner, locks, disk_space)
             engine = Engine(
                 world,
                 setup.agent,
@@ -232,6 +239,7 @@ class EngineThread:
             raise ReplicaFailed(str(error)) from error
         finally:
             disk_space.close()
+            blobs.close()
             journal.close()
             loop.set_default_executor(ThreadPoolExecutor())  # the loop would wait for names that are still looked up
 

@@ -7,7 +7,6 @@ from typing import Any
 
 from actonce.core.errors import TaskFailed
 from actonce.engine.commands import Commands
-from actonce_crdt import Done, unpack_value
 
 TaskCommand = Callable[[Commands, Callable[[str], None]], None]
 """A command, called on the engine thread with the callback for its reply."""
@@ -19,7 +18,7 @@ class Handle:
     def __init__(
         self,
         send: Callable[[TaskCommand], Awaitable[str]],
-        outcome: Callable[[str, float | None], Awaitable[Done]],
+        outcome: Callable[[str, float | None], Awaitable[tuple[bool, Any]]],
         task: str,
         new: bool = False,
     ) -> None:
@@ -73,9 +72,9 @@ class Handle:
         Raises:
             TaskFailed: the last attempt failed; the message is its error.
             TimeoutError: no outcome within `timeout_s`.
+            ValueUnavailable: the result is large, and no reachable replica has an intact copy.
         """
-        done = await self._outcome(self.id, timeout_s)
-        value: object = unpack_value(done.result)
-        if not done.ok:
+        ok, value = await self._outcome(self.id, timeout_s)
+        if not ok:
             raise TaskFailed(f"task {self.id!r} failed: {value!s}")
         return value

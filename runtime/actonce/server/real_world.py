@@ -8,6 +8,7 @@ import random
 import time
 from collections.abc import Callable
 
+from actonce.core.blob_store import BlobStore
 from actonce.core.world import Cancel, HandlerRunner, Locks, ProcessId
 from actonce.server import host
 from actonce.server.disk_space import DiskSpace
@@ -38,6 +39,7 @@ class RealWorld:
     def __init__(
         self,
         journal: SqliteJournal,
+        blobs: BlobStore,
         transport: Transport,
         runner: HandlerRunner,
         locks: Locks | None,
@@ -49,6 +51,7 @@ class RealWorld:
         self.runner = runner
         self.locks = locks
         self.archive = journal.archive
+        self.blobs = blobs
         self.rng = random.Random(os.urandom(32))
         self.process = host.this_process()
         self._loop = asyncio.get_running_loop()

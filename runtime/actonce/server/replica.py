@@ -22,7 +22,7 @@ from typing import Any, NamedTuple, TypeVar
 import anyio
 import anyio.to_thread
 
-from actonce.core.errors import ActonceError, NotSettled, PayloadInvalid, ReplicaFailed
+from actonce.core.errors import ActonceError, NotSettled, PayloadInvalid, ReplicaFailed, raise_if_error
 from actonce.core.naming import trim_secret
 from actonce.core.payloads import pack_payload
 from actonce.core.placement import NO_TRAITS, Traits
@@ -42,13 +42,14 @@ from actonce.model.run import Run
 from actonce.server.engine_thread import EngineThread, Setup, several
 from actonce.server.handle import Handle, TaskCommand
 from actonce.server.http.api import HttpApi, refuse
+from actonce.server.large_values import LargeValues
 from actonce.server.sink_lifecycle import close_sinks, open_sinks
 from actonce.server.thread_runner import ThreadRunner
 from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Mode, Target
 from actonce.tasks.inbox import NO_KEY, Submitted
 from actonce.tasks.readiness import make_terms
-from actonce_crdt import Done, Switch
+from actonce_crdt import BlobRef, Done, Switch
 
 log = logging.getLogger("actonce")
 
@@ -129,6 +130,7 @@ class Replica:
         )
         self._setup.check()
         self._failed: ActonceError | None = None
+        self._values = LargeValues(self._load_blob, threads=True)
         self._ended = False
         self._loop: asyncio.AbstractEventLoop | None = None
         self._pending: set[asyncio.Future[Any]] = set()
@@ -255,6 +257,7 @@ class Replica:
             UnknownKind, PayloadInvalid, PayloadTooLarge, KeyReused: the task was refused and nothing was stored.
             Draining: the same, because of a drain command, until it is resumed.
             Overloaded: the same, because a limit is reached. Submit it again after `retry_after_s`.
+            ValueUnavailable: the payload is large and the disk is full; the task was not submitted.
             NotSettled: the task was not stored and replicated within `submit_timeout_s`; the message says why. It
                 may still be accepted, so submit it again with the same key.
         """
@@ -267,7 +270,7 @@ class Replica:
         terms = make_terms(wall_s, priority=priority, delay=delay, not_before=not_before, after=ids)
         limit_s = self._setup.settings.submit_timeout_s
         try:
-            submitted: Submitted = await self._ask(
+            answer: Submitted | ActonceError = await self._ask(
                 partial(
                     self._commands.submit, kind=kind, payload=packed, key=key, terms=terms, first_counts=first_counts
                 ),
@@ -282,6 +285,7 @@ class Replica:
                 again,
             ]
             raise NotSettled("; ".join(parts)) from None
+        submitted = raise_if_error(answer)
         return Handle(self._send, self._outcome, submitted.task, submitted.new)
 
     async def control(
@@ -332,7 +336,7 @@ class Replica:
         """The partition report: what was done on both sides of a partition, and what is in doubt. It is equal on all
         synced replicas. See `actonce.engine.status.partition_report`.
         """
-        return await self._query(Queries.report)
+        return await self._values.fill_in(await self._query(Queries.report))
 
     async def status(self) -> dict[str, Any]:
         """What `actonce status --json` shows: the replicas, the tasks by state, and the warnings under "degraded"."""
@@ -342,7 +346,7 @@ class Replica:
         """What `actonce explain --json` shows for a task, such as its "state"; None if it is unknown here."""
         task = self.handle(task).id  # checked
         explanation = await self._query(lambda queries: queries.explain(task))
-        return dict(explanation) if explanation is not None else None
+        return await self._values.fill_in(dict(explanation)) if explanation is not None else None
 
     async def recall(self, name: str, *, after: str = "") -> dict[str, Any] | None:
         """The value in the agent's memory under a name, as far as this replica knows; None if there is none.
@@ -357,7 +361,8 @@ class Replica:
             ArchiveDamaged: its data is being repaired; try again.
         """
         check_text("the name", name, NAME_BYTES_MAX)
-        return await paced(await self._query(lambda queries: queries.recall(name, after=after)))
+        page = await paced(await self._query(lambda queries: queries.recall(name, after=after)))
+        return await self._values.fill_in(page, whole=True)
 
     def handle(self, task: str) -> Handle:
         """The handle of a task by its id, wherever it was submitted. It does not check that the task exists."""
@@ -396,15 +401,21 @@ class Replica:
         except TimeoutError:
             raise NotSettled(f"the command was not stored and replicated within {limit_s:g} s: repeat it") from None
 
-    async def _outcome(self, task: str, timeout_s: float | None) -> Done:
+    async def _outcome(self, task: str, timeout_s: float | None) -> tuple[bool, Any]:
+        """Whether the task succeeded, and its result or error."""
         if timeout_s is not None and await self._query(lambda queries: queries.has_outcome(task)):
             timeout_s = None  # only the disk is left to wait for, and it may be busy
         self._check_usable()
         try:
             call = partial(self._commands.result, task)
-            return await ask_unless(self._runner, call, self._pending, timeout_s)
+            done: Done = await ask_unless(self._runner, call, self._pending, timeout_s)
         except TimeoutError:
             raise TimeoutError(f"task {task!r} has no outcome after {timeout_s:g} s") from None
+        return done.ok, await self._values.read(done.result)
+
+    async def _load_blob(self, ref: BlobRef, fetch: bool) -> bytes | ActonceError:
+        self._check_usable()
+        return await ask_unless(self._runner, partial(self._commands.load_blob, ref, fetch=fetch), self._pending)
 
     async def _ask(self, call: Callable[[Callable[[Answer], None]], None], limit_s: float | None = None) -> Answer:
         """Like `thread_bridge.ask`, but raises when the replica ends."""
@@ -423,7 +434,7 @@ class Replica:
         return self._runner.start(lambda: run_handler(services, run))
 
     def _http(self, engine: Engine) -> HttpApi:
-        return HttpApi(engine, self._setup.secret)
+        return HttpApi(engine, self._setup.secret, threads=True)
 
     def _engine_failed(self, error: ActonceError) -> None:
         self._runner.post(lambda: self._fail(error))

@@ -34,6 +34,7 @@ from actonce_crdt import (
     TaskState,
     Unknown,
     Void,
+    blob_refs,
     decode,
     encode,
     fold_task,
@@ -100,6 +101,11 @@ class Contents:
     def records(self) -> list[Record]:
         """The entries that this version can read."""
         return [record for record in self.entries.values() if record is not None]
+
+    @property
+    def blobs(self) -> tuple[bytes, ...]:
+        """The digests of the blobs that the entries refer to, sorted."""
+        return tuple(sorted({digest for record in self.records for digest in blob_refs(record)}))
 
     def with_records(self, records: Iterable[Record]) -> Contents:
         """These contents and more entries from our own document, which say nothing about missing ones."""

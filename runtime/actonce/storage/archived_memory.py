@@ -79,7 +79,7 @@ class ArchivedMemory:
         elif row is not None and row != before:
             if head.swept >= head.last_clear:
                 head.swept = head.number
-            self._archive.put(row, replaces=before)
+            self._archive.put(row, replaces=before, blobs=kept.blobs)
             if cleared_name(subject(key)) is not None:
                 head.last_clear = head.number
         return row

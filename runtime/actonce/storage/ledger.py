@@ -353,6 +353,17 @@ class Ledger:
         """Whether entries that leave the document go to the archive."""
         return self.mesh_version >= ARCHIVE_VERSION
 
+    # Blobs
+
+    def refers_to_blob(self, digest: bytes) -> bool:
+        """Whether the document or the archive refers to this blob."""
+        return digest in self.state.blobs or self.archive.refers_to(digest)
+
+    @property
+    def knows_all_references(self) -> bool:
+        """False while an unreadable entry or a damaged row may refer to a blob without our knowing."""
+        return not self.unreadable.headers and not self.archive.incomplete and self.archive.head.complete
+
     # Staying small
 
     def compact(self, log: str, count: int, rules: Rules, cut: Cut) -> tuple[str, ...]:
@@ -422,6 +433,7 @@ class Ledger:
         keys += self.residency.drop_superseded()
         self.clock.observe(max((contents.newest for _, contents in parsed), default=0), self._world.wall())
         self.archive.commit()
+        self.archive.referenced.emit([digest for _, contents in parsed for digest in contents.blobs])
         self.changed.emit(keys)
 
     def integrate(self, update: bytes, beside: Sequence[Row] = (), *, may_skip: bool = False) -> None:

@@ -236,7 +236,7 @@ class Residency:
         row = make_row(key, contents)
         if row != before:
             self.memory.correct(contents.records)
-            self._archive.put(row, replaces=before)
+            self._archive.put(row, replaces=before, blobs=contents.blobs)
         return row
 
     def _evict_task(self, task: str, gone: Mapping[EntryId, Record], unflushed: frozenset[EntryId]) -> None:

@@ -39,6 +39,8 @@ class Finished:
     """Another attempt could not end differently."""
     again: bool = False
     """The same attempt starts over at once, and does not count as another."""
+    keeps_steps: bool = False
+    """With `again`: the recorded steps are replayed, not voided."""
 
     def ends(self, run: Run) -> bool:
         """Whether there is no further attempt, unless another replica has the task."""

@@ -19,7 +19,7 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.admission import Admission
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.readiness import Terms
-from actonce_crdt import Done, Task
+from actonce_crdt import Done, Task, same_value
 
 CROWD = 100
 """With more waiters than this, a new one does not trigger a scan; the engine's next pump does it."""
@@ -106,24 +106,37 @@ class Inbox:
             Overloaded: a limit is reached, and the key is new.
             NotAMember: this replica is a follower.
         """
-        self._ledger.check_writes()
-        check_kind(self._agent, kind)
-        self.check_begun(kind)
-        task = task_id(kind, key if key is not None else self._world.new_id())
-        if self._agent.tasks[kind].placement.way is Way.LOCAL:
-            task = f"{task}@{self._membership.me.name}"
+        self._check_kind(kind)
+        task = self._task_id(kind, key if key is not None else self._world.new_id())
         known_task = self._ledger.task_if_intact(task)
         if known_task.task is not None or known_task.done is not None:
-            if known_task.task is not None and known_task.task.payload != payload and not first_counts:
+            if known_task.task is not None and not first_counts and not same_value(known_task.task.payload, payload):
                 raise KeyReused(f"key {key!r} was used before with another payload for {kind!r}")
             # Perhaps from a peer, and on its way to our disk: wait for all that is queued there.
             known = Submitted(task, new=False)
             self._world.journal.append([], lambda: self.when_kept(self._ledger.next_clock, lambda: reply(known)))
-        elif not self._controls.accepts(kind):
-            raise Draining(f"{kind} takes no new tasks: somebody ordered to drain; submit it after `actonce resume`")
         else:
-            self._admission.check(source=source)
+            self._check_admitted(kind, source=source)
             self._accept(task, kind, payload, terms or Terms(), reply)
+
+    def is_repeat(self, kind: str, key: str | None, *, source: bool = False) -> bool:
+        """Whether `submit` would find the task known. Raises what `submit` would, apart from `KeyReused`."""
+        self._check_kind(kind)
+        if key is not None:
+            known = self._ledger.task_if_intact(self._task_id(kind, key))
+            if known.task is not None or known.done is not None:
+                return True
+        self._check_admitted(kind, source=source)
+        return False
+
+    def _task_id(self, kind: str, key: str) -> str:
+        task = task_id(kind, key)
+        return f"{task}@{self._membership.me.name}" if self._agent.tasks[kind].placement.way is Way.LOCAL else task
+
+    def _check_admitted(self, kind: str, *, source: bool) -> None:
+        if not self._controls.accepts(kind):
+            raise Draining(f"{kind} takes no new tasks: somebody ordered to drain; submit it after `actonce resume`")
+        self._admission.check(source=source)
 
     def _accept(self, task: str, kind: str, payload: bytes, terms: Terms, reply: Callable[[Submitted], None]) -> None:
         caught_up = self._membership.settled is not None
@@ -137,6 +150,11 @@ class Inbox:
             reply(Submitted(task, new=is_new))
 
         self.when_kept(clock, confirm)
+
+    def _check_kind(self, kind: str) -> None:
+        self._ledger.check_writes()
+        check_kind(self._agent, kind)
+        self.check_begun(kind)
 
     def check_begun(self, kind: str) -> None:
         """

@@ -19,8 +19,7 @@ from actonce import Agent, CallableSink, Context, Replica
 from actonce.cli.main import commands
 from actonce.cli.show import status_page
 from actonce.core.errors import ConfigError, Draining, NoSuchTarget, SinkUnknown, TaskFailed
-from actonce.core.settings import LAN, PAYLOAD_BYTES_MAX, Settings
-from actonce_transports import HTTP_BODY_BYTES_MAX
+from actonce.core.settings import LAN, PAYLOAD_BYTES_MAX, REQUEST_BYTES_MAX, Settings
 
 WAIT_S = 30.0
 
@@ -165,8 +164,6 @@ async def test_submit_once_and_wait(asked: Asked) -> None:
         (("submit", "other", "1"), "agent 'kevin' has no handler for 'other'; it has: echo, fail, spend, tell"),
         (("submit", "echo", "2", "--key", "used"), "key 'used' was used before with another payload for 'echo'"),
         (("submit", "echo", "1", "--key", "a\nb"), "key 'a\\nb': a key is printable text"),
-        (("submit", "echo", json.dumps("x" * PAYLOAD_BYTES_MAX)), f"the limit is {PAYLOAD_BYTES_MAX:,} bytes"),
-        (("submit", "echo", json.dumps("x" * HTTP_BODY_BYTES_MAX)), "a replica reads at most 1,048,576"),
         (("submit", "fail", "1", "--wait", "20"), "failed: RuntimeError: no luck"),
         (("explain", "echo/nothing"), "no task 'echo/nothing' is known here"),
     ],
@@ -177,6 +174,17 @@ async def test_a_refusal_is_one_sentence(asked: Asked, arguments: tuple[str, ...
     assert result.exit_code == 1
     assert result.stderr.startswith("actonce: ")
     assert result.stderr.count("\n") == 1
+    assert sentence in result.stderr
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(
+    ("size", "sentence"),
+    [(PAYLOAD_BYTES_MAX, "the limit is 33,554,432 bytes"), (REQUEST_BYTES_MAX, "a replica reads at most 67,108,864")],
+)
+async def test_an_oversize_payload_is_refused(asked: Asked, size: int, sentence: str) -> None:
+    result = await asked("submit", "echo", f'"{"x" * size}"')
+    assert result.exit_code == 1
     assert sentence in result.stderr
 
 

@@ -7,7 +7,7 @@ import pytest
 from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.ownership import View
-from actonce.core.settings import PAYLOAD_BYTES_MAX
+from actonce.core.settings import INLINE_BYTES_LIMIT
 from actonce.engine.context import Context
 from actonce.engine.status.reporting import degraded
 from actonce.mesh.catch_up import Settled
@@ -59,7 +59,7 @@ def test_a_late_joiner_gets_everything_in_chunks_where_it_must() -> None:
         lab = Lab(make_agent(), "ab")
         lab.start("a", new=True)
         for index in range(20):
-            lab.put("echo", str(index) * (PAYLOAD_BYTES_MAX // 3), key=f"k{index}")
+            lab.put("echo", str(index) * (INLINE_BYTES_LIMIT // 3), key=f"k{index}")
         await lab.sure(lambda: not lab.engine("a").claims.open)
         assert len(lab.engine("a").ledger.document.diff({})) > FRAME_BYTES_MAX
         lab.start("b")

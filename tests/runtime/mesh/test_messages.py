@@ -15,6 +15,7 @@ from actonce.core.ownership import Member, View
 from actonce.core.world import ProcessId
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.wire.anti_entropy_messages import NUMBER_MAX, SUMS_BYTES_MAX, Rows, Sums
+from actonce.mesh.wire.blob_messages import BlobAbsent, BlobKept, BlobOffer, BlobPart, BlobRequest, BlobSuspect
 from actonce.mesh.wire.messages import (
     MEMBERS_MAX,
     VIEW_NUMBER_MAX,
@@ -57,6 +58,8 @@ flags = st.booleans()
 names = st.lists(st.text("abc", max_size=5), max_size=3).map(tuple)
 contact = st.builds(Contact, st.text("abc", max_size=5), st.text("abc:", max_size=5), flags)
 contacts = st.lists(contact, max_size=4).map(tuple)
+blobs = st.binary(min_size=32, max_size=32)
+offsets = st.integers(1, 1000)
 moments = st.integers(1, NUMBER_MAX)
 messages: st.SearchStrategy[Message] = st.one_of(
     st.builds(
@@ -84,6 +87,12 @@ messages: st.SearchStrategy[Message] = st.one_of(
     st.builds(Edit, st.binary(), st.binary()),
     st.builds(TextAsk, st.binary()),
     st.builds(TextDigest, digests),
+    st.builds(BlobOffer, blobs, offsets),
+    st.builds(BlobKept, blobs, flags),
+    st.builds(BlobRequest, blobs, offsets, offsets),
+    st.builds(BlobPart, blobs, st.just(2**20), offsets, parts),
+    st.builds(BlobAbsent, blobs, offsets),
+    st.builds(BlobSuspect, blobs),
     st.builds(Sums, moments, st.binary(max_size=100), flags),
     st.builds(Rows, moments, moments, st.binary(max_size=100), flags),
 )

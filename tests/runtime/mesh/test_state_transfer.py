@@ -16,7 +16,7 @@ from tests.runtime.mesh.test_gossip import make_agent
 from tests.runtime.server.test_replica import WAIT_S, Work, replica
 
 import actonce.mesh.state_transfer
-from actonce.core.settings import PAYLOAD_BYTES_MAX, WAN
+from actonce.core.settings import INLINE_BYTES_LIMIT, WAN
 from actonce.lab.sim.process import Process
 from actonce.mesh.session import PeerSession
 from actonce.mesh.state_transfer import KEEP_S, _checksum
@@ -60,7 +60,7 @@ async def full_lab(names: str) -> tuple[Lab, Wire]:
         lab.start(name, new=name == "a")
     await lab.sure(lambda: all(len(one.membership.view.members) == len(names) for one in lab.live()))
     for index in range(TASKS):
-        lab.put("echo", str(index % 10) * (PAYLOAD_BYTES_MAX // 2), key=f"k{index}")
+        lab.put("echo", str(index % 10) * (INLINE_BYTES_LIMIT // 2), key=f"k{index}")
     await lab.sure(lambda: not lab.engine("a").claims.open and lab.converged())
     lab.network.bytes_per_s = RATE
     return lab, Wire(lab)
@@ -190,7 +190,7 @@ def test_a_replica_on_another_continent_has_it_in_seconds() -> None:
         lab = Lab(make_agent(), "ab", WAN)
         lab.start("a", new=True)
         for index in range(TASKS):
-            lab.put("echo", str(index % 10) * (PAYLOAD_BYTES_MAX // 2), key=f"k{index}")
+            lab.put("echo", str(index % 10) * (INLINE_BYTES_LIMIT // 2), key=f"k{index}")
         await lab.sure(lambda: not lab.engine("a").claims.open)
         lab.network.slow_s[frozenset("ab")] = 0.1
         lab.start("b")
@@ -384,7 +384,7 @@ async def test_over_real_sockets(tmp_path: Path) -> None:
     work = Work()
     async with replica(work, tmp_path) as first, replica(work, tmp_path, "b", join=[first.address]) as second:
         for index in range(TASKS):
-            handle = await first.submit("reply", str(index % 10) * (PAYLOAD_BYTES_MAX // 2), key=f"m{index}")
+            handle = await first.submit("reply", str(index % 10) * (INLINE_BYTES_LIMIT // 2), key=f"m{index}")
             await handle.result(WAIT_S)
         join = [first.address, second.address]
         async with replica(work, tmp_path, "c", join=join) as third:
@@ -393,7 +393,7 @@ async def test_over_real_sockets(tmp_path: Path) -> None:
             counts = await third.inspect(lambda engine: engine.gossip.counts)
         sent = [await each.inspect(lambda engine: engine.gossip.counts["bytes_sent"]) for each in (first, second)]
     assert counts["state_transfers"] == 1
-    assert size > TASKS * PAYLOAD_BYTES_MAX
+    assert size > TASKS * INLINE_BYTES_LIMIT
     assert sum(sent) < 1.5 * 2 * size, "all that was written went to the other of the two, and once to the third"
     async with replica(work, tmp_path, "c") as again:
         assert await again.inspect(lambda engine: len(engine.ledger.document.diff({}))) >= size

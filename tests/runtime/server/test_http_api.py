@@ -111,7 +111,6 @@ def test_the_key_may_be_a_header_or_absent() -> None:
         ({"kind": "echo", "payload": 1 << 70}, 400, "cannot be stored"),
         (b'{"kind": "echo", "payload": NaN}', 400, "cannot be stored"),
         (b'{"kind": "echo", "payload": "\\ud800"}', 400, "cannot be stored"),
-        ({"kind": "echo", "payload": "x" * PAYLOAD_BYTES_MAX}, 400, "the limit is 131,072 bytes"),
     ],
     ids=lambda value: repr(value)[:40],
 )
@@ -313,5 +312,16 @@ def test_without_a_secret_programs_on_this_host_may(host: str) -> None:
     async def scenario() -> None:
         api = await api_of()
         assert (await api.ask("GET", "/status", headers={"host": host}))[0] == 200
+
+    run(scenario)
+
+
+def test_an_oversize_payload_is_413_and_stores_nothing() -> None:
+    async def scenario() -> None:
+        api = await api_of()
+        status, answer = await api.submit({"kind": "echo", "payload": "x" * PAYLOAD_BYTES_MAX})
+        assert (status, "the limit is 33,554,432 bytes" in answer["error"]) == (413, True)
+        assert not api.lab.engine("a").ledger.state.tasks
+        assert not api.lab.nodes["a"].disk.blobs.files
 
     run(scenario)

@@ -115,13 +115,6 @@ def test_what_is_no_event_is_refused(headers: dict[str, str], body: bytes, statu
     assert words in str(refused.value)
 
 
-def test_far_too_many_values_are_refused_before_they_are_packed() -> None:
-    event = {**EVENT, "data": [1] * PAYLOAD_BYTES_MAX}
-    with pytest.raises(EventRefused, match="the limit is 131,072 bytes") as refused:
-        read_event(EVENTS, STRUCTURED, json.dumps(event).encode())
-    assert refused.value.status == 413
-
-
 def test_plain_json_is_named_by_its_header() -> None:
     assert read_event(PLAIN, {**JSON, "x-delivery": " 72d3 "}, b'{"n": 1}') == ("72d3", {"n": 1})
     for headers, status in ((JSON, 400), ({**JSON, "x-delivery": "  "}, 400), ({"x-delivery": "1"}, 415)):

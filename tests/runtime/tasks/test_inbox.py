@@ -1,6 +1,7 @@
 """Tasks coming in: when they are safe, what makes two of them one, what is refused."""
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -9,7 +10,7 @@ from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.errors import KeyReused, PayloadInvalid, PayloadTooLarge, UnknownKind
 from actonce.core.payloads import pack_payload
-from actonce.core.settings import KEY_BYTES_MAX, PAYLOAD_BYTES_MAX
+from actonce.core.settings import INLINE_BYTES_LIMIT, KEY_BYTES_MAX, LAN, PAYLOAD_BYTES_MAX
 from actonce.engine.context import Context
 from actonce.model.agent import Agent
 from actonce.tasks.inbox import CROWD, Inbox, Submitted, task_id
@@ -172,15 +173,15 @@ def test_what_is_wrong_with_a_payload_is_said_with_its_place() -> None:
 def test_the_limit_of_a_payload() -> None:
     overhead = 5
     assert len(pack_payload("it", "x" * (PAYLOAD_BYTES_MAX - overhead))) == PAYLOAD_BYTES_MAX
-    with pytest.raises(PayloadTooLarge, match=r"it has 131,073 bytes; the limit is 131,072 bytes"):
+    with pytest.raises(PayloadTooLarge, match=r"it has 33,554,433 bytes; the limit is 33,554,432 bytes"):
         pack_payload("it", "x" * (PAYLOAD_BYTES_MAX - overhead + 1))
 
 
-def test_the_largest_payload_travels() -> None:
+def test_the_largest_inline_payload_travels() -> None:
     async def scenario() -> None:
-        lab = Lab(make_agent(), "ab")
+        lab = Lab(make_agent(), "ab", replace(LAN, inline_bytes_max=INLINE_BYTES_LIMIT))
         await lab.form()
-        payload = "x" * (PAYLOAD_BYTES_MAX - 5)
+        payload = "x" * (INLINE_BYTES_LIMIT - 5)
         assert await lab.outcome("echo", payload) == (True, payload)
         await lab.sure(lab.converged)
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from actonce.engine.engine import Engine
+from actonce.engine.status.blobs import show_value
 from actonce.engine.status.reporting import DEAD, effect_state, moment, task_state, was_doubt
 from actonce.engine.status.results import DeadRow, DoubtRow
 from actonce.features.effects.doubts import Doubts
-from actonce_crdt import EffectState, State, stamp_wall_s, unpack_value
+from actonce_crdt import EffectState, State, stamp_wall_s
 
 HINTS = {
     "person": "check at the sink, then run `actonce doubts resolve`",
@@ -36,7 +37,7 @@ def _row(key: str, effect: EffectState, waits: str) -> DoubtRow:
         "sink": intent.sink if intent else None,
         "since": moment(stamp_wall_s(intent.stamp)) if intent else None,
         "sent_by": intent.author if intent else None,
-        "body": unpack_value(intent.body) if intent else None,
+        "body": show_value(intent.body) if intent else None,
     }
 
 
@@ -59,7 +60,7 @@ def dead(engine: Engine, limit: int) -> list[DeadRow]:
                 "ended": moment(stamp_wall_s(known.done.stamp)),
                 "retries": known.attempts,
                 "deaths": known.deaths,
-                "error": unpack_value(known.done.result),
+                "error": show_value(known.done.result),
                 "not_posted": {
                     key: effect_status for key, effect_status in effects.items() if effect_status != "posted"
                 },

@@ -11,9 +11,10 @@ import anyio
 import anyio.lowlevel
 
 from actonce.core.errors import ArchiveDamaged
-from actonce.features.memory.service import Memory, unpack_memory
+from actonce.engine.status.blobs import show_value
+from actonce.features.memory.service import Memory
 from actonce.features.memory.store import MemoryStore
-from actonce_crdt import SHAPES, Cell, CellState, Tally, parse_place, place, stamp_wall_s
+from actonce_crdt import SHAPES, Cell, CellState, Tally, parse_place, place, stamp_wall_s, value_size
 
 _Result = TypeVar("_Result")
 Steps: TypeAlias = Generator[None, None, _Result]
@@ -121,11 +122,11 @@ def _page(places: Iterable[tuple[str, CellState]], now_ms: int, limit: int) -> S
             continue
         if read and (len(read) >= limit or size >= PAGE_BYTES):
             return {**page, "next": next(reversed(read))}
-        read[member] = unpack_memory(values[0].value)
+        read[member] = show_value(values[0].value)
         page["sources"][member] = _source(values[0])
         if len(values) > 1:
             page["conflicts"].append(_conflict(member, values))
-        size += sum(len(cell.value) for cell in values)
+        size += sum(value_size(cell.value) for cell in values)
     return page
 
 
@@ -151,7 +152,7 @@ def _write(record: Cell | Tally, *, counts: bool) -> dict[str, Any]:
     row: dict[str, Any] = {"shape": shape, "member": member, **_source(record)}
     if isinstance(record, Tally):
         return {**row, "added": record.plus, "taken_off": record.minus, "counts": counts}
-    value = {"value": unpack_memory(record.value)} if record.value else {"taken_away": True}
+    value = {"value": show_value(record.value)} if record.value else {"taken_away": True}
     expires = {"expires": record.expires_ms / 1000} if record.expires_ms else {}
     return {**row, **value, **expires, "counts": counts}
 
@@ -161,4 +162,4 @@ def _source(record: Cell | Tally) -> dict[str, Any]:
 
 
 def _conflict(member: str, values: list[Cell]) -> dict[str, Any]:
-    return {"member": member, "values": [{"value": unpack_memory(one.value), **_source(one)} for one in values]}
+    return {"member": member, "values": [{"value": show_value(one.value), **_source(one)} for one in values]}

@@ -27,7 +27,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-from actonce.features.memory.service import unpack_memory
+from actonce.engine.status.blobs import show_value
 from actonce.features.memory.store import MemoryStore
 from actonce_crdt import (
     SHAPES,
@@ -47,7 +47,6 @@ from actonce_crdt import (
     losing_writes,
     parse_place,
     stamp_wall_s,
-    unpack_value,
 )
 from actonce_crdt.memory.clears import key_name
 
@@ -101,7 +100,7 @@ def memory(state: State, keys: list[str], store: MemoryStore | None = None) -> I
         found = parse_place(key)
         live = cells.counted()
         if found is not None and len({one.value for one in live}) > 1:
-            values = [{**_who(one), "value": unpack_memory(one.value) if one.value else None} for one in live]
+            values = [{**_who(one), "value": show_value(one.value) if one.value else None} for one in live]
             yield {"shape": SHAPES[found[0]], "name": found[1], "member": found[2], "values": values}
 
 
@@ -250,11 +249,11 @@ def _claim(claim: Claim) -> Row:
 
 
 def _outcome(done: Done) -> Row:
-    return {**_who(done), "ok": done.ok, "how": done.how, "result": unpack_value(done.result)}
+    return {**_who(done), "ok": done.ok, "how": done.how, "result": show_value(done.result)}
 
 
 def _receipt(receipt: Receipt) -> Row:
-    return {**_who(receipt), "receipt": unpack_value(receipt.receipt)}
+    return {**_who(receipt), "receipt": show_value(receipt.receipt)}
 
 
 def _last_stamp(state: State, key: str) -> int:

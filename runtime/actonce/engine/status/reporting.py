@@ -8,8 +8,9 @@ from datetime import UTC, datetime
 from actonce.core.ownership import Member, View, owner
 from actonce.core.placement import SPREAD, Placement
 from actonce.engine.engine import Engine
-from actonce.engine.status import control, counts, elections, followers, versions, wait_reasons
+from actonce.engine.status import blobs, control, counts, elections, followers, versions, wait_reasons
 from actonce.engine.status import quotas as quota_report
+from actonce.engine.status.blobs import show_value
 from actonce.engine.status.health import refusals, troubles
 from actonce.engine.status.results import (
     AdmissionRow,
@@ -52,7 +53,6 @@ from actonce_crdt import (
     Unknown,
     Written,
     stamp_wall_s,
-    unpack_value,
 )
 
 HOWS = {how: how for how in ("cancelled", "dropped", "late", "skipped")} | {"": "failed", "aside": "set aside"}
@@ -184,6 +184,7 @@ def status(engine: Engine) -> Status:
         },
         "document": {"entries": ledger.document.entry_count, "digest": ledger.digest.hex()},
         "admission": limits(engine),
+        "blobs": blobs.status(engine),
         "locks": engine.fenced.facts(),
         "sources": engine.listeners.facts() | engine.services.polls.facts(),
         "gossip": dict(sorted(engine.gossip.counts.items())),
@@ -289,7 +290,7 @@ def tasks(engine: Engine, wanted: str | None, limit: int) -> list[TaskRow]:
                     "epoch": claim.epoch if claim else None,
                     "retries": state.attempts,
                     "deaths": state.deaths,
-                    "result": unpack_value(state.done.result) if state.done else None,
+                    "result": show_value(state.done.result) if state.done else None,
                     "waits": why,
                 }
             )
@@ -309,9 +310,9 @@ def posts(engine: Engine, limit: int) -> list[PostRow]:
                 "state": effect_state(effect),
                 "doubt": effect.doubt.settled if effect.doubt else None,
                 "sink": intent.sink if intent else None,
-                "body": unpack_value(intent.body) if intent else None,
+                "body": show_value(intent.body) if intent else None,
                 "by": effect.receipt.author if effect.receipt else None,
-                "receipt": unpack_value(effect.receipt.receipt) if effect.receipt else None,
+                "receipt": show_value(effect.receipt.receipt) if effect.receipt else None,
             }
         )
     return rows
@@ -355,8 +356,8 @@ def explain(engine: Engine, task: str) -> Explanation | None:
     return {
         "task": task,
         "state": task_state(engine, task, state),
-        "payload": unpack_value(state.task.payload),
-        "result": unpack_value(state.done.result) if state.done else None,
+        "payload": show_value(state.task.payload),
+        "result": show_value(state.done.result) if state.done else None,
         "rank": [f"{member.name}{'' if able(member) else ' (cannot take it)'}" for member in ranked],
         "owner_now": first.name if first else None,
         "guard": elections.guard_facts(engine, task, state),

@@ -118,6 +118,15 @@ class AdmissionRow(TypedDict):
     refused: int
 
 
+class BlobsStatus(TypedDict):
+    """The blobs on this replica's disk, those that it is fetching, and those that it could not get."""
+
+    count: int
+    bytes: int
+    fetching: int
+    missing: int
+
+
 class Status(TypedDict):
     """The overview behind `actonce status`. `degraded` holds the health warnings."""
 
@@ -140,6 +149,7 @@ class Status(TypedDict):
     quotas: dict[str, dict[str, int]]
     document: DocumentStatus
     admission: dict[str, AdmissionRow]
+    blobs: BlobsStatus
     locks: dict[str, object] | None
     sources: dict[str, Any]
     gossip: dict[str, int]

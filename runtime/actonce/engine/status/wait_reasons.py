@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from actonce.core.ownership import Member, View
 from actonce.engine.engine import Engine
-from actonce.engine.status import elections, followers
+from actonce.engine.status import blobs, elections, followers
 from actonce.mesh.peers import Peer
 from actonce.tasks.contenders import stand_in_s
 from actonce_crdt import Claim, Record, TaskState, stamp_wall_s
@@ -20,7 +20,7 @@ OURS = ("settled: ", "slept for ")
 
 def waits(engine: Engine, task: str, state: TaskState, owner: Member | None) -> str | None:
     """Why an open task does not run, as far as this replica can tell; None if it runs or has ended."""
-    if pending := person(engine, task) or sink(engine, task):
+    if pending := person(engine, task) or sink(engine, task) or blobs.wait_reason(engine, task):
         return pending
     if engine.follow:
         return followers.waits(state)

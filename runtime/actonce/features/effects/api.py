@@ -5,11 +5,22 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 
 import anyio
 
-from actonce.core.errors import EffectFailed, GateClosed, PayloadInvalid, PayloadTooLarge, SinkRefused, SinkUnknown
+from actonce.core.errors import (
+    ActonceError,
+    EffectFailed,
+    GateClosed,
+    PayloadInvalid,
+    PayloadTooLarge,
+    SinkRefused,
+    SinkUnknown,
+    raise_if_error,
+)
 from actonce.core.payloads import pack_payload
 from actonce.core.settings import Settings
 from actonce.core.sink import Sink, Stamping
@@ -18,11 +29,13 @@ from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.endpoints import EndpointPool, EndpointPools
 from actonce.features.effects.outbox import Outbox, Plan, Publish, Refuse, Replay, Settle
 from actonce.features.effects.stalls import Stalls
+from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import SLOT_KEPT_S, AttemptDeadline
 from actonce.tasks.executor import Executor
-from actonce_crdt import Json, unpack_value
+from actonce.tasks.values import Values
+from actonce_crdt import Json, parse_ref, same_value, unpack_value
 
 log = logging.getLogger("actonce.handlers")
 
@@ -44,6 +57,7 @@ class EffectServices(ThreadBridge):
     outbox: Outbox
     doubts: Doubts
     stalls: Stalls
+    values: Values
     endpoints: EndpointPools
     """Used on the handler loop only."""
 
@@ -63,6 +77,10 @@ class Effect:
     """Whether it may have been done before, by anybody."""
     slot_kept_s: float = SLOT_KEPT_S
     """How long a backoff keeps the worker slot. It is kept only once, since a dead sink wakes waiters repeatedly."""
+    _stored: bytes = b""
+    """What an intent holds for `body`."""
+    _bodies: dict[bytes, bytes] = field(default_factory=dict)
+    """The packed bodies at hand, by what an intent holds for them."""
 
     async def perform(self) -> Json:
         """Return the sink's receipt, new or replayed, or None for an in-doubt effect that the policy skipped.
@@ -74,6 +92,8 @@ class Effect:
         """
         self.run.doing.add(self.key)
         try:
+            self._stored = await self.services.values.store(self.body, self.run, self.deadline)
+            self._bodies[self._stored] = self.body
             return await self._perform()
         finally:
             self.run.doing.discard(self.key)
@@ -89,19 +109,29 @@ class Effect:
                     case Refuse(error):
                         raise error
                     case Replay(receipt, recorded):
-                        if recorded not in (None, self.body) and not isinstance(self.sink, Stamping):
+                        differs = recorded is not None and not same_value(recorded, self._stored)
+                        if differs and not isinstance(self.sink, Stamping):
                             log.warning(OTHER_BODY, self.key)
-                        return None if receipt is None else unpack_value(receipt)
+                        if receipt is None:
+                            return None
+                        replayed: Json = await services.values.unpack(receipt, self.run, self.deadline)
+                        return replayed
                     case Publish(body, settled):
                         self.in_doubt = settled is not None
                         if self._pool.is_backing_off:
                             self._put_off()
                             await self._await_backoff(self._pool.wait_for_backoff)
                             continue
+                        if await self._load_body(body):
+                            continue
                         return await self._publish(body, settled)
                     case Settle():
                         self.in_doubt = True
-                        if await self._is_settled(plan) or await self._is_answered():
+                        if (
+                            await self._is_settled(plan)
+                            or await self._is_answered()
+                            or await self._load_body(plan.body)
+                        ):
                             continue  # what is known now, the next plan says
                         return await self._publish(plan.body, "resent", plan)
             except GateClosed:
@@ -120,8 +150,15 @@ class Effect:
 
     def _prepare(self, reply: Callable[[Plan], None]) -> None:
         self.services.stalls.report(self.key)
-        self.services.outbox.prepare(self.run, self.key, self.sink_name, self.body, reply)
+        self.services.outbox.prepare(self.run, self.key, self.sink_name, self._stored, reply)
         self.services.stalls.watch(self.run, self.key)
+
+    async def _load_body(self, recorded: bytes) -> bool:
+        """Load the blob of an earlier attempt's body. True if that was needed: it may take long, so plan again."""
+        if recorded in self._bodies or parse_ref(recorded) is None:
+            return False
+        self._bodies[recorded] = await self.services.values.load(recorded, self.run, self.deadline)
+        return True
 
     async def _pause(self, error: SinkRefused | SinkUnknown, attempt: int) -> None:
         """Back off exponentially with full jitter, on top of the sink's requested delay, or record the final
@@ -194,7 +231,7 @@ class Effect:
                 services.tell(lambda: services.outbox.leaving(run, key))
 
         try:
-            receipt = await self._pool.publish(unpack_value(body), key, run.fence, gate)
+            receipt = await self._pool.publish(unpack_value(self._bodies.get(body, body)), key, run.fence, gate)
         except (SinkRefused, GateClosed):
             if left:
                 services.tell(lambda: services.outbox.refused(run, key))
@@ -291,11 +328,22 @@ class Effect:
         A receipt that cannot be stored, such as a chat library's `Message`, becomes None; the effect is still done.
         """
         try:
-            packed = pack_payload("the receipt", receipt)
+            packed = self.services.values.pack("the receipt", receipt)
         except (PayloadInvalid, PayloadTooLarge) as error:
             advice = f"let sink {self.sink_name} return an id, or plain data"
             log.warning("effect %s is done, but its receipt is None: %s; %s", self.key, error, advice)
             packed = pack_payload("the receipt", None)
-        await self.services.wait(lambda reply: self.services.outbox.done(self.run, self.key, packed, settled, reply))
+        is_large = len(packed) > self.services.values.blobs.inline_bytes_max
+        with self.deadline.waiting() if is_large else nullcontext():
+            await self.services.wait(partial(self._record_receipt, packed, settled))
         kept: Json = unpack_value(packed)
         return kept
+
+    def _record_receipt(self, packed: bytes, settled: str | None, reply: Callable[[], None]) -> None:
+        """On the engine, so that the receipt is written even if the handler is cancelled while its blob replicates."""
+
+        def saved(stored: bytes | ActonceError) -> None:
+            self.services.outbox.done(self.run, self.key, raise_if_error(stored), settled, reply)
+
+        terms = UploadTerms(quorum=Quorum.ALL_MEMBERS, task=self.run.task)
+        self.services.values.blobs.save("the receipt", packed, terms, saved)

@@ -22,8 +22,8 @@ class MemoryEdit(TypedDict, total=False):
     text: bool
 
 
-def plan_edit(memory: Memory, name: str, edit: MemoryEdit, *, wall: float) -> list[Write]:
-    """Return the writes that apply `edit` to what this replica knows.
+def plan_edit(memory: Memory, name: str, edit: MemoryEdit, *, wall: float, packed: bytes = b"") -> list[Write]:
+    """Return the writes that apply `edit` to what this replica knows. `packed` is its value, if already packed.
 
     Raises:
         MemoryInvalid: the edit is malformed, or there is nothing to remove.
@@ -50,7 +50,7 @@ def plan_edit(memory: Memory, name: str, edit: MemoryEdit, *, wall: float) -> li
         expires_ms = 0 if ttl is None else min(COUNT_MAX, int((wall + parse_duration_s(ttl)) * 1000))
     except ConfigError as error:
         raise MemoryInvalid(f"ttl: {error}") from None
-    return [Put(shape, name, field, pack_memory(edit["value"]), cell.context(), expires_ms)]
+    return [Put(shape, name, field, packed or pack_memory(edit["value"]), cell.context(), expires_ms)]
 
 
 def _plan_deletion(memory: Memory, name: str) -> list[Write]:

@@ -10,7 +10,7 @@ import anyio
 from actonce.core.errors import MemoryInvalid
 from actonce.core.world import World
 from actonce.features.memory.merges import Dispute, seen_by, still_there, unpack_dispute
-from actonce.features.memory.service import Memory, Value, pack_memory, to_value
+from actonce.features.memory.service import Memory, Value, pack_memory
 from actonce.model.run import Run
 from actonce.model.writes import Put
 from actonce_crdt import Cell, CellState, ClearState, Json, Lost, parse_place, place
@@ -52,7 +52,7 @@ async def resolve(run: Run, *, world: World, memory: Memory, merge: Callable[[Co
     if parsed is None or len(values) < 2:
         return "resolved meanwhile"
     shape, name, field = parsed
-    conflict = Conflict(name, field, tuple(map(to_value, values)))
+    conflict = Conflict(name, field, tuple(map(memory.to_value, values)))
     value = await merge(conflict)
     ends = [cell.expires_ms for cell in live.values(now_ms)]
     seen = seen_by(dispute, memory.store.cell(dispute.place))

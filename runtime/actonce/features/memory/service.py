@@ -12,11 +12,15 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from actonce.core.archive import ARCHIVE_VERSION
-from actonce.core.errors import MemoryFull, MemoryInvalid
+from actonce.core.blob_store import BlobStore
+from actonce.core.errors import MemoryFull, MemoryInvalid, PayloadTooLarge
+from actonce.core.settings import PAYLOAD_BYTES_MAX
 from actonce.features.memory.store import MemoryStore
+from actonce.mesh.blobs.service import too_large_before_upgrade
 from actonce.mesh.texts import Texts
 from actonce.model.writes import Count, Put, Revision, Wipe, Write
 from actonce.storage.ledger import Ledger
+from actonce.tasks.values import resolve
 from actonce_crdt import (
     AUTHORS_MAX,
     SHAPES,
@@ -37,8 +41,10 @@ from actonce_crdt import (
 from actonce_crdt.memory.clears import OTHERS
 from actonce_crdt.memory.spans import count_below, span
 
-VALUE_BYTES_MAX: Final = 65_536
+VALUE_BYTES_MAX: Final = PAYLOAD_BYTES_MAX
 """For one value, as msgpack."""
+INLINE_VALUE_BYTES_MAX: Final = 65_536
+"""Below mesh version 2: for one value."""
 MEMORY_BYTES_MAX: Final = 8 * 1024 * 1024
 """Below mesh version 2: for all values together, concurrent ones included."""
 PLACES_MAX: Final = 100_000
@@ -62,6 +68,10 @@ FRAGMENTS_MAX: Final = 32_768
 """Void ranges from which on it merges them whatever their age."""
 
 
+class MemoryValueTooLarge(MemoryInvalid, PayloadTooLarge):
+    """A value for memory is above `VALUE_BYTES_MAX`."""
+
+
 def pack_memory(value: object) -> bytes:
     """
     Raises:
@@ -72,13 +82,10 @@ def pack_memory(value: object) -> bytes:
     except ValueInvalid as error:
         raise MemoryInvalid(f"this cannot be remembered: {error}") from None
     if len(packed) > VALUE_BYTES_MAX:
-        raise MemoryInvalid(f"a value of {len(packed):,} bytes cannot be remembered: the limit is {VALUE_BYTES_MAX:,}")
+        raise MemoryValueTooLarge(
+            f"a value of {len(packed):,} bytes cannot be remembered: the limit is {VALUE_BYTES_MAX:,}"
+        )
     return packed
-
-
-def unpack_memory(packed: bytes) -> Any:
-    """The value that `pack_memory` packed."""
-    return unpack_value(packed)
 
 
 def check_text(what: str, text: object, limit: int) -> str:
@@ -107,11 +114,6 @@ class Value:
     """Unix seconds, by the writer's clock, which is never behind what it had seen."""
 
 
-def to_value(cell: Cell) -> Value:
-    """The `Value` stored in a cell."""
-    return Value(unpack_memory(cell.value), cell.author, cell.task, stamp_wall_s(cell.stamp))
-
-
 def shape_of(write: Write) -> str | None:
     """The shape that a write gives to its name. A deletion gives none."""
     if isinstance(write, Put):
@@ -136,7 +138,10 @@ class Memory:
     Each read sees one value as it was a moment ago. Two reads may be of different moments.
     """
 
-    def __init__(self, *, ledger: Ledger, texts: Texts, name: str, journal: str, wall: Callable[[], float]) -> None:
+    def __init__(
+        self, *, ledger: Ledger, texts: Texts, blobs: BlobStore, name: str, journal: str, wall: Callable[[], float]
+    ) -> None:
+        self._blobs = blobs
         self._ledger = ledger
         self._name = name
         self._journal = journal
@@ -148,6 +153,18 @@ class Memory:
     def is_archived(self) -> bool:
         """Whether the mesh version lets memory leave the document. Else `MEMORY_BYTES_MAX` and `PLACES_MAX` apply."""
         return self._ledger.mesh_version >= ARCHIVE_VERSION
+
+    def unpack(self, stored: bytes) -> Any:
+        """The value of a cell or of a pending write. It may read a blob, so never call it on the engine thread.
+
+        Raises:
+            BlobNotHere: the value is large and must be fetched first.
+        """
+        return unpack_value(resolve(self._blobs, stored))
+
+    def to_value(self, cell: Cell) -> Value:
+        """The `Value` stored in a cell. See `unpack`."""
+        return Value(self.unpack(cell.value), cell.author, cell.task, stamp_wall_s(cell.stamp))
 
     def shapes(self, name: str, *, unsure: bool = False) -> list[str]:
         """The keys of `SHAPES` under which this name has a value, sorted. There may be two after a partition.
@@ -203,6 +220,8 @@ class Memory:
         if len(writes) > WRITES_MAX:
             raise MemoryFull(f"more than {WRITES_MAX:,} writes at once: let another task do the rest")
         for put in (write for write in new if isinstance(write, Put)):
+            if len(put.value) > INLINE_VALUE_BYTES_MAX and not self.is_archived:
+                raise MemoryInvalid(too_large_before_upgrade("the value", len(put.value), INLINE_VALUE_BYTES_MAX))
             if len(put.seen) > AUTHORS_MAX:
                 many = f"{len(put.seen):,} replicas of different names; {AUTHORS_MAX:,} can be told apart"
                 raise MemoryFull(f"{put.name!r} was written by {many}: let replicas keep their names")

@@ -28,7 +28,7 @@ class Transaction:
     """Deals in packed values and checked names; `api` is its public face. `Run.writes` is kept equal to its writes."""
 
     def __init__(self, *, memory: Memory, run: Run, wall: Callable[[], float], merges: Mapping[str, Merge]) -> None:
-        self._memory = memory
+        self.memory = memory
         self._store = memory.store
         self._run = run
         self._wall = wall
@@ -62,9 +62,9 @@ class Transaction:
             name = write.name
             shape = shape_of(write)
             if shape is not None:
-                current = self._shapes[name] if name in self._shapes else self._memory.shape(name, likely=shape)
+                current = self._shapes[name] if name in self._shapes else self.memory.shape(name, likely=shape)
                 check_shape(name, current, shape)
-            self._memory.check_limits(list(writes.values()), new=[write])
+            self.memory.check_limits(list(writes.values()), new=[write])
             if shape is not None:
                 self._shapes[name] = shape
         self._writes = writes
@@ -195,7 +195,7 @@ class Transaction:
             pending: list[int] = []
             for item, _ in islice(self.items(name, reverse=True), keep, None):
                 if isinstance(item, str):
-                    self._wipe(self._memory.plan_wipe(name, upto=item), drop=pending)
+                    self._wipe(self.memory.plan_wipe(name, upto=item), drop=pending)
                     return
                 pending.append(item)
             self._change(drop=pending)
@@ -205,7 +205,7 @@ class Transaction:
     def clear(self, shape: str, name: str) -> None:
         """Delete a counter or collection."""
         with self.lock:
-            current = self._shapes[name] if name in self._shapes else self._memory.shape(name, likely=shape)
+            current = self._shapes[name] if name in self._shapes else self.memory.shape(name, likely=shape)
             check_shape(name, current, shape)
             self._wipe_name(name)
 
@@ -232,12 +232,12 @@ class Transaction:
             shape = self._shapes[name]
             shapes = [shape] if shape is not None else []
         else:
-            shapes = self._memory.shapes(name, unsure=True)
+            shapes = self.memory.shapes(name, unsure=True)
         return [shape for shape in shapes if shape != "r" or self.read("r", name)]
 
     def _wipe_name(self, name: str) -> None:
         own = [key for key, write in self._writes.items() if write.name == name and not isinstance(write, Revision)]
-        self._wipe(self._memory.plan_wipe(name), drop=own)
+        self._wipe(self.memory.plan_wipe(name), drop=own)
         self._shapes[name] = None
 
     def _wipe(self, wipe: Wipe, *, drop: Sequence[Hashable]) -> None:
@@ -258,7 +258,7 @@ class Transaction:
         """The text as this handler first read it, with its own edits, so that positions hold still while it works."""
         with self.lock:
             if name not in self._drafts:
-                base = self._memory.texts.read(name)
+                base = self.memory.texts.read(name)
                 self._drafts[name] = base, Draft(base.text)
             return self._drafts[name][1]
 

@@ -26,13 +26,16 @@ from typing import Any, BinaryIO
 
 from actonce.core.errors import PollInvalid
 from actonce.core.settings import KEY_BYTES_MAX, PAYLOAD_BYTES_MAX
+from actonce.features.sources.listeners import SourceContext
 from actonce.model.sources import Item, Polled
 from actonce_crdt import Json, ValueInvalid, pack_value
 
 log = logging.getLogger("actonce.sources")
 
 CHUNK_BYTES = 1 << 20
-"""Read at once. A line that is longer is skipped."""
+"""Read at once, unless a single line is longer."""
+LINE_BYTES_MAX = 2 * PAYLOAD_BYTES_MAX
+"""A longer line is skipped without being parsed."""
 LINES_MAX = 500
 """Read in one call; more follow at once."""
 HEAD_BYTES = 4096
@@ -51,12 +54,13 @@ def follow_jsonl(path: str | os.PathLike[str], id_field: str | None = None) -> C
     file = Path(path)
 
     def follow(ctx: Any, cursor: Any) -> Polled:
-        return read_on(file, id_field, cursor)
+        limit = ctx.payload_bytes_max if isinstance(ctx, SourceContext) else PAYLOAD_BYTES_MAX
+        return read_on(file, id_field, cursor, limit)
 
     return follow
 
 
-def read_on(path: Path, id_field: str | None, cursor: Any) -> Polled:
+def read_on(path: Path, id_field: str | None, cursor: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> Polled:
     """What follows the cursor.
 
     Raises:
@@ -71,7 +75,7 @@ def read_on(path: Path, id_field: str | None, cursor: Any) -> Polled:
             if end > offset:
                 if is_another:  # not said before: an emptied file may stay empty all night
                     log.warning("%s is another file than before: what was not read of the old one is lost", path)
-                items = [item for at, line in lines if (item := _item(path, id_field, at, line)) is not None]
+                items = [item for at, line in lines if (item := _item(path, id_field, at, line, bytes_max)) is not None]
                 return Polled(items, {"offset": end, "head": head}, more or bool(files))
             offset = 0
     return Polled([], cursor)
@@ -150,11 +154,14 @@ def _lines(file: BinaryIO, offset: int) -> tuple[list[tuple[int, bytes]], int, b
     beginning = _beginning(file, offset)
     file.seek(offset)
     chunk = file.read(CHUNK_BYTES)
+    is_cut = len(chunk) == CHUNK_BYTES
+    if is_cut and b"\n" not in chunk:
+        chunk += file.readline(LINE_BYTES_MAX - CHUNK_BYTES)
     if b"\n" in chunk:
         found = list(_split(chunk, offset))
         taken = found[:LINES_MAX]
         end = taken[-1][0] + len(taken[-1][1])
-        more = len(found) > LINES_MAX or len(chunk) == CHUNK_BYTES
+        more = len(found) > LINES_MAX or is_cut
     else:
         taken = []
         (end, more) = _skip(file, offset, len(chunk))
@@ -170,17 +177,17 @@ def _split(chunk: bytes, offset: int) -> Iterator[tuple[int, bytes]]:
 def _skip(file: BinaryIO, offset: int, size: int) -> tuple[int, bool]:
     """A line that has no end yet is waited for, one that is too long left out."""
     end = offset + size
-    while size == CHUNK_BYTES and (chunk := file.read(CHUNK_BYTES)):
+    while size == LINE_BYTES_MAX and (chunk := file.read(CHUNK_BYTES)):
         place = chunk.find(b"\n")
         if place >= 0:
-            why = f"has more than {CHUNK_BYTES} bytes"
+            why = f"has more than {LINE_BYTES_MAX} bytes"
             log.warning("%s: the line at byte %d %s, and is left out", file.name, offset, why)
             return end + place + 1, True
         end += len(chunk)
     return offset, False
 
 
-def _item(path: Path, id_field: str | None, offset: int, line: bytes) -> Item | None:
+def _item(path: Path, id_field: str | None, offset: int, line: bytes, bytes_max: int) -> Item | None:
     if not line.strip():
         return None
     try:
@@ -193,7 +200,7 @@ def _item(path: Path, id_field: str | None, offset: int, line: bytes) -> Item | 
         why = f"cannot be stored ({error})"
     else:
         key = _key(payload, id_field, offset, line)
-        if size <= PAYLOAD_BYTES_MAX and key is not None:
+        if size <= bytes_max and key is not None:
             return Item(key, payload)
         why = f"has no {id_field!r} that is text or a whole number" if key is None else f"has {size:,} bytes"
     log.warning("%s: the line at byte %d %s, and is left out", path, offset, why)

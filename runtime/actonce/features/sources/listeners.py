@@ -19,7 +19,7 @@ from typing import Any
 
 import anyio
 
-from actonce.core.errors import Overloaded, printable, told
+from actonce.core.errors import ActonceError, Overloaded, ValueUnavailable, printable, raise_if_error, told
 from actonce.core.payloads import pack_payload
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.world import Cancel
@@ -28,8 +28,11 @@ from actonce.features.sources.polls import Polls
 from actonce.model.agent import Agent
 from actonce.model.run import Gate
 from actonce.model.sources import Source
-from actonce.tasks.inbox import Inbox, Submitted
+from actonce.tasks.admission import RETRY_AFTER_S, Limit
+from actonce.tasks.inbox import Submitted
+from actonce.tasks.intake import Intake
 from actonce.tasks.readiness import make_terms
+from actonce.tasks.values import Values
 
 log = logging.getLogger("actonce.sources")
 
@@ -44,7 +47,8 @@ class SourceServices(ThreadBridge):
 
     agent: Agent
     gate: Gate
-    inbox: Inbox
+    intake: Intake
+    values: Values
     polls: Polls
 
 
@@ -57,6 +61,11 @@ class SourceContext:
         """Name of the replica that this listener runs on."""
         self.name = name
         """Name of the source."""
+
+    @property
+    def payload_bytes_max(self) -> int:
+        """The size limit of a payload, as msgpack. It is lower until all replicas are upgraded."""
+        return self._services.values.bytes_max
 
     async def submit(
         self,
@@ -85,14 +94,15 @@ class SourceContext:
         services = self._services
         packed = pack_payload("the payload", payload)
         terms = make_terms(services.world.wall(), priority=priority, delay=delay, after=after)
-        submit = partial(services.inbox.submit, kind, packed, key, terms=terms, first_counts=True, source=True)
+        submit = partial(services.intake.submit, kind, packed, key, terms=terms, first_counts=True, source=True)
         while True:
             try:
-                submitted: Submitted = await services.ask(lambda reply: submit(reply=reply))
+                answer: Submitted | ActonceError = await services.ask(lambda reply: submit(reply=reply))
+                return raise_if_error(answer)
             except Overloaded as overloaded:
                 await anyio.sleep(overloaded.retry_after_s)
-            else:
-                return submitted
+            except ValueUnavailable:  # the disk is full
+                await anyio.sleep(RETRY_AFTER_S[Limit.DISK])
 
 
 async def run_listener(services: SourceServices, replica: str, source: Source, ended: Callable[[str], None]) -> None:

@@ -44,7 +44,7 @@ async def poll_forever(services: SourceServices, run: Run, poll: Poll) -> Json:
             continue  # it closed on the way from the engine to here
         began_at = services.world.now()
         try:
-            batch = await _call(services, poll, since)
+            batch = await _call(services, run, poll, since)
         except (Exception, SystemExit, cancelled) as error:
             if isinstance(error, cancelled) and is_cancelled():
                 raise  # else what it awaited was cancelled, as by a client that was closed
@@ -56,7 +56,7 @@ async def poll_forever(services: SourceServices, run: Run, poll: Poll) -> Json:
     return None
 
 
-async def _call(services: SourceServices, poll: Poll, since: Cursor | None) -> Batch:
+async def _call(services: SourceServices, run: Run, poll: Poll, since: Cursor | None) -> Batch:
     context = SourceContext(services, services.polls.me, poll.name)
     cursor = unpack_value(since.value) if since is not None else None
     try:
@@ -67,7 +67,10 @@ async def _call(services: SourceServices, poll: Poll, since: Cursor | None) -> B
             raise
         raise PollInvalid(f"no answer within {poll.timeout_s:g} s") from None
     items, moved, more = read_polled(poll, value, cursor, services.agent.tasks)
-    return Batch(since, items, moved, more)
+    for task, _, payload in items:
+        services.values.check_size(f"the payload of {task!r}", payload)
+    stored = [(task, kind, await services.values.store(payload, run)) for task, kind, payload in items]
+    return Batch(since, tuple(stored), moved, more)
 
 
 async def _failed(services: SourceServices, poll: Poll, error: BaseException) -> float:

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from actonce.core.errors import ConfigError, GateClosed, KeyReused, StepsChanged
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import KEY_BYTES_MAX
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.world import nothing
@@ -20,6 +19,7 @@ from actonce.features.steps.service import BESIDE, NOTHING_BEFORE, Begin, Change
 from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import AttemptDeadline
+from actonce.tasks.values import Values
 from actonce_crdt import Json, unpack_value
 
 inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
@@ -33,6 +33,7 @@ class StepServices(ThreadBridge):
     gate: Gate
     barrier: ReplicationBarrier
     steps: Steps
+    values: Values
     watch: Callable[[str, Run, str], None] = nothing
     """Called on the handler loop with "step begun", "step ran" or "step finished", the run and the step's label."""
 
@@ -96,8 +97,10 @@ class StepRunner:
             case Changed(why):
                 raise StepsChanged(why)
             case Known():
+                packed = await services.values.load(plan.result, self.run, self.deadline)
+                self._check()
                 services.watch("step finished", self.run, label)
-                return plan
+                return Known(packed)
             case Begin():
                 while not services.gate.is_open(self.run):  # it may have closed on the way from the engine to here
                     with self.deadline.waiting():
@@ -125,9 +128,10 @@ class StepRunner:
     async def remember(self, label: str, before: str, value: Json) -> Json:
         """Record the value, and return it as a replay would."""
         self.services.watch("step ran", self.run, label)
-        packed = pack_payload(f"the result of step {label!r}", value)
+        packed = self.services.values.pack(f"the result of step {label!r}", value)
+        stored = await self.services.values.store(packed, self.run, self.deadline)
         with self.deadline.for_others(self.services.gate, self.run):
-            await self.services.wait(lambda reply: self.services.steps.finish(self.run, label, before, packed, reply))
+            await self.services.wait(lambda reply: self.services.steps.finish(self.run, label, before, stored, reply))
         self._check()
         self.services.watch("step finished", self.run, label)
         result: Json = unpack_value(packed)

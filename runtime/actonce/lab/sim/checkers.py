@@ -291,6 +291,12 @@ def converged(cluster: Cluster) -> Iterator[str]:
         yield f"not converged: {digests}"
 
 
+def blobs_replicated(cluster: Cluster) -> Iterator[str]:
+    """Every live replica has the blobs that it refers to."""
+    for name, digest in cluster.lacking_blobs():
+        yield f"{name} never fetched blob {digest.hex()[:12]}"
+
+
 def longest_wait(cluster: Cluster) -> float:
     """The longest time from the acknowledgement of a task to the first end of its handler that counted."""
     asked: dict[str, float] = {}
@@ -336,4 +342,4 @@ SAFETY: tuple[Checker, ...] = (
     published_in_contact,
     fold_from_scratch,
 )
-LIVENESS: tuple[Checker, ...] = (acknowledged_done, everything_posted, converged)
+LIVENESS: tuple[Checker, ...] = (acknowledged_done, everything_posted, blobs_replicated, converged)

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
-from actonce.core.errors import Draining, JournalTooNew, Overloaded
+from actonce.core.errors import ActonceError, Draining, JournalTooNew, Overloaded, ValueUnavailable, raise_if_error
 from actonce.core.payloads import pack_payload
 from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import LAN, Settings
@@ -310,9 +310,12 @@ class Cluster:
         node = self.nodes[name]
         if node.world is None or node.engine is None:
             return
-        inbox = node.engine.inbox
+        intake = node.engine.intake
 
-        def acknowledged(submitted: Submitted) -> None:
+        def acknowledged(submitted: Submitted | ActonceError) -> None:
+            if isinstance(submitted, Draining | Overloaded | ValueUnavailable):
+                return
+            submitted = raise_if_error(submitted)
             self.acknowledged.append(submitted.task)
             self.history.add("acknowledged", 0, name, submitted.task)
 
@@ -320,7 +323,7 @@ class Cluster:
 
         def submit() -> None:
             with suppress(Draining, Overloaded):
-                inbox.submit(kind, pack_payload("the payload", payload), key, acknowledged, made)
+                intake.submit(kind, pack_payload("the payload", payload), key, acknowledged, made)
 
         node.world.guard(submit)
 
@@ -359,6 +362,17 @@ class Cluster:
         if rested:
             self.history.sometimes["due later"] += len(self.live()[0].claims.open)
         return rested
+
+    def lacking_blobs(self) -> list[tuple[str, bytes]]:
+        """Each live replica with each blob that it refers to and lacks, though a live replica has it."""
+        disks = {engine.me.name: self.nodes[engine.me.name].disk.blobs for engine in self.live()}
+        held = {digest for disk in disks.values() for digest in disk.files}
+        return [
+            (name, digest)
+            for name, disk in disks.items()
+            for digest in sorted(held - disk.files.keys())
+            if self.engine(name).ledger.refers_to_blob(digest)
+        ]
 
     def converged(self) -> bool:
         """All live replicas hold the same entries, and the same texts."""

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from actonce.core.archive import ArchiveBatch
 from actonce.core.journal import TEXT, UPDATE, VIEW, Recovered, Row
 from actonce.lab.sim.archive import SimArchive
+from actonce.lab.sim.blobs import BlobDisk
 from actonce.lab.sim.process import Process
 from actonce.storage.recovery import SNAPSHOT, StoredRow, only_own, salvaged, verify_rows
 
@@ -43,6 +44,7 @@ class Disk:
     scanned: int = 0
     """Rows that `prune` need not scan again: a journal is pruned at each sync, and may hold thousands of rows."""
     archive: SimArchive = field(default_factory=SimArchive)
+    blobs: BlobDisk = field(default_factory=BlobDisk)
 
     def open(self, name: str) -> Recovered:
         """As opening a journal: the incarnation is counted durably."""
@@ -86,6 +88,7 @@ class Disk:
         """Everything is lost. The next journal counts its incarnations above those of the lost one, as a real one."""
         self.rows.clear()
         self.archive.clear()
+        self.blobs.files.clear()
         self.synced = 0
         self.mark = 0
         self.scanned = 0

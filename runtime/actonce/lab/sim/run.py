@@ -228,7 +228,8 @@ class Run:
         if len(engines) < sum(node.world is not None for node in self.cluster.nodes.values()):
             return False  # one that was leaving when all was healed comes back
         written = all(engine.ledger.durable_clock == engine.ledger.next_clock for engine in engines)
-        return written and all(not engine.claims.open for engine in engines) and self.cluster.converged()
+        done = written and all(not engine.claims.open for engine in engines)
+        return done and self.cluster.converged() and not self.cluster.lacking_blobs()
 
     # Workload
 

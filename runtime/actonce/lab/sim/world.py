@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from actonce.core.world import Cancel, ProcessId, RunAsync
+from actonce.lab.sim.blobs import SimBlobStore
 from actonce.lab.sim.disk import Disk, SimJournal
 from actonce.lab.sim.locks import LockStore, SimLocks, SimLockService
 from actonce.lab.sim.network import Network, SimTransport
@@ -92,6 +93,7 @@ class SimWorld(Process):
         self._ids = 0
         self.journal = SimJournal(self, disk)
         self.archive = disk.archive
+        self.blobs = SimBlobStore(self, disk.blobs, lambda: disk.rng.uniform(*disk.sync_s))
         self.transport = SimTransport(network, self, name)
         self.runner = SimRunner(self)
         self.locks = SimLocks(self, SimLockService(locks, name))

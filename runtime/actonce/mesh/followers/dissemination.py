@@ -32,6 +32,7 @@ from actonce.mesh.state_transfer import StateTransfer
 from actonce.mesh.text_sync import TextSync
 from actonce.mesh.wire.anti_entropy_messages import Rows, Sums
 from actonce.mesh.wire.archive_messages import ArchiveNews, ArchiveRows, Changes, FetchRows, ListChanges
+from actonce.mesh.wire.blob_messages import BlobMessage
 from actonce.mesh.wire.messages import Ask, Edit, Message, Push, TextAsk, TextDigest
 from actonce.mesh.wire.overlay_messages import Contact, Elsewhere, Graft, Have, Hello, Prune, Pulse, Swap, Walk
 from actonce.mesh.wire.transfer_messages import Offer, Part, Take
@@ -70,6 +71,8 @@ class Dissemination:
         self._note = note
         self.denied: Event[[str, str]] = Event()
         """The replica at this address refused us for this reason."""
+        self.blob_message: Event[[PeerSession, BlobMessage]] = Event()
+        """A peer sent a message about blobs."""
         self.failed: Event[[ActonceError]] = Event()
         """The document is unusable; the replica must restart from its journal."""
         self.me = Identity(membership.me.name, about.encode())
@@ -196,6 +199,8 @@ class Dissemination:
                 self._act(self.tree.pulse(name, digest, self._ledger.document.digest, now))
             case Hello() | Elsewhere() | Walk() | Swap():
                 self._do(self.views.take(name, message, now))
+            case _ if isinstance(message, BlobMessage):
+                self.blob_message.emit(session, message)
             case _:
                 self._refuse(session, "a message for members on a link of a follower")
 

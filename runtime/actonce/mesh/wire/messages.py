@@ -19,6 +19,7 @@ from actonce.core.placement import Traits
 from actonce.mesh.wire.anti_entropy_messages import CompareMessage
 from actonce.mesh.wire.archive_messages import ArchiveMessage
 from actonce.mesh.wire.base import Address, Count, Digest, MessageBase, Name
+from actonce.mesh.wire.blob_messages import BlobMessage
 from actonce.mesh.wire.overlay_messages import OverlayMessage
 from actonce.mesh.wire.transfer_messages import TransferMessage
 from actonce_crdt import COUNT_MAX, name_is_valid
@@ -172,7 +173,9 @@ class TextDigest(MessageBase, frozen=True, tag=34):
 _Plain: TypeAlias = (
     Heartbeat | Push | Append | Ack | Ask | Chunk | Bye | Kept | Want | Edit | TextAsk | TextDigest
 )  # fmt: skip
-Message: TypeAlias = Announce | _Plain | CompareMessage | OverlayMessage | TransferMessage | ArchiveMessage
+Message: TypeAlias = (
+    Announce | _Plain | CompareMessage | OverlayMessage | TransferMessage | ArchiveMessage | BlobMessage
+)
 
 
 class _Announced(MessageBase, frozen=True, tag=2):
@@ -190,7 +193,7 @@ class _Announced(MessageBase, frozen=True, tag=2):
 
 _write: Final[Callable[[object], bytes]] = Encoder().encode
 _read: Final[Callable[[bytes], Any]] = Decoder(
-    _Announced | _Plain | CompareMessage | OverlayMessage | TransferMessage | ArchiveMessage
+    _Announced | _Plain | CompareMessage | OverlayMessage | TransferMessage | ArchiveMessage | BlobMessage
 ).decode
 TAGS: Final = frozenset((_Announced if kind is Announce else kind).__struct_config__.tag for kind in get_args(Message))
 """The tags of all messages of this release."""

@@ -30,9 +30,12 @@ from actonce.core.errors import (
     PayloadTooLarge,
     RosterRefused,
     UnknownKind,
+    ValueUnavailable,
     WrongState,
+    raise_if_error,
 )
 from actonce.core.payloads import pack_payload
+from actonce.core.settings import INLINE_BYTES_LIMIT
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
@@ -40,15 +43,18 @@ from actonce.engine.status.control import CONFIRM_S, CONFIRM_S_MAX, unconfirmed,
 from actonce.engine.status.memory import paced
 from actonce.features.effects.doubts import ANSWERS
 from actonce.features.memory.edits import MemoryEdit
+from actonce.features.memory.service import MemoryValueTooLarge, pack_memory
 from actonce.server.http import metrics
+from actonce.server.http.json_body import parse_json
 from actonce.server.http.webhooks import EventRefused, hook_token, read_event
+from actonce.server.large_values import LargeValues, blob_bytes
 from actonce.tasks.admission import Limit
 from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
 from actonce.tasks.inbox import NO_KEY, Submitted
 from actonce.tasks.readiness import make_terms
-from actonce_crdt import Done, Switch, unpack_value
-from actonce_transports import HttpRequest, HttpResponse
+from actonce_crdt import BlobRef, Done, Switch, parse_ref
+from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse
 from actonce_transports.address import Address
 
 ROWS_DEFAULT = 100
@@ -56,6 +62,8 @@ ROWS_MAX = 10_000
 RESULT_WAIT_S_MAX = 60.0
 ROSTER_WAIT_S = 10.0
 HOOK = "/hook/"
+VALUE_PATHS = ("/submit", HOOK, "/memory/")
+"""Requests that carry a value, and so may be large."""
 STATUS = {
     NoSuchTarget: 404,
     NoSuchTask: 404,
@@ -65,6 +73,9 @@ STATUS = {
     WrongState: 409,
     KeyReused: 422,
     ArchiveDamaged: 503,
+    PayloadTooLarge: 413,
+    MemoryValueTooLarge: 413,
+    ValueUnavailable: 503,
     Draining: 503,
     NotSettled: 503,
 }
@@ -110,7 +121,9 @@ class HttpApi:
     Health checks are open to everyone. All other routes need to pass `refuse`.
     """
 
-    def __init__(self, engine: Engine, secret: bytes | None = None) -> None:
+    def __init__(self, engine: Engine, secret: bytes | None = None, *, threads: bool = False) -> None:
+        """With `threads`, large values are parsed and encoded off the engine thread."""
+        self._values = LargeValues(self._load_blob, threads=threads)
         self._queries = Queries(engine)
         self._commands = Commands(engine)
         self._secret = secret
@@ -127,6 +140,8 @@ class HttpApi:
         if request.method == "POST":
             if (not_a_member := self._queries.write_refusal()) is not None:
                 return _error(409, str(not_a_member))
+            if len(request.body) > HTTP_BODY_BYTES_MAX and not request.path.startswith(VALUE_PATHS):
+                return _error(413, f"the body of this request has at most {HTTP_BODY_BYTES_MAX:,} bytes")
             json_sent = request.headers.get("content-type", "").startswith("application/json")
             if not json_sent and not request.path.startswith(HOOK):  # webhooks have a check of their own
                 return _error(415, "send Content-Type: application/json")  # which keeps browsers out
@@ -150,12 +165,12 @@ class HttpApi:
             case "GET", ["schedules"]:
                 return _answer(200, queries.schedules())
             case "GET", ["posts"]:
-                return _answer(200, queries.posts(limit=_limit(request)))
+                return await self._report(queries.posts(limit=_limit(request)))
             case "GET", ["dead"]:
-                return _answer(200, queries.dead(limit=_limit(request)))
+                return await self._report(queries.dead(limit=_limit(request)))
             case "GET", ["doubts"]:
                 resolved = request.query.get("all", "0") not in ("", "0")
-                return _answer(200, queries.doubts(limit=_limit(request), resolved=resolved))
+                return await self._report(queries.doubts(limit=_limit(request), resolved=resolved))
             case "POST", ["doubts", effect]:
                 return await self._resolve(request, effect)
             case "GET", ["quota"]:
@@ -163,7 +178,7 @@ class HttpApi:
             case "GET", ["explain", task]:
                 story = queries.explain(task)
                 unknown = f"no task {task!r} is known here" + ("" if "/" in task else ": a task is named KIND/KEY")
-                return _answer(200, story) if story is not None else _error(404, unknown)
+                return await self._report(story) if story is not None else _error(404, unknown)
             case "GET", ["result", task]:
                 return await self._result(task, request.query.get("wait", "0"), crowded=request.crowded)
             case "GET", ["roster"]:
@@ -179,7 +194,7 @@ class HttpApi:
             case "POST", ["memory", name]:
                 return await self._remember(request, name)
             case "GET", ["report"]:
-                return _answer(200, queries.report())
+                return await self._report(queries.report())
             case "GET", ["control"]:
                 return _answer(200, queries.controls())
             case "POST", ["control"]:
@@ -207,20 +222,22 @@ class HttpApi:
 
     async def _submit(self, request: HttpRequest) -> HttpResponse:
         """`{"kind": ..., "payload": ..., "key": ...}`; the key may come as `Idempotency-Key` instead."""
-        body = _read_json(request)
+        body = await self._values.run(len(request.body), partial(_read_json, request))
         header = request.headers.get("idempotency-key")
         key = body.get("key") if isinstance(body, dict) else None
         if key is None and header:
             key = header.strip('"')
         if not isinstance(body, dict) or not isinstance(body.get("kind"), str) or not isinstance(key, str | None):
             return _error(400, 'the body is {"kind": text, "payload": any JSON, "key": text or absent}')
-        payload = pack_payload("the payload", body.get("payload"))
+        payload = await self._values.run(
+            len(request.body), partial(pack_payload, "the payload", body.pop("payload", None))
+        )
         fields = {name: body[name] for name in ("priority", "delay", "not_before", "after") if name in body}
         terms = make_terms(self._queries.wall(), **_parse_not_before(fields))
         submit = partial(self._commands.submit, kind=body["kind"], payload=payload, key=key, terms=terms)
         limit_s = self._queries.submit_timeout_s()
         try:
-            submitted: Submitted = await _wait(submit, limit_s)
+            submitted: Submitted = raise_if_error(await _wait(submit, limit_s))
         except TimeoutError:
             again = "submit it again, same key" if key is not None else NO_KEY
             return _error(503, _not_replicated(limit_s, again))
@@ -234,16 +251,16 @@ class HttpApi:
             known = ", ".join(sorted(self._queries.webhooks())) or "none"
             return _error(404, f"the agent has no webhook {path!r}; it has: {known}")
         try:
-            key, event = read_event(hook, request.headers, request.body)
-            payload = pack_payload("the event", event)
+            key, event = await self._values.run(
+                len(request.body), partial(read_event, hook, request.headers, request.body)
+            )
+            payload = await self._values.run(len(request.body), partial(pack_payload, "the event", event))
             submit = partial(self._commands.submit, kind=hook.kind, payload=payload, key=key, first_counts=True)
-            submitted: Submitted = await _wait(submit, limit_s)
+            submitted: Submitted = raise_if_error(await _wait(submit, limit_s))
         except EventRefused as error:
             return _error(error.status, str(error))
         except TimeoutError:
             return _error(503, _not_replicated(limit_s, "send it again"))
-        except PayloadTooLarge as error:
-            return _error(413, str(error))
         return _answer(202 if submitted.new else 200, {"task": submitted.task, "new": submitted.new})
 
     async def _change_roster(self, request: HttpRequest) -> HttpResponse:
@@ -286,12 +303,20 @@ class HttpApi:
         else:
             limit = {"limit": _limit(request)} if "limit" in request.query else {}
             value = await paced(self._queries.recall(name, after=request.query.get("after", ""), **limit))
-        return _answer(200, value) if value else _error(404, f"nothing is remembered under {name!r}")
+        if not value:
+            return _error(404, f"nothing is remembered under {name!r}")
+        return await self._report(value, whole="history" not in request.query)
 
     async def _remember(self, request: HttpRequest, name: str) -> HttpResponse:
         limit_s = self._queries.submit_timeout_s()
+        edit = await self._values.run(len(request.body), partial(_read_memory_edit, request))
+        packed = b""
+        if len(request.body) > INLINE_BYTES_LIMIT and "value" in edit:
+            packed = await self._values.run(len(request.body), partial(pack_memory, edit["value"]))
         try:
-            state: str = await _wait(partial(self._commands.edit_memory, name, _read_memory_edit(request)), limit_s)
+            state: str = raise_if_error(
+                await _wait(partial(self._commands.edit_memory, name, edit, packed=packed), limit_s)
+            )
         except TimeoutError:
             return _error(503, _not_replicated(limit_s, "read the value, then repeat the write"))
         return _answer(200, {"name": name, "state": state})
@@ -365,7 +390,29 @@ class HttpApi:
         finally:
             for stop in stops:
                 stop()
-        return _answer(200, {"task": task, "ok": done.ok, "result": unpack_value(done.result)})
+        result = await self._values.read(done.result)
+        ref = parse_ref(done.result)
+        return await self._values.run(
+            ref.size if ref else 0, partial(_answer, 200, {"task": task, "ok": done.ok, "result": result})
+        )
+
+    async def _report(self, report: object, *, whole: bool = False) -> HttpResponse:
+        """Answer with a report that may hold placeholders for large values."""
+        size = blob_bytes(report)
+        if size:
+            await self._values.fill_in(report, whole=whole)
+        return await self._values.run(size, partial(_answer, 200, report))
+
+    async def _load_blob(self, ref: BlobRef, fetch: bool) -> bytes | ActonceError:
+        stops: list[Callable[[], None]] = []
+        try:
+            answer: bytes | ActonceError = await _wait(
+                lambda reply: stops.append(self._commands.load_blob(ref, reply, fetch=fetch)), math.inf
+            )
+        finally:
+            for stop in stops:
+                stop()
+        return answer
 
 
 async def _wait(call: Callable[[Callable[[Any], None]], None], limit_s: float) -> Any:
@@ -386,7 +433,7 @@ async def _wait(call: Callable[[Callable[[Any], None]], None], limit_s: float) -
 
 def _read_json(request: HttpRequest) -> Any:
     try:
-        return json.loads(request.body)
+        return parse_json(request.body)
     except (ValueError, RecursionError) as error:
         raise PayloadInvalid(f"the body is not JSON: {error}") from None
 

@@ -13,14 +13,14 @@ import base64
 import binascii
 import hashlib
 import hmac
-import json
 import re
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import unquote
 
-from actonce.core.settings import KEY_BYTES_MAX, PAYLOAD_BYTES_MAX
+from actonce.core.settings import KEY_BYTES_MAX
 from actonce.model.sources import Webhook
+from actonce.server.http.json_body import parse_json
 from actonce_crdt import Json
 
 STRUCTURED = "application/cloudevents+json"
@@ -147,10 +147,7 @@ def _bounded(key: str) -> str:
 
 
 def _json(body: bytes) -> Any:
-    # Packing looks at each value in Python, which holds up the engine. Each comma stands for a byte of it or more.
-    if body.count(b",") >= PAYLOAD_BYTES_MAX:
-        raise EventRefused(413, f"the event is too large; the limit is {PAYLOAD_BYTES_MAX:,} bytes")
     try:
-        return json.loads(body)
+        return parse_json(body)
     except (ValueError, RecursionError) as error:
         raise EventRefused(400, f"the body is not JSON: {error}") from None

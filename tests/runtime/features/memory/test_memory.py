@@ -161,7 +161,7 @@ def test_a_write_to_a_large_set_looks_at_none_of_its_members(monkeypatch: pytest
         (lambda memory: memory.set("s").add("x" * 257), MemoryInvalid, "the limit is 256"),
         (lambda memory: memory.set("s").add(7), MemoryInvalid, "the member is 7"),
         (lambda memory: memory.put("a", object()), MemoryInvalid, "cannot be remembered"),
-        (lambda memory: memory.put("a", "x" * VALUE_BYTES_MAX), MemoryInvalid, "the limit is 65,536"),
+        (lambda memory: memory.put("a", "x" * VALUE_BYTES_MAX), MemoryInvalid, "the limit is 33,554,432"),
         (lambda memory: memory.put("a", 1, ttl="soon"), ConfigError, "write 250ms"),
         (lambda memory: memory.counter("c").add(1.5), MemoryInvalid, "a whole number"),
         (lambda memory: memory.counter("c").add(True), MemoryInvalid, "a whole number"),

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from actonce.core.errors import PollInvalid
 from actonce.core.settings import KEY_BYTES_MAX, PAYLOAD_BYTES_MAX
 from actonce.features.sources import jsonl
-from actonce.features.sources.jsonl import CHUNK_BYTES, LINES_MAX, read_on
+from actonce.features.sources.jsonl import CHUNK_BYTES, LINE_BYTES_MAX, LINES_MAX, read_on
 
 
 class Reader:
@@ -204,16 +204,22 @@ def test_what_is_no_line_is_left_out_and_said(tmp_path: Path, caplog: pytest.Log
     assert f"has {PAYLOAD_BYTES_MAX + 5:,} bytes, and is left out" in caplog.text
 
 
+def test_a_line_longer_than_a_chunk_is_read(tmp_path: Path) -> None:
+    path = tmp_path / "orders.jsonl"
+    write(path, 1, "x" * (2 * CHUNK_BYTES), 2)
+    assert Reader(path).read() == [1, "x" * (2 * CHUNK_BYTES), 2]
+
+
 def test_a_line_without_end_takes_no_memory(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path = tmp_path / "orders.jsonl"
-    path.write_bytes(b"1\n" + b"x" * (2 * CHUNK_BYTES + 5))
+    path.write_bytes(b"1\n" + b"x" * (LINE_BYTES_MAX + CHUNK_BYTES + 5))
     reader = Reader(path)
     assert reader.read() == [1]
     assert not caplog.records
     with path.open("ab") as file:
         file.write(b"\n2\n")
     assert reader.read() == [2]
-    assert "has more than 1048576 bytes" in caplog.text
+    assert "has more than 67108864 bytes" in caplog.text
 
 
 def test_many_lines_come_in_several_calls(tmp_path: Path) -> None:

@@ -212,7 +212,7 @@ def test_changed_code_keeps_what_it_can_if_so_declared() -> None:
 @pytest.mark.parametrize(
     ("what", "error"),
     [
-        ("too large", "the result of step 'draft' has 131,077 bytes; the limit is 131,072 bytes"),
+        ("too large", "the result of step 'draft' has 33,554,437 bytes; the limit is 33,554,432 bytes"),
         ("no json", "the result of step 'draft' cannot be stored: result: set is not JSON-like"),
         ("nested", "ConfigError: step 'inner' begins inside step 'outer': a step cannot hold another one"),
         (

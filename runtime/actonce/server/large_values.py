@@ -1,0 +1,82 @@
+"""Loads the blobs that an answer needs, after the engine has produced it with placeholders."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
+from typing import Any, TypeVar
+
+import anyio
+import anyio.to_thread
+
+from actonce.core.errors import ActonceError, raise_if_error
+from actonce.core.settings import INLINE_BYTES_LIMIT
+from actonce.engine.status.blobs import Placeholder
+from actonce_crdt import BlobRef, parse_ref, unpack_value
+
+REPORT_BYTES_MAX = 16 * 1024 * 1024
+"""Of all the blobs that one report shows in full."""
+
+Loader = Callable[[BlobRef, bool], Awaitable[bytes | ActonceError]]
+"""Loads a blob. The flag allows fetching it from a peer."""
+_Result = TypeVar("_Result")
+
+
+class LargeValues:
+    """Reads large values for callers on an event loop, and keeps the work on them off that loop."""
+
+    def __init__(self, load: Loader, *, threads: bool) -> None:
+        """
+        Args:
+            threads: False in the simulator, which has none.
+        """
+        self._load = load
+        self._threads = threads
+
+    async def run(self, size: int, work: Callable[[], _Result]) -> _Result:
+        """Run `work`, which handles `size` bytes, in a thread if it would hold up the event loop."""
+        if size <= INLINE_BYTES_LIMIT or not self._threads:
+            return work()
+        return await anyio.to_thread.run_sync(work, limiter=anyio.CapacityLimiter(1))
+
+    async def read(self, stored: bytes) -> Any:
+        """The whole value that an entry's bytes stand for.
+
+        Raises:
+            ValueUnavailable: no reachable replica has its blob.
+        """
+        ref = parse_ref(stored)
+        packed = stored if ref is None else raise_if_error(await self._load(ref, True))
+        return await self.run(len(packed), partial(unpack_value, packed))
+
+    async def fill_in(self, report: _Result, *, whole: bool = False) -> _Result:
+        """Replace placeholders in a report by their values, in place.
+
+        Without `whole`, only those that are here and small enough that release 0.1.0 showed them too.
+
+        Raises:
+            ValueUnavailable: with `whole`, no reachable replica has one of the blobs.
+        """
+        budget = REPORT_BYTES_MAX
+        for container, key, ref in list(_placeholders(report)):
+            if whole:
+                container[key] = await self.read(ref.encode())
+            elif ref.size <= min(budget, INLINE_BYTES_LIMIT):
+                packed = await self._load(ref, False)
+                if isinstance(packed, bytes):
+                    container[key] = unpack_value(packed)
+                    budget -= ref.size
+        return report
+
+
+def blob_bytes(report: object) -> int:
+    """The total size of the values that a report has placeholders for."""
+    return sum(ref.size for _, _, ref in _placeholders(report))
+
+
+def _placeholders(node: Any) -> Iterator[tuple[Any, Any, BlobRef]]:
+    for key, child in node.items() if isinstance(node, dict) else enumerate(node) if isinstance(node, list) else ():
+        if isinstance(child, Placeholder):
+            yield node, key, child.ref
+        elif isinstance(child, dict | list):
+            yield from _placeholders(child)

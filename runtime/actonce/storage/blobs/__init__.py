@@ -1,0 +1,1 @@
+"""Large values on disk: the files, the threads that serve the engine, and garbage collection."""

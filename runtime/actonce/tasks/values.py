@@ -1,0 +1,165 @@
+"""Values on the handler's side: turn a packed value into what its entry holds, and back.
+
+A small value passes through unchanged, without a call to the engine. A large one becomes a blob. While a task waits for
+a blob, its attempt deadline stands still.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from actonce.core.blob_store import BlobStore
+from actonce.core.errors import ActonceError, GateClosed, PayloadTooLarge, raise_if_error
+from actonce.core.payloads import pack_payload
+from actonce.core.settings import INLINE_BYTES_LIMIT, PAYLOAD_BYTES_MAX
+from actonce.core.thread_bridge import ThreadBridge
+from actonce.core.world import nothing
+from actonce.mesh.blobs.service import Blobs, too_large_before_upgrade
+from actonce.mesh.blobs.uploads import Quorum, UploadTerms
+from actonce.model.run import Gate, Run
+from actonce.tasks.deadline import AttemptDeadline
+from actonce.tasks.executor import Executor
+from actonce_crdt import BlobRef, parse_ref, unpack_value
+
+SLOT_KEPT_S = 1.0
+"""A task that has waited this long for a blob gives up its worker slot until the blob is there."""
+
+_Reply = Callable[[bytes | ActonceError], None]
+
+
+class BlobNotHere(BaseException):
+    """A synchronous read needs a blob that the local store lacks.
+
+    It ends the handler, which runs again once the blob is fetched, without using up an attempt. It is no `Exception`,
+    so that a handler's `except Exception` does not take it for a failure.
+    """
+
+    def __init__(self, ref: BlobRef) -> None:
+        super().__init__(f"a value of {ref.size:,} bytes must be fetched from another replica first")
+        self.ref = ref
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Values(ThreadBridge):
+    """Stores and loads the values of running tasks. Call it on the handler loop, unless a method says otherwise."""
+
+    blobs: Blobs
+    gate: Gate
+    executor: Executor
+
+    @property
+    def bytes_max(self) -> int:
+        """The size limit of a packed value at the present mesh version. Any thread."""
+        return PAYLOAD_BYTES_MAX if self.blobs.enabled else INLINE_BYTES_LIMIT
+
+    def pack(self, what: str, value: object) -> bytes:
+        """Like `pack_payload`, with the limit of the present mesh version. Any thread."""
+        packed = pack_payload(what, value)
+        self.check_size(what, packed)
+        return packed
+
+    def check_size(self, what: str, packed: bytes) -> None:
+        """Raise `PayloadTooLarge` if this value needs a blob and the mesh cannot have any yet. Any thread."""
+        if len(packed) > INLINE_BYTES_LIMIT and not self.blobs.enabled:
+            raise PayloadTooLarge(too_large_before_upgrade(what, len(packed)))
+
+    async def store(self, packed: bytes, run: Run, deadline: AttemptDeadline | None = None) -> bytes:
+        """The bytes for an entry of this run. For a large value, returns once every member in play has its blob.
+
+        Raises:
+            GateClosed: the run was revoked.
+        """
+        if len(packed) <= self.blobs.inline_bytes_max:
+            return packed
+        return await self._wait(run, deadline, partial(self._save, packed, run))
+
+    def _save(self, packed: bytes, run: Run, reply: _Reply) -> Callable[[], None]:
+        cancelled = False
+
+        def cancel() -> None:
+            nonlocal cancelled
+            cancelled = True
+
+        def is_cancelled() -> bool:
+            if run.revoked:  # a thread that outlives its attempt is not cancelled, and would wait for ever
+                reply(GateClosed(f"task {run.task!r} was taken over, or its handler has ended"))
+            return cancelled or run.revoked
+
+        terms = UploadTerms(
+            quorum=Quorum.ALL_MEMBERS,
+            task=run.task,
+            may_complete=lambda: run.spec.guard == "available" or self.gate.is_open(run),
+            is_cancelled=is_cancelled,
+            holds=True,
+        )
+        self.blobs.save("the value", packed, terms, reply)
+        return cancel
+
+    async def load(self, stored: bytes, run: Run, deadline: AttemptDeadline | None = None) -> bytes:
+        """The packed value that an entry's bytes stand for. Waits until some replica has it."""
+        ref = parse_ref(stored)
+        if ref is None:
+            return stored
+        return await self._wait(run, deadline, partial(self.blobs.load, ref, task=run.task))
+
+    async def unpack(self, stored: bytes, run: Run, deadline: AttemptDeadline | None = None) -> Any:
+        """Like `load`, and unpack the value."""
+        return unpack_value(await self.load(stored, run, deadline))
+
+    async def _wait(
+        self, run: Run, deadline: AttemptDeadline | None, start: Callable[[_Reply], Callable[[], None]]
+    ) -> bytes:
+        with (deadline or AttemptDeadline()).waiting():
+            answer: bytes | ActonceError = await self.ask_unless(
+                lambda reply: _Wait(values=self, run=run, reply=reply).begin(start)
+            )
+        return raise_if_error(answer)
+
+
+class _Wait:
+    """One wait of a run for a blob, on the engine thread. A long one parks the run."""
+
+    def __init__(self, *, values: Values, run: Run, reply: _Reply) -> None:
+        self._executor = values.executor
+        self._run = run
+        self._reply = reply
+        self._parked = False
+        self._over = False
+        self._timer = values.world.call_later(SLOT_KEPT_S, self._park)
+
+    def begin(self, start: Callable[[_Reply], Callable[[], None]]) -> Callable[[], None]:
+        """Start the operation, and return a function that cancels it."""
+        cancel = start(lambda answer: self._end(partial(self._reply, answer)))
+        return lambda: self._end(cancel, at_once=True)
+
+    def _park(self) -> None:
+        self._parked = True
+        self._executor.park(self._run)
+
+    def _end(self, then: Callable[[], None], *, at_once: bool = False) -> None:
+        if self._over:
+            return
+        self._over = True
+        self._timer.cancel()
+        if self._parked:
+            self._executor.unpark(self._run, nothing if at_once else then)
+        if at_once or not self._parked:
+            then()
+
+
+def resolve(store: BlobStore, stored: bytes) -> bytes:
+    """The packed value that an entry's bytes stand for, from the local store. Blocks; any thread but the engine's.
+
+    Raises:
+        BlobNotHere: the blob is missing or damaged.
+    """
+    ref = parse_ref(stored)
+    if ref is None:
+        return stored
+    packed = store.read(ref.digest)
+    if packed is None:
+        raise BlobNotHere(ref)
+    return packed
