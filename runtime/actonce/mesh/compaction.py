@@ -57,6 +57,8 @@ FRONT_MAX = 2048
 """At most, so that no turn takes long."""
 FRONT_BYTES_MAX = 2 * 1024 * 1024
 """A turn takes fewer entries when, at their average size, they would exceed this."""
+MEMORY_ROWS_MAX = 256
+"""Rows of memory that one turn writes to the archive."""
 READ_WAIT_S = 30.0
 """How long a pass waits for the members in play to read its entries."""
 REVIEW_S = 10.0
@@ -347,6 +349,7 @@ class Compactor:
         present = ledger.document.count(under_way.log)
         keep_up = min(KEEP_UP * max(0, present - under_way.seen), FRONT_MAX)
         count = min(max(FRONT, keep_up), under_way.left, present, self._entries_per_turn())
+        count = self._limit_memory_rows(under_way.log, count)
         if count:
             rules = Rules(self._retention.of_task, self._is_needed, self._archived_rule())
             cut = Cut(under_way.log, ledger.stamp(), ledger.name)
@@ -369,6 +372,19 @@ class Compactor:
         if ended.log == self._ledger.name:
             kept_bytes = ended.copied_bytes if archives else self._ledger.written_bytes - ended.written
             self._heavy_at = ended.written + kept_bytes + max(PASS_BYTES_MIN, kept_bytes)
+
+    def _limit_memory_rows(self, log: str, count: int) -> int:
+        """How many of the first `count` entries one turn may take. Each memory key among them costs a row."""
+        if count <= MEMORY_ROWS_MAX or not self._ledger.archives:
+            return count
+        keys = set()
+        for taken, entry in enumerate(self._ledger.document.front(log, count)):
+            record = self._ledger.state.get(entry)
+            if isinstance(record, MemoryRecord):
+                keys.add(record.key)
+                if len(keys) > MEMORY_ROWS_MAX:
+                    return taken
+        return count
 
     def _entries_per_turn(self) -> int:
         ledger = self._ledger

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from msgspec import Struct, field
 from msgspec.msgpack import Decoder, Encoder
 
 from actonce.core.archive import ArchiveRow
+from actonce.storage.archive_rows import RowInvalid, is_task_key, read_contents, subject
+from actonce_crdt import Cell, Clear, Tally, cleared_name
+from actonce_crdt.memory.clears import note_writer
 
 FINGERPRINT_MODULUS = 1 << 63
 
@@ -32,8 +37,10 @@ class ArchiveHead(Struct):
     """False after a damaged journal was salvaged: whole rows may be missing until a peer's archive was read."""
     writers: dict[str, int] = field(default_factory=dict)
     """The latest write to memory by each author in any row, so that a deletion can cover them all without a scan."""
-    last_clear: int = 0
-    """The change number of the latest row that deletes memory."""
+    has_clears: bool = False
+    """Whether there is a row that deletes a name in memory or trims a list."""
+    sweep_due: bool = False
+    """Whether such a row may have a change number above `swept`."""
     swept: int = 0
     """The rows that delete memory have been applied up to this change number."""
 
@@ -49,6 +56,18 @@ class ArchiveHead(Struct):
             self.effects[state] = self.effects.get(state, 0) + sign
             if self.effects[state] <= 0:
                 del self.effects[state]
+        if sign > 0 and not is_task_key(row.key):
+            self._count_memory(row)
+
+    def _count_memory(self, row: ArchiveRow) -> None:
+        """Here, so that a head that is rebuilt from the rows after a salvage or an import has these too."""
+        if cleared_name(subject(row.key)) is not None:
+            self.has_clears = True
+            self.sweep_due = True
+        with suppress(RowInvalid):
+            for record in read_contents(row.data).records:
+                if isinstance(record, Cell | Tally | Clear):
+                    note_writer(self.writers, record)
 
     def move_cursor(self, journal: str, number: int) -> None:
         """Record how far we hold the rows of a peer's journal."""

@@ -17,8 +17,10 @@ from msgspec.msgpack import Decoder, Encoder
 from actonce.core.archive import LIVE, ArchiveRow, RowFlag
 from actonce_crdt import (
     Cell,
+    CellState,
     Claim,
     Clear,
+    ClearState,
     Done,
     Doubt,
     EffectState,
@@ -31,17 +33,19 @@ from actonce_crdt import (
     Record,
     State,
     Tally,
+    TallyState,
     TaskState,
     Unknown,
     Void,
     blob_refs,
+    cleared_name,
     decode,
     encode,
     fold_task,
     is_settled,
 )
 from actonce_crdt.memory.clears import lift_clears
-from actonce_crdt.memory.state import lift_cells, lift_tallies
+from actonce_crdt.memory.state import lift_cell, lift_cells, lift_tallies
 
 CHECKSUM_BYTES = 8
 
@@ -239,13 +243,22 @@ def _is_disputed(records: Iterable[Record]) -> bool:
     return len(claimants) > 1 or len(writers) > 1
 
 
+def _join_memory(key: str, records: list[Record]) -> CellState | TallyState | ClearState:
+    if cleared_name(key) is not None:
+        return lift_clears(one for one in records if isinstance(one, Clear))
+    if key.startswith("c:"):
+        return lift_tallies([one for one in records if isinstance(one, Tally | Void)])
+    writes = [one for one in records if isinstance(one, Cell | Lost)]
+    return lift_cell(writes[0]) if len(writes) == 1 else lift_cells(writes)
+
+
 def _memory_row(key: str, contents: Contents) -> ArchiveRow:
     records = contents.records
-    cells = lift_cells([one for one in records if isinstance(one, Cell | Lost)])
-    tallies = lift_tallies([one for one in records if isinstance(one, Tally | Void)])
-    clears = lift_clears(one for one in records if isinstance(one, Clear))
+    encoded = {record: data for data, record in contents.entries.items()}
+    state = _join_memory(subject(key), records)
+    cells = state if isinstance(state, CellState) else CellState()
     unreadable = [data for data, record in contents.entries.items() if record is None]
-    joined = {encode(record) for record in (*cells.records(), *tallies.records(), *clears.records())}
+    joined = {encoded.get(record) or encode(record) for record in state.records()}
     data = _pack([contents.damaged_at, *sorted(joined.union(unreadable))])
     values = [cell for cell in cells.live if cell.value]
     flags = RowFlag.INCOMPLETE if contents.incomplete else 0
@@ -255,7 +268,7 @@ def _memory_row(key: str, contents: Contents) -> ArchiveRow:
     return ArchiveRow(
         key=key,
         kind="",
-        state=LIVE if values or tallies.words or contents.incomplete else REMOVED,
+        state=LIVE if values or (isinstance(state, TallyState) and state.words) or contents.incomplete else REMOVED,
         stamp=0 if 0 in expiries else max(expiries, default=0),
         flags=int(flags),
         effects="",

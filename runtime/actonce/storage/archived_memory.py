@@ -29,17 +29,16 @@ from actonce_crdt import (
     ClearState,
     Lost,
     Record,
-    Tally,
     cleared_name,
     corrections,
     losing_writes,
     parse_place,
     place,
 )
-from actonce_crdt.memory.clears import clear_keys, key_name, lift_clears, note_writer, reaches
+from actonce_crdt.memory.clears import clear_keys, key_name, lift_clears, reaches
 from actonce_crdt.memory.state import lift_cells
 
-SWEEP_ROWS = 200
+SWEEP_ROWS = 128
 """Rows that one turn of the sweep may visit."""
 FEED_ROWS = 1_000
 """Lines of the change feed that one turn searches for clears."""
@@ -63,25 +62,24 @@ class ArchivedMemory:
         self._archive = archive
         self._wall = wall
         self._sweep: Iterator[None] | None = None
+        self._last_clear = archive.head.number
+        """No row with clears has a higher change number."""
         self._copied: dict[str, ClearState] = {}
         self._expiry_scanned_at = 0.0
 
     def write(self, key: str, contents: Contents, before: ArchiveRow | None) -> ArchiveRow | None:
         """Replace the row `before` by what must be kept of `contents`. Returns the new row, if there is one."""
         head = self._archive.head
-        for record in contents.records:
-            if isinstance(record, Cell | Tally | Clear):
-                note_writer(head.writers, record)
         kept = self._filtered(subject(key), contents)
         row = make_row(key, kept) if kept.entries or kept.incomplete else None
         if row is None and before is not None:
             self._archive.delete(before)
         elif row is not None and row != before:
-            if head.swept >= head.last_clear:
+            if not head.sweep_due:
                 head.swept = head.number
             self._archive.put(row, replaces=before, blobs=kept.blobs)
             if cleared_name(subject(key)) is not None:
-                head.last_clear = head.number
+                self._last_clear = head.number
         return row
 
     def correct(self, records: Iterable[Record]) -> list[str]:
@@ -116,7 +114,10 @@ class ArchivedMemory:
         if parsed is None or parsed[0] not in CELL_SHAPES:
             return contents
         clears = self._clears(parsed[0], parsed[1])
-        state = lift_cells([one for one in contents.records if isinstance(one, Cell | Lost)])
+        records = contents.records
+        if not clears.clears and not any(isinstance(one, Cell) and one.expires_ms for one in records):
+            return contents
+        state = lift_cells([one for one in records if isinstance(one, Cell | Lost)])
         cells = _without_expired([cell for cell in state.live if not clears.covers(cell)], self._expired_until_ms())
         kept: set[Record] = {*cells, *(mark for mark in state.lost if not clears.covers(mark))}
         entries = {data: one for data, one in contents.entries.items() if one is None or one in kept}
@@ -129,7 +130,7 @@ class ArchivedMemory:
         return max((clear.stamp for clear in (*own, *(one for one in clears if reaches(one, key)))), default=0)
 
     def _clears(self, shape: str, name: str) -> ClearState:
-        if not self._archive.head.last_clear:
+        if not self._archive.head.has_clears:
             return ClearState()
         rows = (self._archive.get(memory_key(key)) for key in clear_keys(shape, name))
         return lift_clears(clear for row in rows if row is not None for clear in _clears_in(row))
@@ -138,11 +139,6 @@ class ArchivedMemory:
         return int(self._wall() * 1000) - EXPIRY_MARGIN_MS
 
     # The sweep
-
-    @property
-    def is_swept(self) -> bool:
-        """Whether every archived clear has been applied to the rows."""
-        return self._archive.head.swept >= self._archive.head.last_clear
 
     def tick(self, recent: Mapping[str, ClearState]) -> None:
         """Do a bounded part of the sweep.
@@ -157,7 +153,7 @@ class ArchivedMemory:
         for key in list(islice((key for key in recent if key not in self._copied), SWEEP_ROWS)):
             self._copied[key] = recent[key]
             self.extend(key, recent[key].records())
-        if self._sweep is None and not self.is_swept:
+        if self._sweep is None and self._archive.head.sweep_due:
             self._sweep = self._apply_clears()
         if self._sweep is not None and len(list(islice(self._sweep, SWEEP_ROWS))) < SWEEP_ROWS:
             self._sweep = None
@@ -180,6 +176,7 @@ class ArchivedMemory:
             head.swept = max(head.swept, change.number)
         if len(changes) < FEED_ROWS:
             head.swept = max(head.swept, committed)
+        head.sweep_due = head.swept < self._last_clear
 
     def _ranges(self, key: str, name: str) -> list[tuple[str, str]]:
         row = self._archive.get(key)

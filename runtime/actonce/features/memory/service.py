@@ -300,10 +300,12 @@ class Memory:
             write = Put(shape="t", name=write.name, member=self._name, value=value, seen=seen)
         member = write.member or (self._new_member(stamp, write.after) if write.shape == "l" else "")
         key = place(write.shape, write.name, member)
-        stamp = self.store.cell(key, partial=True).later(self._name, stamp)
+        if stamp <= self.store.latest_stamp(self._name):  # our clock was set back
+            stamp = self.store.cell(key, partial=True).later(self._name, stamp)
+            stamp = self.store.clears(write.shape, write.name, partial=True).later(self._name, stamp)
         return Cell(
             key=key,
-            stamp=self.store.clears(write.shape, write.name, partial=True).later(self._name, stamp),
+            stamp=stamp,
             author=self._name,
             value=write.value,
             seen=write.seen,

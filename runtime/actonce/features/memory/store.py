@@ -30,7 +30,7 @@ from actonce_crdt import (
     parse_place,
     place,
 )
-from actonce_crdt.memory.clears import Writers, clear_keys, join_writers, key_name, lift_clears
+from actonce_crdt.memory.clears import OTHERS, Writers, clear_keys, join_writers, key_name, lift_clears
 from actonce_crdt.memory.state import join_cells, join_tallies, lift_cells, lift_tallies
 
 PROBE_PLACES = 256
@@ -38,6 +38,7 @@ PROBE_PLACES = 256
 
 _LAST = "\U0010ffff"
 _NO_CELLS = CellState()
+_NO_CLEARS = ClearState()
 
 
 class MemoryStore:
@@ -70,14 +71,20 @@ class MemoryStore:
         """The deletions that apply to one shape under a name."""
         found: list[Clear] = []
         for key in clear_keys(shape, name):
-            found += self.state.clears.get(key, ClearState()).clears
-            found += (one for one in _records(self._row(key), partial=partial) if isinstance(one, Clear))
-        return lift_clears(found)
+            found += self.state.clears.get(key, _NO_CLEARS).clears
+            if self._archive is not None and self._archive.head.has_clears:
+                found += (one for one in _records(self._row(key), partial=partial) if isinstance(one, Clear))
+        return lift_clears(found) if found else _NO_CLEARS
 
     def writers(self) -> Writers:
         """The writes that this replica has read: what a deletion covers."""
         recent = self.state.writers.copy()
         return join_writers(recent, self._archive.head.writers.copy() if self._archive is not None else {})
+
+    def latest_stamp(self, author: str) -> int:
+        """No write of this author, and no write or deletion that replaces one, names a higher stamp."""
+        known = [self.state.writers, *([self._archive.head.writers] if self._archive is not None else [])]
+        return max(writers.get(name, 0) for writers in known for name in (author, OTHERS))
 
     def is_damaged(self, key: str) -> bool:
         """Whether the row of this key waits for a repair."""
@@ -103,7 +110,7 @@ class MemoryStore:
         recent = ((key, None) for key in keys if above < memory_key(key) < below)
         rows = self._archive.live_rows(above, below, reverse=reverse) if self._archive is not None else ()
         archived = ((subject(row.key), row) for row in rows)
-        clears = self.clears(shape, name)
+        clears: ClearState | None = None
         merged: Iterator[tuple[str, ArchiveRow | None]] = heapq.merge(recent, archived, key=_first, reverse=reverse)
         for key, found in groupby(merged, key=_first):
             row = next(found)[1]
@@ -111,6 +118,7 @@ class MemoryStore:
                 state = _join_row(self.state.cells.get(key, _NO_CELLS), self._row(key))
             else:
                 state = _join_row(_NO_CELLS, row)
+            clears = clears or self.clears(shape, name)
             yield key[len(prefix) :], without(state, clears)
 
     def holds(self, shape: str, name: str, now_ms: int, *, unsure: bool = False) -> bool:

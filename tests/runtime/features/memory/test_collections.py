@@ -16,6 +16,7 @@ from actonce.features.memory.api import MemoryView
 from actonce.features.memory.service import pack_memory
 from actonce.lab.sim.archive import SimArchive
 from actonce.model.writes import Put
+from actonce.storage.archive_head import ArchiveHead
 
 FILL = {
     "register": lambda memory: memory.put("x", "value"),
@@ -273,5 +274,22 @@ def test_a_damaged_row_never_reads_as_absent(shape: str, replicas: str) -> None:
             assert (await Api(lab).ask("POST", "/memory/x", {"remove": True}, headers=JSON))[0] == 200
             await lab.sure(lambda: not engine.ledger.archive.incomplete)
         assert read(lab.view()) == (whole if replicas == "ab" else (None, 0, 0))
+
+    run(scenario)
+
+
+def test_a_head_that_is_rebuilt_from_the_rows_knows_writers_and_deletions() -> None:
+    async def scenario() -> None:
+        lab = MemoryLab()
+        archive = (await lab.form()).ledger.archive
+        await lab.do(FILL["list"])
+        await lab.do(lambda memory: memory.list("x").trim(3))
+        await lab.archived()
+        await lab.sure(lambda: not archive.head.sweep_due)
+        rebuilt = ArchiveHead()
+        for row in archive.rows_between("m", "n"):
+            rebuilt.count(row, 1)
+        assert (rebuilt.writers, rebuilt.has_clears, rebuilt.sweep_due) == (archive.head.writers, True, True)
+        assert len(lab.rows()) == 4
 
     run(scenario)

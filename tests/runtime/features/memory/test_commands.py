@@ -3,9 +3,13 @@
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 from tests.runtime.features.memory.test_memory import agent_of
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.test_http_api import JSON, Api
+
+from actonce.cli.client import Client
+from actonce.cli.memory import memory as memory_command
 
 
 def test_orders_over_http() -> None:
@@ -68,3 +72,13 @@ def test_wrong_orders_are_explained(body: Any, words: str) -> None:
         assert not lab.engine("a").ledger.state.cells
 
     run(scenario)
+
+
+def test_the_command_follows_the_pages_of_a_collection(monkeypatch: pytest.MonkeyPatch) -> None:
+    def page(member: str, **rest: str) -> dict[str, object]:
+        return {"name": "l", "shape": "list", "value": [member], "sources": {member: {}}, "conflicts": [], **rest}
+
+    pages = {"": page("a", next="a"), "a": page("b", next="b"), "b": page("c")}
+    monkeypatch.setattr(Client, "get", lambda self, path, query=None: pages[(query or {}).get("after", "")])
+    done = CliRunner().invoke(memory_command, ["get", "l", "--at", "127.0.0.1:1"])
+    assert (done.exit_code, done.stdout) == (0, '["a", "b", "c"]\n')
