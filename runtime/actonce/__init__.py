@@ -14,6 +14,7 @@ Then `actonce run module:agent`, or `async with Replica(agent, ...)` in a progra
 
 from actonce.core.errors import (
     ActonceError,
+    ArchiveDamaged,
     ConfigError,
     Draining,
     EffectFailed,
@@ -70,6 +71,7 @@ __all__ = [
     "WAN",
     "ActonceError",
     "Agent",
+    "ArchiveDamaged",
     "CallableSink",
     "Child",
     "ConfigError",

@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from tests.runtime.engine import listed
 from tests.runtime.features.effects.test_api import Room
 from tests.runtime.harness import Lab
 
@@ -18,7 +19,7 @@ from actonce.core.ownership import owner
 from actonce.core.payloads import pack_payload
 from actonce.engine.context import Context
 from actonce.engine.engine import Engine
-from actonce.engine.status import effects, reporting
+from actonce.engine.status import reporting
 from actonce.engine.status.health import troubles
 from actonce.lab.sim.cluster import simulate
 from actonce.mesh import compaction as compactor
@@ -108,7 +109,7 @@ def test_what_was_forgotten_does_not_begin_again_when_its_copy_comes_back() -> N
             assert len(told) == 1
             assert "submitted at c" in told[0]
             assert reporting.status(engine)["tasks"]["late"] == 2
-            assert sorted(row["task"] for row in effects.dead(engine, 10)) == ["reply/both", "reply/mine"]
+            assert sorted(row["task"] for row in listed.dead(engine, 10)) == ["reply/both", "reply/mine"]
 
     after_long(check)
 

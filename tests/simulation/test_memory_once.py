@@ -9,6 +9,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.runtime.engine.listed import finish
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.features.memory.reading import recall
 from tests.runtime.harness import run
@@ -70,7 +71,7 @@ def assert_counted_once(lab: MemoryLab, tasks: int) -> None:
         assert memory.counter("n").value == len(marks) == tasks
         assert sorted(memory.list("log")) == sorted(marks.values())
         assert {task: memory[task] for task in marks} == recall(engine, "by task")["value"] == marks
-        assert Queries(engine).report()["memory"] == []
+        assert finish(Queries(engine).report())["memory"] == []
 
 
 def killed_after_return(settings: Settings = LAN, how: str = "kill") -> None:
@@ -151,7 +152,7 @@ def test_the_report_lists_the_text_edits_of_losers() -> None:
         lab = MemoryLab("ab", LAN, agent=counting_agent())
         await run_on_every_side(lab, 1, "a", "b")
         await lab.healed()
-        (row,) = Queries(lab.engine("a")).report()["ran_twice"]
+        (row,) = finish(Queries(lab.engine("a")).report())["ran_twice"]
         (edit,) = row["not_undone"]
         assert (edit["what"], edit["name"]) == ("text edit", "notes")
         assert edit["by"] != row["outcome_that_counts"]["by"]

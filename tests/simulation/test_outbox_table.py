@@ -19,7 +19,7 @@ import anyio.lowlevel
 import pytest
 
 from actonce.engine.context import Context
-from actonce.engine.status.reporting import was_doubt
+from actonce.engine.status.states import was_doubt
 from actonce.features.effects.api import Effect
 from actonce.features.effects.outbox import Outbox
 from actonce.lab.sim.cluster import Cluster, simulate

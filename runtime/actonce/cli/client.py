@@ -7,12 +7,14 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+import click
 import httpx
 
 from actonce.cli.options import read_secret
 from actonce.core.errors import ActonceError, ConfigError, PayloadTooLarge
 from actonce.core.settings import REQUEST_BYTES_MAX
-from actonce.server.http.api import http_token
+from actonce.server.http.api import ROWS_MAX, http_token
+from actonce.server.http.pages import DAMAGED_HEADER
 from actonce_transports import TransportError
 from actonce_transports.address import parse_address
 
@@ -78,6 +80,24 @@ class Client:
         """
         return self._answer("GET", path, ANSWER_TIMEOUT_S + wait_s, params=query)[1]
 
+    def rows(self, path: str, query: dict[str, str], *, limit: int) -> list[dict[str, Any]]:
+        """The first `limit` rows of a listing, following its pages. Raises as `get` does.
+
+        Says on stderr if damaged archive rows may be missing from them.
+        """
+        rows: list[dict[str, Any]] = []
+        while True:
+            page_rows = min(limit - len(rows), ROWS_MAX)
+            response, page = self._answer("GET", path, ANSWER_TIMEOUT_S, params={**query, "limit": str(page_rows)})
+            rows += page
+            link = response.links.get("next")
+            if link is None or len(rows) >= limit:
+                break
+            query = {**query, "cursor": httpx.URL(link["url"]).params["cursor"]}
+        if DAMAGED_HEADER in response.headers:
+            click.echo("this list may be incomplete: the archive has damaged rows; see `actonce status`", err=True)
+        return rows
+
     def post(self, path: str, body: object, *, wait_s: float = 0.0) -> Any:
         """Like `get`, for requests that change something.
 
@@ -101,12 +121,12 @@ class Client:
 
     def ready(self) -> tuple[bool, list[str] | None]:
         """Whether the replica is ready, and its warnings. These are None without the mesh's secret."""
-        status, answer = self._answer("GET", "/readyz", ANSWER_TIMEOUT_S, allowed=(503,))
-        return status == httpx.codes.OK, answer.get("degraded")
+        response, answer = self._answer("GET", "/readyz", ANSWER_TIMEOUT_S, allowed=(503,))
+        return response.status_code == httpx.codes.OK, answer.get("degraded")
 
     def _answer(
         self, method: str, path: str, timeout_s: float, *, allowed: tuple[int, ...] = (), **arguments: Any
-    ) -> tuple[int, Any]:
+    ) -> tuple[httpx.Response, Any]:
         url = f"http://{self.at}{path}"
         try:
             # No proxy from the environment: talk to the replica directly.
@@ -124,7 +144,7 @@ class Client:
                 raise BrokenOff(f"{self.at} closed the connection before it answered: ask another replica") from None
             raise NoAnswer(f"what answers at {self.at} is not a replica of Actonce") from None
         if response.is_success or response.status_code in allowed:
-            return response.status_code, answer
+            return response, answer
         reason = answer.get("error") if isinstance(answer, dict) else None
         if not isinstance(reason, str):
             raise NoAnswer(f"what answers at {self.at} is not a replica of Actonce")

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import click
 
 from actonce.cli.client import Client, Refused, part
 from actonce.cli.failure import Failure
+from actonce.cli.filters import filter_options, filter_query
 from actonce.cli.options import client_options
-from actonce.cli.show import limit_option, print_json, print_rows
+from actonce.cli.show import print_json, print_rows
+from actonce.engine.status.states import DEAD
 from actonce.server.http.api import ROWS_MAX
 
 NAMED_ONLY = ("cancelled", "late")
@@ -47,14 +48,25 @@ def dead() -> None:
 
 
 @dead.command("list", epilog="Example: actonce dead list --json")
-@limit_option
+@click.option("--state", type=click.Choice(DEAD), help="Only tasks that ended this way.")
+@filter_options
 @client_options
-def list_dead(limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
+def list_dead(
+    state: str | None,
+    kind: str | None,
+    since: float | None,
+    until: float | None,
+    limit: int,
+    at: str,
+    secret_file: Path | None,
+    as_json: bool,
+) -> None:
     """List dead tasks, newest first.
 
     Each row shows why the task ended and which of its effects were not posted.
     """
-    rows = Client(at, secret_file).get("/dead", {"limit": str(limit)})
+    query = filter_query(kind=kind, state=state, since=since, until=until)
+    rows = Client(at, secret_file).rows("/dead", query, limit=limit)
     print_rows(rows, ("task", "state", "ended", "retries", "deaths", "error", "not_posted"), as_json)
 
 
@@ -86,7 +98,7 @@ def drop(tasks: tuple[str, ...], everything: bool, at: str, secret_file: Path | 
 def _apply(action: str, tasks: tuple[str, ...], everything: bool, client: Client, as_json: bool) -> None:
     if bool(tasks) == everything:
         raise click.UsageError("name tasks, or give --all")
-    rows: list[dict[str, Any]] = client.get("/dead", {"limit": str(ROWS_MAX)}) if everything else []
+    rows = client.rows("/dead", {}, limit=ROWS_MAX) if everything else []
     selected = [row for row in rows if action != "retry" or row["state"] not in NAMED_ONLY]
     if everything:
         selected.reverse()  # oldest first: a task that failed because of another would otherwise fail again

@@ -36,7 +36,7 @@ def list_doubts(settled: bool, limit: int, at: str, secret_file: Path | None, as
 
     Each row shows the effect, what it waits for, its sink, when it was sent, and its body.
     """
-    rows = Client(at, secret_file).get("/doubts", {"limit": str(limit), "all": str(int(settled))})
+    rows = Client(at, secret_file).rows("/doubts", {"all": str(int(settled))}, limit=limit)
     columns = ("effect", "waits", *(("settled",) if settled else ()), "sink", "since", "sent_by", "body")
     print_rows(rows, columns, as_json)
 

@@ -23,8 +23,9 @@ def report(at: str, secret_file: Path | None, as_json: bool) -> None:
     (with both receipts), effects that may have been sent or repeated, and memory places with concurrent values. Each
     row says by whom, under which claim (epoch), and when.
 
-    The report is computed from the document alone, so with --json every synced replica prints the same bytes. It
-    lists what was sent: a sink that refuses repeated keys has carried out only one of two requests.
+    The report is computed from the document and the archive, so with --json every synced replica prints the same
+    bytes. It lists what was sent: a sink that refuses repeated keys has carried out only one of two requests. Of
+    the archived tasks with more than one claim, it examines the newest 5,000.
     """
     found = Client(at, secret_file).get("/report")
     if as_json:

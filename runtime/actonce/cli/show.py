@@ -16,8 +16,10 @@ from rich.table import Table
 from rich.text import Text
 
 from actonce.cli.client import Client, part
+from actonce.cli.filters import filter_options, filter_query
 from actonce.cli.options import client_options
-from actonce.engine.status.reporting import TASK_STATES
+from actonce.engine.status.archive import progress_text
+from actonce.engine.status.states import EFFECT_STATES, TASK_STATES
 
 NOTES = 5
 """How many of a replica's most recent notes are shown."""
@@ -47,28 +49,49 @@ def status(at: str, secret_file: Path | None, as_json: bool) -> None:
     help="Only tasks in this state. open: not claimed yet. held: waiting for a time or for other tasks. waiting: "
     "failed and due for a retry. set aside: quarantined after repeatedly crashing its process.",
 )
-@limit_option
+@filter_options
 @client_options
-def tasks(state: str | None, limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
+def tasks(
+    state: str | None,
+    kind: str | None,
+    since: float | None,
+    until: float | None,
+    limit: int,
+    at: str,
+    secret_file: Path | None,
+    as_json: bool,
+) -> None:
     """List tasks, newest first.
 
     Each row shows the state, the claimant, the number of retries and the result.
     """
-    query = {"limit": str(limit)} if state is None else {"limit": str(limit), "state": state}
-    rows = Client(at, secret_file).get("/tasks", query)
+    query = filter_query(kind=kind, state=state, since=since, until=until)
+    rows = Client(at, secret_file).rows("/tasks", query, limit=limit)
     columns = ("task", "state", "submitted", "claimed_by", "epoch", "retries", "deaths", "result", "waits")
     print_rows(rows, columns, as_json)
 
 
 @click.command(epilog="Example: actonce posts --json | head")
-@limit_option
+@click.option("--state", type=click.Choice(EFFECT_STATES), help="Only effects in this state.")
+@filter_options
 @client_options
-def posts(limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
+def posts(
+    state: str | None,
+    kind: str | None,
+    since: float | None,
+    until: float | None,
+    limit: int,
+    at: str,
+    secret_file: Path | None,
+    as_json: bool,
+) -> None:
     """List effects, newest first.
 
-    Each row shows what was posted, to which sink and by whom, the receipt, and whether it was in doubt.
+    Each row shows what was posted, to which sink and by whom, the receipt, and whether it was in doubt. Effects are
+    ordered by the submission of their task, to which --kind, --since and --until apply.
     """
-    rows = Client(at, secret_file).get("/posts", {"limit": str(limit)})
+    query = filter_query(kind=kind, state=state, since=since, until=until)
+    rows = Client(at, secret_file).rows("/posts", query, limit=limit)
     print_rows(rows, ("effect", "state", "doubt", "sink", "by", "body", "receipt"), as_json)
 
 
@@ -193,6 +216,7 @@ def status_page(facts: dict[str, Any]) -> RenderableType:
         Text(),
         Text.assemble(("tasks    ", "bold"), counts),
         Text.assemble(("effects  ", "bold"), effects),
+        *(Text.assemble(("archive  ", "bold"), cell(line)) for line in _archive_lines(facts)),
     ]
     parts += [Text(cell(f"degraded: {fact}"), style="yellow") for fact in facts["degraded"]]
     return Group(*parts, Text(), *(Text(cell(note), style="dim") for note in facts["notes"][-NOTES:]))
@@ -206,9 +230,18 @@ def status_lines(facts: dict[str, Any]) -> list[str]:
         "tasks " + ", ".join(f"{count} {name}" for name, count in _task_counts(facts)),
         "effects " + ", ".join(f"{count} {name}" for name, count in facts["effects"].items()),
         f"doubts {facts['doubts']}",
+        *(f"archive {line}" for line in _archive_lines(facts)),
         *(f"degraded: {fact}" for fact in facts["degraded"]),
         *(f"note: {note}" for note in facts["notes"][-NOTES:]),
     ]
+
+
+def _archive_lines(facts: dict[str, Any]) -> list[str]:
+    archive = facts.get("archive")  # release 0.1.0 reports none
+    if archive is None:
+        return []
+    size = f"{archive['tasks']:,} tasks, {archive['memory_keys']:,} memory keys, {archive['bytes'] / 1e6:,.1f} MB"
+    return [f"{size}; {progress_text(archive['catch_up'])}" if archive["catch_up"] else size]
 
 
 def _replica_line(row: list[object]) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from dataclasses import dataclass
+from typing import Any
 
 import anyio
 
@@ -15,6 +16,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.queries import MeshStatus, Queries
 from actonce.engine.status import partition_report
 from actonce.engine.status.results import Status, ViewStatus
+from actonce.engine.status.steps import Finished, Steps, advance
 from actonce.server.replica import Replica
 
 POLL_S = 0.5
@@ -25,8 +27,11 @@ POLL_SHARE_MAX = 0.05
 """The share of time spent on snapshots. A mesh with very many tasks is polled less often, so that polling does not
 slow it down.
 """
+REPORT_PAUSE_S_MAX = 60.0
+"""The longest time between two reads of a partition report that keeps changing."""
 AGE = re.compile(
     r"\b(\d+ (s|minutes|more|tasks?( waits?)?|(times|calls|failures) in a row)"
+    r"|[\d,]+ of at most [\d,]+ rows, [\d,]+ MB|\d+ damaged rows?"
     r"|once|it runs again|it starts again in \d+ s)\b"
 )
 """The parts of a warning that change while it stays the same warning: ages and counts."""
@@ -42,10 +47,50 @@ class Snapshot:
     degraded: list[str]
     status: Status | None
     """The full status, only for the table on a terminal."""
-    disputed: int
-    """Changes whenever the partition report may have more to say."""
-    report: tuple[str, dict[str, int]] | None
-    """Summary and counts of the partition report; recomputed only when `disputed` changes."""
+
+
+class _ReportWatch:
+    """Prints the summary of the partition report when it changes."""
+
+    def __init__(self, replica: Replica, screen: Screen, stop: Stop) -> None:
+        self._replica = replica
+        self._screen = screen
+        self._stop = stop
+        self._disputed: tuple[int, int] | None = None
+        self._counts: dict[str, int] | None = None
+        self._due_at = -math.inf
+        self._is_due = True
+        self._steps: Steps[dict[str, Any]] | None = None
+        self._finished: Finished[dict[str, Any]] | None = None
+
+    def begin(self, queries: Queries) -> None:
+        """On the engine thread: start reading the report if it may have changed. A short one is read at once."""
+        disputed = queries.dispute_counts()
+        if disputed != self._disputed and self._is_due:
+            self._disputed = disputed
+            self._steps = queries.report()
+            self._finished = advance(self._steps)
+
+    async def finish(self) -> None:
+        """Read the rest, and print the summary. A report that takes long is read less often."""
+        steps = self._steps
+        self._steps = None
+        began_s = anyio.current_time()
+        self._is_due = began_s >= self._due_at
+        if steps is None:
+            return
+        finished = self._finished
+        while finished is None:
+            if self._stop.came():
+                return
+            finished = await self._replica.inspect(lambda _: advance(steps))
+            self._due_at = began_s + min(REPORT_PAUSE_S_MAX, (anyio.current_time() - began_s) / POLL_SHARE_MAX)
+            self._is_due = False
+        summary = partition_report.summary(finished.value)
+        counts = partition_report.counts(finished.value)
+        if summary is not None and counts != self._counts:
+            self._screen.event("report", summary, **counts)
+        self._counts = counts
 
 
 async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, ...]) -> None:
@@ -59,18 +104,17 @@ async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, .
     def take_snapshot(engine: Engine) -> tuple[Snapshot, float]:
         queries = Queries(engine)
         began_s = queries.now()
-        disputed = queries.dispute_count()
         snapshot = Snapshot(
             mesh=queries.mesh(),
             degraded=queries.warnings(),
             status=queries.status() if screen.wants_status else None,
-            disputed=disputed,
-            report=last.report if last is not None and last.disputed == disputed else _report(queries),
         )
+        report.begin(queries)
         return snapshot, queries.now() - began_s
 
     last: Snapshot | None = None
     printed: list[str] = []
+    report = _ReportWatch(replica, screen, stop)
     with anyio.move_on_after(POLL_S):  # a replica that settles at once need not say first that it has not
         await replica.settled()
     while not stop.came():
@@ -84,13 +128,8 @@ async def watch(replica: Replica, screen: Screen, stop: Stop, join: tuple[str, .
         _check_denials(snapshot.mesh, join)
         last = snapshot
         took_s += anyio.current_time() - began_s
+        await report.finish()
         await _pause(max(POLL_S, took_s / POLL_SHARE_MAX), stop)
-
-
-def _report(queries: Queries) -> tuple[str, dict[str, int]] | None:
-    report = queries.report()
-    summary = partition_report.summary(report)
-    return (summary, partition_report.counts(report)) if summary is not None else None
 
 
 async def _pause(wait_s: float, stop: Stop) -> None:
@@ -108,8 +147,6 @@ def _tell_changes(screen: Screen, last: Snapshot | None, snapshot: Snapshot) -> 
         screen.event("settled", f"settled: {mesh.settled}", why=mesh.settled)
     if mesh.settled is not None and (last is None or mesh.view != last.mesh.view):
         screen.event("view", f"view {mesh.view['number']}: {_members(mesh.view)}", **mesh.view)
-    if snapshot.report is not None and (last is None or snapshot.report != last.report):
-        screen.event("report", snapshot.report[0], **snapshot.report[1])
 
 
 def _tell_degraded(screen: Screen, printed: list[str], facts: list[str]) -> None:

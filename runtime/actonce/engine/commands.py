@@ -48,7 +48,12 @@ class Commands:
         self._engine.intake.submit(kind, payload, key, reply, terms, first_counts=first_counts)
 
     def result(self, task: str, reply: Callable[[Done], None]) -> Callable[[], None]:
-        """Reply with the outcome of a task once it is on disk. Returns a function that cancels the wait."""
+        """Reply with the outcome of a task once it is on disk. Returns a function that cancels the wait.
+
+        Raises:
+            ArchiveDamaged: the task's row is damaged, so its outcome may be missing.
+        """
+        self._engine.ledger.task_if_intact(task)
         return self._engine.inbox.result(task, reply)
 
     def load_blob(

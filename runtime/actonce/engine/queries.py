@@ -9,17 +9,21 @@ from typing import Any
 from actonce.core.errors import NotAMember
 from actonce.engine.engine import Engine
 from actonce.engine.status import (
+    archive,
+    archived_disputes,
     control,
-    effects,
     elections,
     health,
+    listings,
     memory,
     partition_report,
     quotas,
     reporting,
     versions,
 )
+from actonce.engine.status.paging import Page
 from actonce.engine.status.results import (
+    ArchiveStatus,
     ControlResult,
     ControlRow,
     Counters,
@@ -35,6 +39,8 @@ from actonce.engine.status.results import (
     UpgradeStatus,
     ViewStatus,
 )
+from actonce.engine.status.selection import Selection
+from actonce.engine.status.steps import Steps
 from actonce.model.sources import Webhook
 from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
@@ -138,8 +144,13 @@ class Queries:
             journal_bytes=ledger.journal_bytes + ledger.snapshot_bytes,
             overloaded=engine.admission.reached() is not None,
             admission=reporting.limits(engine),
+            archive=self.archive(),
             gossip=dict(sorted(engine.gossip.counts.items())),
         )
+
+    def archive(self) -> ArchiveStatus:
+        """The size and health of the archive, and the progress of a catch-up."""
+        return archive.status(self._engine.ledger.archive, self._engine.archive_sync.progress)
 
     def roster(self) -> RosterStatus:
         """The voters, and which of them are reachable."""
@@ -155,9 +166,9 @@ class Queries:
 
     # Tasks and effects
 
-    def tasks(self, *, state: str | None, limit: int) -> list[TaskRow]:
-        """Tasks, newest first; with `state`, only those in that state."""
-        return reporting.tasks(self._engine, state, limit)
+    def tasks(self, selection: Selection) -> Steps[Page[TaskRow]]:
+        """A page of tasks, newest first."""
+        return listings.tasks(self._engine, selection)
 
     def running(self) -> list[str]:
         """The ids of the tasks that run on this replica, sorted."""
@@ -168,32 +179,38 @@ class Queries:
         return self._engine.inbox.outcome(task) is not None
 
     def explain(self, task: str) -> Explanation | None:
-        """The history and wait reason of a task; None if it is unknown here."""
+        """The history and wait reason of a task; None if it is unknown here.
+
+        Raises:
+            ArchiveDamaged: the task's row is damaged.
+        """
         return reporting.explain(self._engine, task)
 
-    def dead(self, *, limit: int) -> list[DeadRow]:
-        """Dead letters, newest first."""
-        return effects.dead(self._engine, limit)
+    def dead(self, selection: Selection) -> Steps[Page[DeadRow]]:
+        """A page of dead letters, newest first."""
+        return listings.dead(self._engine.ledger, selection)
 
-    def posts(self, *, limit: int) -> list[PostRow]:
-        """Effects, newest first."""
-        return reporting.posts(self._engine, limit)
+    def posts(self, selection: Selection) -> Steps[Page[PostRow]]:
+        """A page of effects, those of the newest task first."""
+        return listings.posts(self._engine.ledger, selection)
 
-    def doubts(self, *, limit: int, resolved: bool) -> list[DoubtRow]:
+    def doubts(self, selection: Selection, *, resolved: bool) -> Steps[Page[DoubtRow]]:
         """Open in-doubt effects; with `resolved`, followed by the resolved ones."""
-        return effects.doubts(self._engine.doubts, self._engine.ledger.state, limit=limit, resolved=resolved)
+        return listings.doubts(self._engine.doubts, self._engine.ledger, selection, resolved=resolved)
 
     def schedules(self) -> list[ScheduleRow]:
         """Schedules, by name."""
         return reporting.schedules(self._engine)
 
-    def report(self) -> dict[str, Any]:
+    def report(self) -> Steps[dict[str, Any]]:
         """The partition report: see `actonce.engine.status.partition_report`."""
-        return partition_report.report(self._engine.ledger.state, self._engine.memory.store)
+        resident = partition_report.report(self._engine.ledger.state, self._engine.memory.store)
+        return (yield from archived_disputes.extend(resident, self._engine.ledger))
 
-    def dispute_count(self) -> int:
-        """A cheap number that changes whenever `report` may have more to say."""
-        return sum(self._engine.ledger.state.disputes.disputed.values())
+    def dispute_counts(self) -> tuple[int, int]:
+        """Two cheap numbers, for resident and archived tasks, that change whenever `report` may have more to say."""
+        ledger = self._engine.ledger
+        return sum(ledger.state.disputes.disputed.values()), ledger.archive.head.disputed
 
     # Control commands
 
@@ -211,13 +228,11 @@ class Queries:
 
     # Memory
 
-    def memory_names(self, *, prefix: str, limit: int, after: str = "") -> memory.Steps[list[dict[str, Any]]]:
+    def memory_names(self, *, prefix: str, limit: int, after: str = "") -> Steps[list[dict[str, Any]]]:
         """The names behind `after` that start with `prefix` and hold a value."""
         return memory.names(self._engine.memory, prefix, self._wall_ms(), limit, after)
 
-    def recall(
-        self, name: str, *, after: str = "", limit: int = memory.PAGE_MEMBERS
-    ) -> memory.Steps[dict[str, Any] | None]:
+    def recall(self, name: str, *, after: str = "", limit: int = memory.PAGE_MEMBERS) -> Steps[dict[str, Any] | None]:
         """A page of the value under a name, with its authors and conflicts; None if there is none."""
         return memory.recall(self._engine.memory, name, self._wall_ms(), after=after, limit=limit)
 

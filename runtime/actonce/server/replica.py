@@ -35,7 +35,7 @@ from actonce.engine.job import run_handler
 from actonce.engine.queries import Queries
 from actonce.engine.services import HandlerServices
 from actonce.engine.status.control import CONFIRM_S, unconfirmed, undone
-from actonce.engine.status.memory import paced
+from actonce.engine.status.steps import advance, paced
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text
 from actonce.model.agent import Agent
 from actonce.model.run import Run
@@ -336,14 +336,21 @@ class Replica:
         """The partition report: what was done on both sides of a partition, and what is in doubt. It is equal on all
         synced replicas. See `actonce.engine.status.partition_report`.
         """
-        return await self._values.fill_in(await self._query(Queries.report))
+        steps = await self._query(Queries.report)
+        while (finished := await self._query(lambda _: advance(steps))) is None:
+            pass
+        return await self._values.fill_in(finished.value)
 
     async def status(self) -> dict[str, Any]:
         """What `actonce status --json` shows: the replicas, the tasks by state, and the warnings under "degraded"."""
         return dict(await self._query(Queries.status))
 
     async def explain(self, task: str) -> dict[str, Any] | None:
-        """What `actonce explain --json` shows for a task, such as its "state"; None if it is unknown here."""
+        """What `actonce explain --json` shows for a task, such as its "state"; None if it is unknown here.
+
+        Raises:
+            ArchiveDamaged: the task's archive row is damaged, and no peer has repaired it yet.
+        """
         task = self.handle(task).id  # checked
         explanation = await self._query(lambda queries: queries.explain(task))
         return await self._values.fill_in(dict(explanation)) if explanation is not None else None

@@ -7,7 +7,7 @@ from contextlib import suppress
 from msgspec import Struct, field
 from msgspec.msgpack import Decoder, Encoder
 
-from actonce.core.archive import ArchiveRow
+from actonce.core.archive import ArchiveRow, RowFlag
 from actonce.storage.archive_rows import RowInvalid, is_task_key, read_contents, subject
 from actonce_crdt import Cell, Clear, Tally, cleared_name
 from actonce_crdt.memory.clears import note_writer
@@ -43,11 +43,15 @@ class ArchiveHead(Struct):
     """Whether such a row may have a change number above `swept`."""
     swept: int = 0
     """The rows that delete memory have been applied up to this change number."""
+    disputed: int = 0
+    """The number of rows with `RowFlag.DISPUTED`."""
 
     def count(self, row: ArchiveRow, sign: int) -> None:
         """Add a row to the totals (`sign` 1), or take it out (-1)."""
         self.fingerprint = (self.fingerprint + sign * int.from_bytes(row.checksum)) % FINGERPRINT_MODULUS
         self.size = max(0, self.size + sign * len(row.data))
+        if row.flags & RowFlag.DISPUTED:
+            self.disputed = max(0, self.disputed + sign)
         group = (row.kind, row.state)
         self.rows[group] = self.rows.get(group, 0) + sign
         if self.rows[group] <= 0:

@@ -64,6 +64,8 @@ REMOVED = "removed"
 
 POSTED = "posted"
 """In `ArchiveRow.effects`, an effect with a receipt. Any other is listed by its `Doubt.settled`, or as "sending"."""
+POSTED_AFTER_DOUBT = "posted after doubt"
+"""In place of `POSTED`, for an effect that was in doubt or that an operator declared posted."""
 
 NO_CLIENT = 0
 """The client id of entries that come from the archive. No process has it."""
@@ -224,9 +226,10 @@ def task_label(task: TaskState, effects: Iterable[EffectState]) -> str:
 
 def effect_label(effect: EffectState) -> str:
     """How an effect is listed in `ArchiveRow.effects`."""
-    if effect.receipt is not None:
-        return POSTED
-    return effect.doubt.settled if effect.doubt is not None else "sending"
+    resolution = effect.doubt.settled if effect.doubt is not None else "sending"
+    if effect.receipt is not None or resolution == "posted":
+        return POSTED if resolution in ("refused", "sending") else POSTED_AFTER_DOUBT
+    return resolution
 
 
 def _is_disputed(records: Iterable[Record]) -> bool:

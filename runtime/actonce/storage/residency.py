@@ -83,10 +83,16 @@ class Residency:
         row = None if self._state.knows(task) else self._archive.get(task_key(task))
         return read_contents(row.data).view() if row is not None else self._state
 
-    def view_of_effect(self, key: str) -> State:
-        """The same for the task of an effect."""
+    def view_of_effect(self, key: str, *, intact: bool = False) -> State:
+        """The same for the task of an effect.
+
+        Raises:
+            ArchiveDamaged: with `intact`, the effect may be in a damaged row.
+        """
         if key not in self._state.effects:
             for task in _possible_tasks(key):
+                if intact:
+                    self.task(task, intact=True)
                 view = self.view_of(task)
                 if key in view.effects:
                     return view

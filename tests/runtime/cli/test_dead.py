@@ -17,7 +17,7 @@ class Mesh:
 
     dead = DEAD
 
-    def get(self, path: str, query: dict[str, str]) -> list[dict[str, Any]]:
+    def rows(self, path: str, query: dict[str, str], *, limit: int) -> list[dict[str, Any]]:
         return [{"task": task, "state": state, "ended": "2026-12-01"} for task, state in self.dead.items()]
 
     def post(self, path: str, body: object) -> dict[str, str]:

@@ -68,8 +68,13 @@ def test_what_goes_on_is_told_once(capsys: pytest.CaptureFixture[str]) -> None:
             "stamps of b are 60 minutes ahead of the local clock. X",
             "stamps of b are 59 minutes ahead of the local clock. X",
         ),
+        (
+            "copying the archive of b: 900 of at most 30,000 rows, 9 MB. X",
+            "copying the archive of b: 1,200 of at most 30,100 rows, 12 MB. X",
+        ),
+        ("the archive has 1 damaged row, such as X", "the archive has 2 damaged rows, such as X"),
     ],
-    ids=["listener", "poll", "sink", "overshoot", "minority", "handler", "clock"],
+    ids=["listener", "poll", "sink", "overshoot", "minority", "handler", "clock", "catch-up", "damage"],
 )
 def test_what_goes_on_failing_is_told_once(facts: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
     told: list[str] = []

@@ -5,6 +5,7 @@ import json
 from typing import Any
 
 import pytest
+from tests.runtime.engine import listed
 from tests.runtime.harness import Lab, run
 
 from actonce.core.settings import LAN
@@ -232,12 +233,12 @@ def test_tasks_newest_first_by_state_and_limit() -> None:
         await lab.outcome("fails")
         lab.put("waits")
         await lab.sure(lambda: bool(engine.executor.running))
-        rows = reporting.tasks(engine, None, 100)
+        rows = listed.tasks(engine, None, 100)
         assert [row["task"] for row in rows][:3] == ["waits/k", "fails/k", "post/k4"]
-        assert [row["task"] for row in reporting.tasks(engine, "done", 2)] == ["post/k4", "post/k3"]
-        [failed] = reporting.tasks(engine, "failed", 100)
+        assert [row["task"] for row in listed.tasks(engine, "done", 2)] == ["post/k4", "post/k3"]
+        [failed] = listed.tasks(engine, "failed", 100)
         assert (failed["claimed_by"], failed["result"]) == ("a", "ValueError: no")
-        assert reporting.tasks(engine, "no such state", 100) == []
+        assert listed.tasks(engine, "no such state", 100) == []
         json.dumps(rows)
 
     run(scenario)
@@ -247,7 +248,7 @@ def test_posts_with_bodies_and_receipts() -> None:
     async def scenario() -> None:
         lab, _ = await lab_of("a")
         await lab.outcome("post", "hello")
-        [row] = reporting.posts(lab.engine("a"), 100)
+        [row] = listed.posts(lab.engine("a"), 100)
         assert row == {
             "effect": "post/k/#1",
             "state": "posted",

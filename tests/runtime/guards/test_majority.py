@@ -6,6 +6,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.runtime.engine import listed
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import ConfigError, RosterRefused
@@ -127,7 +128,7 @@ def test_a_minority_says_so_and_waits() -> None:
             fact.startswith("minority side (1 of 3 voters reachable): 1 task waits") for fact in reporting.degraded(c)
         )
         assert elections.minority(c)
-        [row] = reporting.tasks(c, None, 9)
+        [row] = listed.tasks(c, None, 9)
         assert row["state"] == "open"
         assert row["waits"].startswith("minority side (1 of 3 voters reachable). It cannot start here.")
         assert not elections.minority(lab.engine("a"))

@@ -12,6 +12,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.runtime.engine.listed import posts
 
 from actonce import Agent, CallableSink, Context, Replica, SyncContext
 from actonce.core.errors import (
@@ -24,7 +25,6 @@ from actonce.core.errors import (
     UnknownKind,
 )
 from actonce.core.settings import LAN, PAYLOAD_BYTES_MAX
-from actonce.engine.status.reporting import posts
 
 pytestmark = pytest.mark.anyio
 WAIT_S = 20

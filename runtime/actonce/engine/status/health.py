@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from actonce.engine.engine import Engine
-from actonce.engine.status import blobs, versions
+from actonce.engine.status import archive, blobs, versions
 from actonce.features.effects.doubts import Doubts
 from actonce.features.memory.service import PLACES_MAX, Memory
 from actonce.features.sources.scheduler import MISSED_AFTER_S, mesh_wall
@@ -44,6 +44,7 @@ def troubles(engine: Engine) -> Iterator[str]:
     if engine.membership.settled is not None:
         yield from minority(engine.membership, engine.views)
     yield from journals(engine)
+    yield from archive.warnings(engine.ledger.archive, engine.archive_sync.progress)
     yield from names(engine.views, engine.world.now())
     yield from versions.warnings(engine.ledger, engine.membership, engine.versions)
     yield from doubts(engine.doubts)
@@ -142,10 +143,12 @@ def size(ledger: Ledger) -> Iterator[str]:
     """A document too large for one update could neither be sent to a joining replica nor be read back."""
     most = ledger.document.limits.update_bytes_max
     if ledger.snapshot_bytes >= BYTES_SHARE * most:
+        action = "Finish or cancel open tasks, shorten `retention=` and --forget-after, or complete `actonce upgrade`."
+        if ledger.archives:
+            action = "Finish or cancel open tasks. Finished ones leave the document, whatever their retention."
         yield (
             f"the document uses {ledger.snapshot_bytes >> 20} of at most {most >> 20} MiB. Beyond the limit "
-            "it cannot be sent to a joining replica or read back. Finish or cancel open tasks, shorten "
-            "`retention=` and --forget-after, or store large values elsewhere."
+            f"it cannot be sent to a joining replica or read back. {action}"
         )
 
 

@@ -3,24 +3,17 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Generator, Iterable
+from collections.abc import Iterable
 from itertools import groupby, islice
-from typing import Any, TypeAlias, TypeVar, cast
-
-import anyio
-import anyio.lowlevel
+from typing import Any
 
 from actonce.core.errors import ArchiveDamaged
 from actonce.engine.status.blobs import show_value
+from actonce.engine.status.steps import Steps
 from actonce.features.memory.service import Memory
 from actonce.features.memory.store import MemoryStore
 from actonce_crdt import SHAPES, Cell, CellState, Tally, parse_place, place, stamp_wall_s, value_size
 
-_Result = TypeVar("_Result")
-Steps: TypeAlias = Generator[None, None, _Result]
-"""A read that yields after each row, so that its caller can let the engine work in between. For any thread."""
-
-STEPS_A_TURN = 128
 COUNTED_MAX = 1_000
 """Values of one collection that a listing of names counts."""
 PAGE_MEMBERS = 100_000
@@ -28,17 +21,6 @@ PAGE_BYTES = 8 * 1024 * 1024
 """With `PAGE_MEMBERS`, the most that one page of a collection holds."""
 HISTORY_PLACES = 500
 """Archived places of one shape that a history includes: the last ones."""
-
-
-async def paced(steps: Steps[_Result]) -> _Result:
-    """Run a read to its end, and let the event loop turn between its parts."""
-    try:
-        while True:
-            for _ in range(STEPS_A_TURN):
-                next(steps)
-            await anyio.lowlevel.checkpoint()
-    except StopIteration as end:
-        return cast(_Result, end.value)
 
 
 def names(memory: Memory, prefix: str, now_ms: int, limit: int, after: str = "") -> Steps[list[dict[str, Any]]]:

@@ -14,7 +14,9 @@ This includes an effect in flight when its process learned that it had lost the 
 
 So for each effect, the sink saw at least `sends` requests, and at most `unknown` more.
 
-Not promised: anything about entries that compaction has removed. "After" compares stamps, and may be wrong either
+This module covers the tasks of one `State`; `archived_disputes` adds those in the archive.
+
+Not promised: anything about entries that compaction has discarded. "After" compares stamps, and may be wrong either
 way if clocks differ by more than stamps correct (a minute), which `status` warns of. Outcomes and receipts are
 compared without a clock.
 """

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from actonce.core.ownership import Member, View, owner
 from actonce.core.placement import SPREAD, Placement
 from actonce.engine.engine import Engine
-from actonce.engine.status import blobs, control, counts, elections, followers, versions, wait_reasons
+from actonce.engine.status import archive, blobs, control, counts, elections, followers, versions, wait_reasons
 from actonce.engine.status import quotas as quota_report
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.health import refusals, troubles
@@ -22,6 +22,7 @@ from actonce.engine.status.results import (
     TaskRow,
     ViewStatus,
 )
+from actonce.engine.status.states import EFFECT_STATES, TASK_STATES, effect_state, outcome_state
 from actonce.features.sources.scheduler import mesh_wall
 from actonce.mesh.peers import Peer
 from actonce.model.schedule import slot_text
@@ -55,19 +56,7 @@ from actonce_crdt import (
     stamp_wall_s,
 )
 
-HOWS = {how: how for how in ("cancelled", "dropped", "late", "skipped")} | {"": "failed", "aside": "set aside"}
-DEAD = ("failed", "set aside", "cancelled", "late")
-TASK_STATES = ("open", "held", "running", "waiting", "done", "skipped", *DEAD, "dropped")
-"""Open: unclaimed. Held: until a time, for other tasks, or by a control command. Waiting: for another attempt. The
-states after that have an outcome.
-"""
-
-EFFECT_WORDS = {"open": "in doubt", "skipped": "skipped", "posted": "posted", "refused": "refused"}
 DOUBT_WORDS = {"sending": "was about to send again", "open": "is in doubt about", "refused": "could not post"}
-EFFECT_STATES = ("posted", "under way", "skipped", "in doubt", "refused")
-"""Skipped: in doubt and given up, by rule or by a person. Refused: certainly not carried out; retried while its task
-continues.
-"""
 
 
 def degraded(engine: Engine) -> list[str]:
@@ -147,9 +136,8 @@ def status(engine: Engine) -> Status:
     """The overview. Durations are in seconds, and ages are relative to now."""
     membership = engine.membership
     ledger = engine.ledger
-    known = engine.ledger.state
-    tasks = counts.tasks(known.tasks, lambda task, state: task_state(engine, task, state))
-    effects = counts.effects(known, effect_state)
+    tasks = counts.tasks(ledger, lambda task, state: task_state(engine, task, state))
+    effects = counts.effects(ledger, effect_state)
     return {
         "agent": engine.agent.name,
         "replica": engine.me.name,
@@ -166,7 +154,7 @@ def status(engine: Engine) -> Status:
         "overlay": followers.facts(engine),
         "tasks": {name: tasks[name] for name in TASK_STATES},
         "effects": {name: effects[name] for name in EFFECT_STATES},
-        "doubts": sum(was_doubt(known.effects[key]) for key in known.disputes.disputed if key in known.effects),
+        "doubts": counts.doubts(ledger),
         "roster": elections.roster_facts(engine),
         "upgrade": versions.upgrade(ledger, engine.versions),
         "orders": control.in_force(engine.controls, engine.control),
@@ -185,6 +173,7 @@ def status(engine: Engine) -> Status:
         "document": {"entries": ledger.document.entry_count, "digest": ledger.digest.hex()},
         "admission": limits(engine),
         "blobs": blobs.status(engine),
+        "archive": archive.status(ledger.archive, engine.archive_sync.progress),
         "locks": engine.fenced.facts(),
         "sources": engine.listeners.facts() | engine.services.polls.facts(),
         "gossip": dict(sorted(engine.gossip.counts.items())),
@@ -243,7 +232,7 @@ def view_facts(view: View) -> ViewStatus:
 def task_state(engine: Engine, task: str, state: TaskState) -> str:
     """One of `TASK_STATES`."""
     if state.done is not None:
-        return "done" if state.done.ok and not state.done.how else HOWS[state.done.how]
+        return outcome_state(state.done)
     claim = state.standing
     here = engine.follow or engine.claims.holders(state) & engine.membership.in_play()  # a follower cannot tell
     if claim is None or not here:
@@ -259,63 +248,36 @@ def task_state(engine: Engine, task: str, state: TaskState) -> str:
     return "waiting" if tried and task not in engine.executor.running else "running"
 
 
-def effect_state(effect: EffectState) -> str:
-    """One of `EFFECT_STATES`."""
-    resolution = effect.doubt.settled if effect.doubt is not None else ""
-    return "posted" if effect.receipt is not None else EFFECT_WORDS.get(resolution, "under way")
+def task_row(engine: Engine, submission: Task, state: TaskState) -> TaskRow:
+    """One task, for a listing."""
+    task = submission.key
+    claim = state.claim
+    why = wait_reasons.person(engine, task) or wait_reasons.sink(engine, task) or _held(engine, state)
+    return {
+        "task": task,
+        "state": task_state(engine, task, state),
+        "submitted": moment(stamp_wall_s(submission.stamp)),
+        "claimed_by": claim.claimant[0] if claim else None,
+        "epoch": claim.epoch if claim else None,
+        "retries": state.attempts,
+        "deaths": state.deaths,
+        "result": show_value(state.done.result) if state.done else None,
+        "waits": why or elections.waits(engine, state),
+    }
 
 
-def was_doubt(effect: EffectState) -> bool:
-    """Whether the effect was ever in doubt. A retry after a refusal does not count."""
-    return effect.doubt is not None and effect.doubt.settled not in ("refused", "sending")
-
-
-def tasks(engine: Engine, wanted: str | None, limit: int) -> list[TaskRow]:
-    """Tasks, newest first."""
-    rows: list[TaskRow] = []
-    for task, state in reversed(list(engine.ledger.state.tasks.items())):
-        name = task_state(engine, task, state)
-        if len(rows) >= limit:
-            break
-        if state.task is not None and wanted in (None, name):
-            claim = state.claim
-            why = wait_reasons.person(engine, task) or wait_reasons.sink(engine, task) or _held(engine, state)
-            why = why or elections.waits(engine, state)
-            rows.append(
-                {
-                    "task": task,
-                    "state": name,
-                    "submitted": moment(stamp_wall_s(state.task.stamp)),
-                    "claimed_by": claim.claimant[0] if claim else None,
-                    "epoch": claim.epoch if claim else None,
-                    "retries": state.attempts,
-                    "deaths": state.deaths,
-                    "result": show_value(state.done.result) if state.done else None,
-                    "waits": why,
-                }
-            )
-    return rows
-
-
-def posts(engine: Engine, limit: int) -> list[PostRow]:
-    """Effects, newest first."""
-    rows: list[PostRow] = []
-    for key, effect in reversed(list(engine.ledger.state.effects.items())):
-        if len(rows) >= limit:
-            break
-        intent = effect.intent
-        rows.append(
-            {
-                "effect": key,
-                "state": effect_state(effect),
-                "doubt": effect.doubt.settled if effect.doubt else None,
-                "sink": intent.sink if intent else None,
-                "body": show_value(intent.body) if intent else None,
-                "by": effect.receipt.author if effect.receipt else None,
-                "receipt": show_value(effect.receipt.receipt) if effect.receipt else None,
-            }
-        )
-    return rows
+def post_row(key: str, effect: EffectState) -> PostRow:
+    """One effect, for a listing."""
+    intent = effect.intent
+    return {
+        "effect": key,
+        "state": effect_state(effect),
+        "doubt": effect.doubt.settled if effect.doubt else None,
+        "sink": intent.sink if intent else None,
+        "body": show_value(intent.body) if intent else None,
+        "by": effect.receipt.author if effect.receipt else None,
+        "receipt": show_value(effect.receipt.receipt) if effect.receipt else None,
+    }
 
 
 def schedules(engine: Engine) -> list[ScheduleRow]:
@@ -342,16 +304,20 @@ def schedules(engine: Engine) -> list[ScheduleRow]:
 
 
 def explain(engine: Engine, task: str) -> Explanation | None:
-    """The history of a task: who claimed it, when, and why. None if the task is unknown here."""
-    state = engine.ledger.state.tasks.get(task)
-    if state is None or state.task is None:
+    """The history of a task: who claimed it, when, and why. None if the task is unknown here.
+
+    Raises:
+        ArchiveDamaged: the task's row is damaged.
+    """
+    state = engine.ledger.task_if_intact(task)
+    if state.task is None:
         return None
     members = engine.membership.in_play() if not engine.follow else frozenset()
     able = engine.membership.able(state.task.kind)
     placement = engine.agent.tasks[state.task.kind].placement if state.task.kind in engine.agent.tasks else SPREAD
     ranked = _ranking(task, members, placement)
     first = owner(task, members, able, placement)
-    records = engine.ledger.state.history(task)
+    records = engine.ledger.view_of(task).history(task)
     notes = {note for note in engine.notes if task in note[1]} | {*wait_reasons.noted(engine, state, records)}
     return {
         "task": task,
@@ -373,18 +339,16 @@ def _wait(engine: Engine, state: TaskState) -> Wait | None:
     """What an open task waits for before any replica may claim it."""
     if state.done is not None or state.task is None or state.standing is not None:
         return None
-    return waits(state, engine.ledger.state.tasks, engine.world.wall() * 1000)
+    return waits(state, engine.ledger.tasks, engine.world.wall() * 1000)
 
 
 def _held(engine: Engine, state: TaskState) -> str | None:
     """The wait reason of an open task that is held by a time, another task or a control command."""
-    tasks = engine.ledger.state.tasks
     wait = _wait(engine, state)
     if wait is None:
         return _held_by_control(engine, state)
     if wait.on:
-        known = wait.on in tasks and tasks[wait.on].task is not None
-        if known:
+        if engine.ledger.task(wait.on).task is not None:
             return f"waits for {wait.on}"
         return (
             f"waits for {wait.on}, which is not known here. It cannot start without it. Submit that task, or "

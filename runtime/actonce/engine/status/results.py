@@ -127,6 +127,26 @@ class BlobsStatus(TypedDict):
     missing: int
 
 
+class CatchUpStatus(TypedDict):
+    """How much of a peer's archive has been copied. `rows_total` is an upper bound."""
+
+    peer: str
+    rows_checked: int
+    rows_total: int
+    bytes_fetched: int
+
+
+class ArchiveStatus(TypedDict):
+    """The archive of one replica. `damaged` counts rows, and `bytes` their data without the indexes."""
+
+    tasks: int
+    memory_keys: int
+    bytes: int
+    damaged: int
+    complete: bool
+    catch_up: CatchUpStatus | None
+
+
 class Status(TypedDict):
     """The overview behind `actonce status`. `degraded` holds the health warnings."""
 
@@ -148,6 +168,7 @@ class Status(TypedDict):
     slots: dict[str, int]
     quotas: dict[str, dict[str, int]]
     document: DocumentStatus
+    archive: ArchiveStatus
     admission: dict[str, AdmissionRow]
     blobs: BlobsStatus
     locks: dict[str, object] | None
@@ -286,6 +307,7 @@ class Counters(TypedDict):
     slots_free: int
     document_entries: int
     journal_bytes: int
+    archive: ArchiveStatus
     overloaded: bool
     admission: dict[str, AdmissionRow]
     gossip: dict[str, int]

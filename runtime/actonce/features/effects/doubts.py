@@ -114,10 +114,11 @@ class Doubts:
         """Record an operator's answer: posted, resend once, or skip. Reply with it, as `TaskCommands` does.
 
         Raises:
+            ArchiveDamaged: the row of its task is damaged.
             NoSuchTask: no such effect is known here.
             WrongState: it is not in doubt, or a resend was requested for a task that has succeeded.
         """
-        effect = self._ledger.residency.view_of_effect(key).effects.get(key)
+        effect = self._ledger.residency.view_of_effect(key, intact=True).effects.get(key)
         if effect is None or effect.intent is None:
             raise NoSuchTask(f"no effect {key!r} is known here: see `actonce doubts list`")
         waits = self._waits(effect)

@@ -40,12 +40,15 @@ from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
 from actonce.engine.status.control import CONFIRM_S, CONFIRM_S_MAX, unconfirmed, undone
-from actonce.engine.status.memory import paced
+from actonce.engine.status.paging import Page
+from actonce.engine.status.states import DEAD, EFFECT_STATES, TASK_STATES
+from actonce.engine.status.steps import Steps, paced
 from actonce.features.effects.doubts import ANSWERS
 from actonce.features.memory.edits import MemoryEdit
 from actonce.features.memory.service import MemoryValueTooLarge, pack_memory
 from actonce.server.http import metrics
 from actonce.server.http.json_body import parse_json
+from actonce.server.http.pages import page_headers, read_cursor, read_selection
 from actonce.server.http.webhooks import EventRefused, hook_token, read_event
 from actonce.server.large_values import LargeValues, blob_bytes
 from actonce.tasks.admission import Limit
@@ -61,6 +64,8 @@ ROWS_DEFAULT = 100
 ROWS_MAX = 10_000
 RESULT_WAIT_S_MAX = 60.0
 ROSTER_WAIT_S = 10.0
+REPAIR_WAIT_S = 1
+"""The `Retry-After` for a damaged archive row. A linked peer repairs it within a round trip."""
 HOOK = "/hook/"
 VALUE_PATHS = ("/submit", HOOK, "/memory/")
 """Requests that carry a value, and so may be large."""
@@ -72,7 +77,6 @@ STATUS = {
     RosterRefused: 409,
     WrongState: 409,
     KeyReused: 422,
-    ArchiveDamaged: 503,
     PayloadTooLarge: 413,
     MemoryValueTooLarge: 413,
     ValueUnavailable: 503,
@@ -149,6 +153,8 @@ class HttpApi:
             return await self._route(request)
         except Overloaded as error:
             return _overloaded(error)
+        except ArchiveDamaged as error:
+            return _with_headers(_error(503, str(error)), {"retry-after": str(REPAIR_WAIT_S)})
         except ActonceError as error:
             return _error(STATUS.get(type(error), 400), str(error))
 
@@ -161,16 +167,20 @@ class HttpApi:
                 found = metrics.metrics(queries)
                 return HttpResponse(200, found.encode(), {"Content-Type": metrics.CONTENT_TYPE})
             case "GET", ["tasks"]:
-                return _answer(200, queries.tasks(state=request.query.get("state"), limit=_limit(request)))
+                selection = read_selection(request, limit=_limit(request), states=TASK_STATES)
+                return await self._list(request, queries.tasks(selection))
             case "GET", ["schedules"]:
                 return _answer(200, queries.schedules())
             case "GET", ["posts"]:
-                return await self._report(queries.posts(limit=_limit(request)))
+                selection = read_selection(request, limit=_limit(request), states=EFFECT_STATES)
+                return await self._list(request, queries.posts(selection))
             case "GET", ["dead"]:
-                return await self._report(queries.dead(limit=_limit(request)))
+                selection = read_selection(request, limit=_limit(request), states=DEAD)
+                return await self._list(request, queries.dead(selection))
             case "GET", ["doubts"]:
                 resolved = request.query.get("all", "0") not in ("", "0")
-                return await self._report(queries.doubts(limit=_limit(request), resolved=resolved))
+                selection = read_cursor(request, limit=_limit(request))
+                return await self._list(request, queries.doubts(selection, resolved=resolved))
             case "POST", ["doubts", effect]:
                 return await self._resolve(request, effect)
             case "GET", ["quota"]:
@@ -194,7 +204,7 @@ class HttpApi:
             case "POST", ["memory", name]:
                 return await self._remember(request, name)
             case "GET", ["report"]:
-                return await self._report(queries.report())
+                return await self._report(await paced(queries.report()))
             case "GET", ["control"]:
                 return _answer(200, queries.controls())
             case "POST", ["control"]:
@@ -213,6 +223,11 @@ class HttpApi:
             case "POST", ["cancel" | "retry" | "drop" as action, task]:
                 return await self._task_command(action, task)
         return _error(404, f"no such page; there are {PAGES}")
+
+    async def _list(self, request: HttpRequest, steps: Steps[Page[Any]]) -> HttpResponse:
+        page = await paced(steps)
+        headers = page_headers(request, page.next, damaged=self._queries.archive()["damaged"])
+        return _with_headers(await self._report(page.rows), headers)
 
     def _ready(self, request: HttpRequest) -> HttpResponse:
         ready = self._queries.is_ready()
@@ -298,6 +313,7 @@ class HttpApi:
         return _answer(200, await paced(steps))
 
     async def _recall(self, request: HttpRequest, name: str) -> HttpResponse:
+        value: object
         if "history" in request.query:
             value = self._queries.memory_history(name)
         else:
@@ -495,6 +511,10 @@ def _overloaded(error: Overloaded) -> HttpResponse:
     answer = _answer(503 if error.limit == Limit.DISK else 429, body)
     headers = {**answer.headers, "retry-after": str(math.ceil(error.retry_after_s))}
     return HttpResponse(answer.status, answer.body, headers)
+
+
+def _with_headers(response: HttpResponse, headers: dict[str, str]) -> HttpResponse:
+    return HttpResponse(response.status, response.body, {**response.headers, **headers})
 
 
 def _not_replicated(limit_s: float, action: str) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from actonce.engine.queries import Queries
-from actonce.engine.status.results import Counters, QuotaReport
+from actonce.engine.status.results import ArchiveStatus, Counters, QuotaReport
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 Sample = tuple[Mapping[str, str], float]
@@ -54,8 +54,23 @@ def _replica(counters: Counters) -> Iterator[str]:
     limits = values["admission"].items()
     for key, name, kind, text in ADMISSION:
         yield _family(name, kind, text, [({"limit": limit}, row[key]) for limit, row in limits])
+    yield from _archive(counters["archive"])
     counts = [({"what": what}, count) for what, count in counters["gossip"].items()]
     yield _family("gossip_total", "counter", "Frames and bytes sent, updates refused, gaps, requests.", counts)
+
+
+def _archive(archive: ArchiveStatus) -> Iterator[str]:
+    catch_up = archive["catch_up"]
+    rows_left = catch_up["rows_total"] - catch_up["rows_checked"] if catch_up is not None else 0
+    for name, text, value in (
+        ("tasks", "Tasks in this replica's archive.", archive["tasks"]),
+        ("memory_keys", "Memory keys with a value in the archive.", archive["memory_keys"]),
+        ("bytes", "Bytes of row data in the archive.", archive["bytes"]),
+        ("damaged_rows", "Archive rows that wait for a repair from a peer.", archive["damaged"]),
+        ("complete", "0 while rows that a damaged journal lost may be missing.", archive["complete"]),
+        ("catch_up_rows", "Rows of a peer's archive that a catch-up has yet to check, at most.", rows_left),
+    ):
+        yield _family(f"archive_{name}", "gauge", text, [({}, value)])
 
 
 def _quotas(report: QuotaReport) -> Iterator[str]:

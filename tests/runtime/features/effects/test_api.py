@@ -15,7 +15,7 @@ from actonce.core.errors import ActonceError, ConfigError, SinkRefused, SinkUnkn
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
-from actonce.engine.status.reporting import was_doubt
+from actonce.engine.status.states import was_doubt
 from actonce.model.agent import Agent, OnDoubt
 from actonce_crdt import Claim, Intent, Json, Receipt, State, pack_value
 

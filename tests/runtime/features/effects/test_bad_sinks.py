@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.runtime.engine.listed import dead, posts
 from tests.runtime.features.effects.test_api import Room
 from tests.runtime.harness import Lab, run
 from tests.runtime.sinks.test_http_sink import http, serving
@@ -17,8 +18,6 @@ from tests.simulation.outbox_table import PAGE, cells
 from actonce import Agent, Context, GateClosed, HttpSink, Replica, SinkUnknown
 from actonce.core.errors import TaskFailed
 from actonce.core.settings import LAN
-from actonce.engine.status.effects import dead
-from actonce.engine.status.reporting import posts
 from actonce.model.agent import OnDoubt
 
 LIMIT_S = 60.0

@@ -7,11 +7,12 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from tests.runtime.engine.listed import posts, tasks
 from tests.runtime.features.effects.test_api import EFFECT, Room, make_lab, taken_over
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import NoSuchTask, SinkRefused, SinkUnknown, WrongState
-from actonce.engine.status.reporting import explain, posts, status, tasks
+from actonce.engine.status.reporting import explain, status
 from actonce.features.effects.breaker import FAILURES_MAX
 from actonce.features.effects.doubts import Open
 from actonce.model.agent import Agent

@@ -4,6 +4,7 @@ import random
 from typing import Any
 
 import pytest
+from tests.runtime.engine.listed import finish
 from tests.runtime.features.memory.mesh import MemoryLab
 from tests.runtime.features.memory.reading import names, recall
 from tests.runtime.harness import run
@@ -241,7 +242,7 @@ def test_a_conflict_is_reported_and_merged_wherever_its_values_are(archived: str
         await lab.archived()
         engine.memory.write([Put("r", "mood", "", pack_memory("new"))], "")
         await (lab.archived() if archived == "both" else lab.lapse(0.01))
-        assert [len(row["values"]) for row in Queries(engine).report()["memory"]] == [2]
+        assert [len(row["values"]) for row in finish(Queries(engine).report())["memory"]] == [2]
         lab.kill("a")
         lab.agent.merges.update(merging().merges)
         lab.agent.tasks.update(merging().tasks)

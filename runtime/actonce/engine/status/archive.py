@@ -1,0 +1,62 @@
+"""The size and health of the archive, and the progress of a catch-up. Read-only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from actonce.core.archive import LIVE
+from actonce.engine.status.results import ArchiveStatus, CatchUpStatus
+from actonce.mesh.archive_sync import CatchUpProgress
+from actonce.storage.archive import Archive
+from actonce.storage.archive_rows import is_task_key, subject
+
+
+def status(archive: Archive, progress: CatchUpProgress | None) -> ArchiveStatus:
+    """The totals, which cost nothing to read."""
+    rows = archive.head.rows
+    return ArchiveStatus(
+        tasks=sum(count for (kind, _), count in rows.items() if kind),
+        memory_keys=rows.get(("", LIVE), 0),
+        bytes=archive.head.size,
+        damaged=len(archive.incomplete),
+        complete=archive.head.complete,
+        catch_up=_catch_up(progress) if progress is not None else None,
+    )
+
+
+def _catch_up(progress: CatchUpProgress) -> CatchUpStatus:
+    return CatchUpStatus(
+        peer=progress.peer,
+        rows_checked=progress.rows_checked,
+        rows_total=progress.rows_total,
+        bytes_fetched=progress.bytes_fetched,
+    )
+
+
+def progress_text(catch_up: CatchUpStatus) -> str:
+    """The progress of a catch-up, for people."""
+    rows = f"{catch_up['rows_checked']:,} of at most {catch_up['rows_total']:,} rows"
+    return f"copying the archive of {catch_up['peer']}: {rows}, {catch_up['bytes_fetched'] / 1e6:,.0f} MB"
+
+
+def warnings(archive: Archive, progress: CatchUpProgress | None) -> Iterator[str]:
+    """A catch-up under way, damaged rows, and rows that a salvage may have lost."""
+    if progress is not None:
+        yield (
+            f"{progress_text(_catch_up(progress))}. This replica lags behind until the copy is complete. Wait, and "
+            f"keep {progress.peer} reachable."
+        )
+    if archive.incomplete:
+        key = min(archive.incomplete)
+        count = len(archive.incomplete)
+        example = f"task {subject(key)}" if is_task_key(key) else "a value in memory"
+        yield (
+            f"the archive has {count} damaged {'row' if count == 1 else 'rows'}, such as that of {example}. Reads of "
+            "a damaged row fail, and listings and counts omit it, until a peer supplies it. Keep a peer reachable, "
+            "and check the disk."
+        )
+    if not archive.head.complete:
+        yield (
+            "the archive is incomplete: rows may have been lost when the journal was damaged. Finished tasks and "
+            "memory may be missing here until a peer's archive has been read. Keep a peer reachable."
+        )

@@ -1,0 +1,151 @@
+"""One page of a listing over the resident and the archived tasks, newest submission first. Read-only.
+
+The resident tasks are noted at the start, and their archive rows are skipped. So a task that is archived while the page
+is read appears exactly once. Its place depends only on its submission, so the same holds from page to page.
+
+Not promised: a task that is submitted or retried while the listing is read may be missing from it.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from itertools import chain
+from typing import Generic, NamedTuple, TypeVar
+
+from actonce.core.archive import ArchiveRow, Position, RowFlag
+from actonce.engine.status.selection import Cursor, Selection
+from actonce.engine.status.steps import Steps
+from actonce.storage.archive import Archive
+from actonce.storage.archive_rows import is_incomplete, read_contents, subject, task_key
+from actonce.storage.ledger import Ledger
+from actonce_crdt import State
+
+UNMATCHED_MAX = 10_000
+"""After this many archived tasks without a match, the page ends early."""
+
+_Row = TypeVar("_Row")
+
+
+@dataclass(frozen=True, slots=True)
+class Page(Generic[_Row]):
+    """Rows, and where the next page starts. A page may be short, or empty, and still have a successor."""
+
+    rows: list[_Row]
+    next: Cursor | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Match(Generic[_Row]):
+    """A row that passes the filters. It is built only if it lies on the page."""
+
+    build: Callable[[], _Row]
+    effect_stamp: int = 0
+    effect: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Source:
+    """The archive rows that can match."""
+
+    states: Callable[[str], bool] | None
+    """Selects rows by their state. None stands for the disputed rows, whatever their state."""
+    needs_effects: bool = False
+
+
+class _Candidate(NamedTuple):
+    stamp: int
+    task: str
+    row: ArchiveRow | None
+    """None for a task that was resident at the start."""
+
+
+def read_page(
+    ledger: Ledger, selection: Selection, source: Source, matches: Callable[[State, str], Iterable[Match[_Row]]]
+) -> Steps[Page[_Row]]:
+    """Read one page. `matches` gives the rows of one task, newest first, from a state that holds the task."""
+    rows: list[_Row] = []
+    last = selection.cursor
+    unmatched = 0
+    if selection.limit <= 0:
+        return Page(rows)
+    candidates = yield from _candidates(ledger, selection, source)
+    for stamp, task, row in candidates:
+        yield
+        listed = len(rows)
+        if row is None or _may_match(row, selection, source):
+            for match in matches(_view(ledger, task, row), task):
+                place = Cursor(stamp, task, match.effect_stamp, match.effect)
+                if last is not None and place >= last:
+                    continue
+                if len(rows) == selection.limit:
+                    return Page(rows, last)
+                rows.append(match.build())
+                last = place
+        if row is not None and len(rows) == listed:
+            unmatched += 1
+            if unmatched > UNMATCHED_MAX:
+                return Page(rows, Cursor(stamp, task))
+    return Page(rows)
+
+
+def _may_match(row: ArchiveRow, selection: Selection, source: Source) -> bool:
+    """Decided from the index columns, without decoding the row."""
+    if is_incomplete(row) or selection.kind not in (None, row.kind):
+        return False
+    return bool(row.effects) or not source.needs_effects
+
+
+def _view(ledger: Ledger, task: str, row: ArchiveRow | None) -> State:
+    if row is None or ledger.state.knows(task):
+        return ledger.view_of(task)
+    return read_contents(row.data).view()
+
+
+def _candidates(ledger: Ledger, selection: Selection, source: Source) -> Steps[Iterator[_Candidate]]:
+    """The tasks in the selected time range, newest first, from the task of the cursor on."""
+    below = (selection.until, "")
+    if selection.cursor is not None:
+        below = min(below, (selection.cursor.stamp, selection.cursor.task + "\0"))
+    resident = ledger.state.known_tasks()
+    noted = frozenset(resident)
+    streams: list[Iterable[_Candidate]] = [_resident(ledger.state, resident, selection, below)]
+    for rows in _scans(ledger.archive, selection, source, (below[0], task_key(below[1]))):
+        yield
+        stream = _archived(rows, noted, selection.since)
+        if (first := next(stream, None)) is not None:
+            streams.append(chain([first], stream))
+    return heapq.merge(*streams, key=lambda candidate: (candidate.stamp, candidate.task), reverse=True)
+
+
+def _resident(state: State, tasks: list[str], selection: Selection, below: Position) -> Iterator[_Candidate]:
+    places = []
+    for task in tasks:
+        known = state.tasks.get(task)
+        if known is not None and known.task is not None:
+            kind = known.task.kind
+            stamp = known.task.stamp
+        else:  # as in an archive row that lacks the submission
+            kind = ""
+            stamp = max((record.stamp for record in state.entries_about(task).values()), default=0)
+        if selection.kind in (None, kind) and stamp >= selection.since and (stamp, task) < below:
+            places.append((stamp, task))
+    places.sort(reverse=True)
+    return (_Candidate(stamp, task, None) for stamp, task in places)
+
+
+def _scans(archive: Archive, selection: Selection, source: Source, after: Position) -> list[Iterator[ArchiveRow]]:
+    if source.states is None:
+        return [archive.flagged(RowFlag.DISPUTED, after, reverse=True)]
+    groups = [(kind, state) for kind, state in archive.head.rows if selection.kind in (None, kind)]
+    groups = [(kind, state) for kind, state in groups if source.states(state)]
+    return [archive.by_state(kind, state, after, reverse=True) for kind, state in groups]
+
+
+def _archived(rows: Iterable[ArchiveRow], resident: frozenset[str], since: int) -> Iterator[_Candidate]:
+    for row in rows:
+        if row.stamp < since:
+            return
+        if subject(row.key) not in resident:
+            yield _Candidate(row.stamp, subject(row.key), row)

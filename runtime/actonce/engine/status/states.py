@@ -1,0 +1,47 @@
+"""The names that reports give to the states of tasks and effects. Pure."""
+
+from __future__ import annotations
+
+from actonce.storage.archive_rows import DONE, FAILED, POSTED, POSTED_AFTER_DOUBT
+from actonce_crdt import Done, EffectState
+
+HOWS = {how: how for how in ("cancelled", "dropped", "late", "skipped")} | {"": "failed", "aside": "set aside"}
+DEAD = ("failed", "set aside", "cancelled", "late")
+TASK_STATES = ("open", "held", "running", "waiting", "done", "skipped", *DEAD, "dropped")
+"""Open: unclaimed. Held: until a time, for other tasks, or by a control command. Waiting: for another attempt. The
+states after that have an outcome.
+"""
+ARCHIVED_STATES = {DONE: "done", FAILED: "failed"} | {how: name for how, name in HOWS.items() if how}
+"""The task state for each state of a finished task's archive row."""
+
+EFFECT_WORDS = {"open": "in doubt", "skipped": "skipped", "posted": "posted", "refused": "refused"}
+EFFECT_STATES = ("posted", "under way", "skipped", "in doubt", "refused")
+"""Skipped: in doubt and given up, by rule or by a person. Refused: certainly not carried out; retried while its task
+continues.
+"""
+
+
+def outcome_state(done: Done) -> str:
+    """The state of a task with this outcome."""
+    return "done" if done.ok and not done.how else HOWS[done.how]
+
+
+def effect_state(effect: EffectState) -> str:
+    """One of `EFFECT_STATES`."""
+    resolution = effect.doubt.settled if effect.doubt is not None else ""
+    return "posted" if effect.receipt is not None else EFFECT_WORDS.get(resolution, "under way")
+
+
+def archived_effect_state(label: str) -> str:
+    """The same for an item of `ArchiveRow.effects`."""
+    return "posted" if label in (POSTED, POSTED_AFTER_DOUBT) else EFFECT_WORDS.get(label, "under way")
+
+
+def was_doubt(effect: EffectState) -> bool:
+    """Whether the effect was ever in doubt. A retry after a refusal does not count."""
+    return effect.doubt is not None and effect.doubt.settled not in ("refused", "sending")
+
+
+def archived_was_doubt(label: str) -> bool:
+    """The same for an item of `ArchiveRow.effects`."""
+    return label not in (POSTED, "refused", "sending")

@@ -1,0 +1,40 @@
+"""Long reads, split so that no turn of the engine's loop does more than a bounded part of one."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from dataclasses import dataclass
+from typing import Generic, TypeAlias, TypeVar
+
+import anyio.lowlevel
+
+_Result = TypeVar("_Result")
+
+Steps: TypeAlias = Generator[None, None, _Result]
+"""A read that yields after each row. The engine may change the state at every yield."""
+
+STEPS_PER_TURN = 32
+
+
+@dataclass(frozen=True, slots=True)
+class Finished(Generic[_Result]):
+    """The result of a read."""
+
+    value: _Result
+
+
+def advance(steps: Steps[_Result]) -> Finished[_Result] | None:
+    """Run one turn's share of a read. None means that it has not finished."""
+    try:
+        for _ in range(STEPS_PER_TURN):
+            next(steps)
+    except StopIteration as end:
+        return Finished(end.value)
+    return None
+
+
+async def paced(steps: Steps[_Result]) -> _Result:
+    """Run a read to its end on this thread, and let its event loop turn between its parts."""
+    while (finished := advance(steps)) is None:
+        await anyio.lowlevel.checkpoint()
+    return finished.value
