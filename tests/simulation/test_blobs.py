@@ -316,6 +316,11 @@ def test_a_planted_bug_is_caught(scenario, plant, monkeypatch):
     assert not run(scenario)
 
 
+def test_the_recheck_alone_keeps_a_referenced_blob(monkeypatch):
+    planted_blobs.use_does_not_pin(monkeypatch)
+    assert run(referenced_while_marked)
+
+
 def test_a_blob_stays_while_the_archive_refers_to_it_and_goes_with_its_task():
     async def scenario():
         lab = Blobby("ab", replace(UNHURRIED, retention_s=1500.0, forget_after_s=100.0))

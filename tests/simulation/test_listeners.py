@@ -15,6 +15,7 @@ from tests.runtime.harness import Lab
 
 from actonce import Agent, Context, SourceContext
 from actonce.core.errors import ConfigError, PayloadInvalid, UnknownKind
+from actonce.core.settings import PAYLOAD_BYTES_MAX
 from actonce.engine.status.reporting import status
 from actonce.features.sources.backoff import AGAIN_S, AGAIN_S_MAX, pause_s
 from actonce.features.sources.listeners import HEALTHY_S
@@ -240,7 +241,7 @@ async def _refused() -> list[str]:
     cluster, met = Listening(4, "a"), list[str]()
 
     async def listen(ctx: SourceContext, world: SimWorld) -> None:
-        for kind, payload in (("rpley", {}), ("reply", object()), ("reply", "x" * 200_000)):
+        for kind, payload in (("rpley", {}), ("reply", object()), ("reply", "x" * PAYLOAD_BYTES_MAX)):
             try:
                 await ctx.submit(kind, payload, key="1")
             except Exception as error:

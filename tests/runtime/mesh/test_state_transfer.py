@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,7 @@ from tests.runtime.mesh.test_gossip import make_agent
 from tests.runtime.server.test_replica import WAIT_S, Work, replica
 
 import actonce.mesh.state_transfer
-from actonce.core.settings import INLINE_BYTES_LIMIT, WAN
+from actonce.core.settings import INLINE_BYTES_LIMIT, LAN, WAN, Settings
 from actonce.lab.sim.process import Process
 from actonce.mesh.session import PeerSession
 from actonce.mesh.state_transfer import KEEP_S, _checksum
@@ -53,9 +54,14 @@ class Wire:
         return self.parts.most_common(1)[0][0]
 
 
+def inline(settings: Settings) -> Settings:
+    """Keep large values in the document, which these tests need to be large."""
+    return replace(settings, inline_bytes_max=INLINE_BYTES_LIMIT)
+
+
 async def full_lab(names: str) -> tuple[Lab, Wire]:
     """These replicas hold a few megabytes; links are slow from now on."""
-    lab = Lab(make_agent(), "abcd")
+    lab = Lab(make_agent(), "abcd", inline(LAN))
     for name in names:
         lab.start(name, new=name == "a")
     await lab.sure(lambda: all(len(one.membership.view.members) == len(names) for one in lab.live()))
@@ -169,7 +175,7 @@ def test_a_far_replica_gets_what_changes_all_the_time(monkeypatch: pytest.Monkey
     monkeypatch.setattr(actonce.mesh.state_transfer, "OFFER_BYTES_MIN", 10_000)
 
     async def scenario() -> None:
-        lab = Lab(make_agent(), "ab")
+        lab = Lab(make_agent(), "ab", inline(LAN))
         lab.start("a", new=True)
         await lab.outcome("echo", "x" * 20_000, "long")
         lab.network.slow_s[frozenset("ab")] = 0.25
@@ -187,7 +193,7 @@ def test_a_replica_on_another_continent_has_it_in_seconds() -> None:
     """A request was to take no longer than a round trip does there, and so was for 16 KB each time."""
 
     async def scenario() -> None:
-        lab = Lab(make_agent(), "ab", WAN)
+        lab = Lab(make_agent(), "ab", inline(WAN))
         lab.start("a", new=True)
         for index in range(TASKS):
             lab.put("echo", str(index % 10) * (INLINE_BYTES_LIMIT // 2), key=f"k{index}")
@@ -237,7 +243,7 @@ def test_what_another_peer_had_given_is_not_fetched_again() -> None:
     """b offered what we lacked, and its link broke; we have it from c, and b, which did not hear so, offers it anew."""
 
     async def scenario() -> None:
-        lab = Lab(make_agent(), "abc")
+        lab = Lab(make_agent(), "abc", inline(LAN))
         await lab.form()
         a, said = lab.engine("a"), list[tuple[str, Message]]()
         transfer, (b, c) = a.gossip.transfer, (a.gossip.sessions[name] for name in "bc")
@@ -263,7 +269,7 @@ def test_texts_come_the_same_way(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(actonce.mesh.state_transfer, "OFFER_BYTES_MIN", 64)
 
     async def scenario() -> None:
-        lab = Lab(make_agent(), "ab")
+        lab = Lab(make_agent(), "ab", inline(LAN))
         lab.start("a", new=True)
         await lab.sure(lambda: lab.engine("a").membership.settled is not None)
         await edit(lab, "a", lambda text: text.insert(0, "x" * 1000))
@@ -291,7 +297,7 @@ def spoiled() -> Iterator[tuple[str, list[Message]]]:
 @pytest.mark.parametrize(("says", "messages"), list(spoiled()))
 def test_bytes_that_are_not_what_was_offered_cost_the_link_and_nothing_else(says: str, messages: list[Message]) -> None:
     async def scenario() -> None:
-        lab = Lab(make_agent(), "ab")
+        lab = Lab(make_agent(), "ab", inline(LAN))
         await lab.form()
         for message in messages:
             lab.engine("b").gossip.sessions["a"].link.send(encode(message))
@@ -316,7 +322,7 @@ def test_bytes_that_are_not_what_was_offered_cost_the_link_and_nothing_else(says
 )
 def test_offers_beyond_every_bound_are_no_messages(body: list[Any]) -> None:
     async def scenario() -> None:
-        lab = Lab(make_agent(), "ab")
+        lab = Lab(make_agent(), "ab", inline(LAN))
         await lab.form()
         lab.engine("b").gossip.sessions["a"].link.send(msgpack.packb(body))
         await lab.sure(lambda: lab.engine("a").gossip.counts["refused"] == 1)
@@ -328,7 +334,7 @@ def test_offers_beyond_every_bound_are_no_messages(body: list[Any]) -> None:
 @pytest.mark.parametrize("message", [Take(bytes(DIGEST_BYTES), 0, 9), Part(bytes(DIGEST_BYTES), 0, b"x")])
 def test_words_about_what_nobody_offered_mean_nothing(message: Message) -> None:
     async def scenario() -> None:
-        lab = Lab(make_agent(), "ab")
+        lab = Lab(make_agent(), "ab", inline(LAN))
         await lab.form()
         lab.engine("b").gossip.sessions["a"].link.send(encode(message))
         assert await lab.outcome("echo", 1) == (True, 1)
@@ -342,7 +348,7 @@ def test_an_offer_does_not_make_room_ahead() -> None:
     """A peer that offers much and sends nothing costs nothing, and keeps us from asking others for a moment only."""
 
     async def scenario() -> None:
-        lab = Lab(make_agent(), "ab")
+        lab = Lab(make_agent(), "ab", inline(LAN))
         await lab.form()
         a = lab.engine("a")
         line: PeerSession = a.gossip.sessions["b"]
@@ -362,7 +368,7 @@ def test_a_peer_that_offers_and_hardly_sends_keeps_nobody_from_asking_others(dri
     """It sends a byte now and then, or makes another offer as soon as the last one is left."""
 
     async def scenario() -> None:
-        lab = Lab(make_agent(), "abc")
+        lab = Lab(make_agent(), "abc", inline(LAN))
         await lab.form()
         a, b = lab.engine("a"), lab.engine("b").gossip.sessions["a"].link
         b.send(encode(Offer(bytes(DIGEST_BYTES), 2**28)))
@@ -382,7 +388,11 @@ def test_a_peer_that_offers_and_hardly_sends_keeps_nobody_from_asking_others(dri
 async def test_over_real_sockets(tmp_path: Path) -> None:
     """A third replica joins two that remember some megabytes: one of them sends it all, and its journal keeps it."""
     work = Work()
-    async with replica(work, tmp_path) as first, replica(work, tmp_path, "b", join=[first.address]) as second:
+    settings = inline(LAN)
+    async with (
+        replica(work, tmp_path, settings=settings) as first,
+        replica(work, tmp_path, "b", join=[first.address], settings=settings) as second,
+    ):
         for index in range(TASKS):
             handle = await first.submit("reply", str(index % 10) * (INLINE_BYTES_LIMIT // 2), key=f"m{index}")
             await handle.result(WAIT_S)

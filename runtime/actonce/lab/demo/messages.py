@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from actonce.core.errors import ActonceError, ConfigError
+from actonce.core.errors import ActonceError, ConfigError, PayloadTooLarge
 from actonce.core.payloads import pack_payload
+from actonce.core.settings import INLINE_BYTES_LIMIT
 from actonce.tasks.inbox import task_id
 
 BUNDLED_COUNT = 150
@@ -82,5 +83,7 @@ def _message(line: bytes) -> Message:
     if not isinstance(value, dict) or not isinstance(value.get("id"), str) or not isinstance(value.get("text"), str):
         raise ConfigError('not an object with the texts "id" and "text"')
     task_id(KIND, value["id"])
-    pack_payload("the message", value)
+    size = len(pack_payload("the message", value))
+    if size > INLINE_BYTES_LIMIT:  # the demo's feed takes only small posts
+        raise PayloadTooLarge(f"the message has {size:,} bytes; the limit is {INLINE_BYTES_LIMIT:,} bytes")
     return Message(value["id"], value)
