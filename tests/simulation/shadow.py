@@ -22,8 +22,11 @@ from actonce_crdt import (
     State,
     Tally,
     Task,
+    corrections,
     decode,
+    losing_writes,
 )
+from actonce_crdt.memory.clears import key_name
 
 LIVES = (Cell, Tally, Cursor, Gift, Mark)
 """Of these, a write may be late, and counts all the same."""
@@ -89,8 +92,6 @@ class Shadow:
 
 
 LIVE: Mapping[str, Callable[[State], Mapping[str, Any]]] = {
-    "memory": lambda state: {key: cell.live for key, cell in state.cells.items()},
-    "counter": lambda state: {key: tally.words for key, tally in state.tallies.items()},
     "cursor": lambda state: dict(state.cursors),
     "mark": lambda state: dict(state.marks),
     "rights": lambda state: {key: rights(one) for key, one in state.quotas.items()},
@@ -101,9 +102,26 @@ def rights(state: QuotaState) -> Any:
     return {holder: (state.held(holder), state.late(holder), state.taken(holder)) for holder in state.holders}
 
 
+def memory_differences(engine: Engine, shadow: Shadow) -> Iterator[str]:
+    """Memory is read through the archive, which applies corrections without writing them to the document."""
+    whole = shadow.state
+    losers = (written for task in whole.tasks for written in losing_writes(whole.history(task)))
+    records = [*whole.all_joined(), *(one for written in losers for one in corrections(written))]
+    expected = State.fold(((1, clock), record) for clock, record in enumerate(records))
+    store = engine.memory.store
+    for key, cells in expected.cells.items():
+        if store.cell(key).live != cells.live:
+            yield f"memory {key!r} on {engine.me.name} is {store.cell(key).live}, and should be {cells.live}"
+    for key, tally in expected.tallies.items():
+        found = store.tally(key_name(key))
+        if (found.words, found.value) != (tally.words, tally.value):
+            yield f"counter {key!r} on {engine.me.name} is {found}, and should be {tally}"
+
+
 def differences(cluster: Cluster, shadow: Shadow) -> Iterator[str]:
     """Of what lives for ever, nothing is another than if nobody had ever forgotten anything. After convergence."""
     for engine in cluster.live():
+        yield from memory_differences(engine, shadow)
         for name, look in LIVE.items():
             found, due = look(engine.ledger.state), look(shadow.state)
             for key in sorted(found.keys() | due.keys()):

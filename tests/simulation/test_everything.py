@@ -14,6 +14,7 @@ import pytest
 
 import actonce_crdt.compaction
 from actonce.lab.sim import run as sim_run
+from actonce.storage.archived_memory import ArchivedMemory
 from actonce_crdt import Cursor, Gift, Record, Rules, State, Tally, is_forgotten
 
 from .everything import SCENARIO, SHORT, run_everything
@@ -50,11 +51,20 @@ def forgets(*kinds: type[Record]) -> Callable[[Patch], None]:
     return plant
 
 
+def tallies_are_not_archived(patch: Patch) -> None:
+    extend = ArchivedMemory.extend
+
+    def lossy(self: ArchivedMemory, key: str, records: Any) -> bool:
+        return extend(self, key, [one for one in records if not isinstance(one, Tally)])
+
+    patch.setattr(ArchivedMemory, "extend", lossy)
+
+
 @pytest.mark.parametrize(
     ("fault", "seeds", "says"),
     [
         (forgets(Cursor), 1, "cursor"),
-        (forgets(Tally), 1, "counter"),
+        (tallies_are_not_archived, 1, "counter"),
         (forgets(Gift), 1, "rights"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
