@@ -126,10 +126,10 @@ def client_id_reused_knowingly(patch: Patch) -> None:
         self._recovered = replace(self._recovered, updates=())
         start(self)
 
-    def as_anybody(self: Document, update: bytes) -> Change:
+    def as_anybody(self: Document, update: bytes, **options: bool) -> Change:
         client_id, self.client_id = self.client_id, 1
         try:
-            return integrate(self, update)
+            return integrate(self, update, **options)
         finally:
             self.client_id = client_id
 
