@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -23,15 +23,21 @@ data_option = click.option(
     help="The journal folder, as given to `actonce run`, whose default is actonce-data/NAME.",
 )
 
+skip_option = click.option(
+    "--skip-lost-blobs",
+    is_flag=True,
+    help="Leave out large values that are missing or damaged, instead of failing. Use it if no replica has them.",
+)
+
 
 @click.group(epilog="Example: actonce journal check --data actonce-data/a")
 def journal() -> None:
     """Check, repair, back up or restore a journal.
 
-    The journal is the folder in which a replica stores its state. A replica verifies it at every start. If it is
-    damaged and there are other replicas (--join), the replica quarantines it, copies what is readable into a new
-    one, and acts again once it has fetched the rest from a peer. That is automatic. These commands are for
-    inspection, for backups, and for when there is no other replica.
+    The journal is the folder in which a replica stores its state. A replica verifies its document at every start,
+    and its archive in the background. If the journal is damaged and there are other replicas (--join), the replica
+    quarantines it, copies what is readable into a new one, and acts again once it has fetched the rest from a peer.
+    That is automatic. These commands are for inspection, for backups, and for when there is no other replica.
     """
 
 
@@ -48,10 +54,11 @@ def _show(facts: Facts, as_json: bool, sentences: Sequence[str], status: int = 0
 @data_option
 @json_option
 def check(data: Path, as_json: bool) -> None:
-    """Verify every row of a journal, without changing it.
+    """Verify every row, index and blob, changing nothing.
 
-    Exit status 0: the journal is intact, up to the last row that reached the disk. Exit status 1: it is damaged, and
-    the damage is named. The replica must be stopped. For a running one, `actonce journal backup` verifies every row.
+    Exit status 0: the journal is intact, up to the last row that reached the disk. Exit status 1: it is damaged or
+    lacks data, and that is named. The replica must be stopped. For a running one, `actonce journal backup` verifies
+    every row and blob.
     """
     facts = maintenance.check(data)
     if facts["damage"]:
@@ -66,8 +73,25 @@ def check(data: Path, as_json: bool) -> None:
             f"replica {facts['replica']} of agent {facts['agent']}, journal {facts['journal']}, "
             f"{facts['entries']} entries, digest {facts['digest']}",
         ]
+        if facts["archived"] or facts["blobs"]:
+            lines.append(f"{facts['archived']} archived rows, {facts['blobs']} blobs")
+    gaps = _gaps(facts)
+    if gaps:
+        lines[0] = f"the journal in {data} lacks data: {'; '.join(gaps)}"
+        lines.append("start the replica with --join to let it fetch that from a peer")
     lines += [f"a damaged journal is kept in {folder}" for folder in facts["set_aside"]]
-    _show(facts, as_json, lines, 1 if facts["damage"] else 0)
+    _show(facts, as_json, lines, 1 if facts["damage"] or gaps else 0)
+
+
+def _gaps(facts: Facts) -> list[str]:
+    """What an intact database needs from a peer."""
+    counts = {
+        "archived rows wait for a repair": facts["archived_incomplete"],
+        "blobs are damaged": facts["blobs_damaged"],
+        "blobs are missing": facts["blobs_missing"],
+    }
+    gaps = [f"{count} {what}" for what, count in counts.items() if count]
+    return gaps if facts["archive_complete"] else [*gaps, "its archive was not refilled since a repair"]
 
 
 @journal.command(epilog="Example: actonce journal repair --data actonce-data/a")
@@ -89,53 +113,79 @@ def repair(data: Path, agent: str | None, name: str | None, accept_loss: bool, a
     quota permits stay with the old id. It does not act until it has synced with a replica that has the lost data.
     `actonce run --join ...` does the same repair automatically.
 
-    An intact journal is left unchanged, with one exception: if it was repaired earlier and still waits for a peer,
-    --accept-loss ends the wait.
+    An intact journal is left unchanged, with one exception: if it still waits for a peer to repair it or some of its
+    archived rows, --accept-loss ends the wait and drops those rows.
     """
     facts = maintenance.repair(data, agent=agent, replica=name, alone=accept_loss)
     if not facts["damage"]:
-        lines = [f"the journal in {data} is whole: nothing was changed"]
+        gaps = _gaps(facts)
+        verdict = f"needs a peer ({'; '.join(gaps)})" if gaps else "is whole"
+        lines = [f"the journal in {data} {verdict}: nothing was changed"]
     else:
         then = (
             "start the replica with --new"
             if accept_loss
             else "start the replica with --join and the address of another one; it acts once it has synced"
         )
-        lines = [f"repaired: {facts['damage']}", then]
+        lines = [f"repaired: {facts['damage']}"]
+        if facts["archived"] or facts["archived_lost"]:
+            lines.append(f"archived rows: {facts['archived']} kept, {facts['archived_lost']} damaged or gone")
+        lines.append(then)
     _show(facts, as_json, lines)
 
 
 @journal.command(epilog="Example: actonce journal export state.actonce --data actonce-data/a")
 @click.argument("file", type=FILE)
 @data_option
+@skip_option
 @json_option
-def export(file: Path, data: Path, as_json: bool) -> None:
+def export(file: Path, data: Path, skip_lost_blobs: bool, as_json: bool) -> None:
     """Write the state of a stopped replica to a file.
 
-    The file holds what all replicas share, as this one knows it: tasks, effects, steps and quotas. To move one
-    replica to another disk, stop it and move its folder instead, so that it keeps its votes and permits.
+    The file holds what all replicas share, as this one knows it: tasks, effects, steps, memory and quotas, with the
+    archive and large values. To move one replica to another disk, stop it and move its folder instead, so that it
+    keeps its votes and permits.
     """
-    _exported(maintenance.export, file, data, as_json)
+    facts = maintenance.export(data, file, skip_lost_blobs=skip_lost_blobs)
+    _show(facts, as_json, _summary(facts, file))
 
 
 @journal.command(epilog="Example: actonce journal backup backup-$(date +%F).actonce --data actonce-data/a")
 @click.argument("file", type=FILE)
 @data_option
+@skip_option
 @json_option
-def backup(file: Path, data: Path, as_json: bool) -> None:
+def backup(file: Path, data: Path, skip_lost_blobs: bool, as_json: bool) -> None:
     """Write the state of a running replica to a file.
 
     The file is the same as from `export`: a snapshot of one moment, with every row verified. Backups cover the loss
     of all replicas at once; the other replicas cover the loss of some. An import forgets everything after the
     backup: effects sent since then are sent again, unless their sink refuses the key.
     """
-    _exported(maintenance.backup, file, data, as_json)
+    facts = maintenance.backup(data, file, skip_lost_blobs=skip_lost_blobs)
+    _show(facts, as_json, _summary(facts, file))
 
 
-def _exported(make: Callable[[Path, Path], Facts], file: Path, data: Path, as_json: bool) -> None:
-    facts = make(data, file)
-    line = f"{facts['entries']} entries of agent {facts['agent']} are in {file}, digest {facts['digest']}"
-    _show(facts, as_json, [line])
+def _summary(facts: Facts, place: Path) -> list[str]:
+    lines = [f"{facts['entries']} entries of agent {facts['agent']} are in {place}, digest {facts['digest']}"]
+    if facts["archived"] or facts["blobs"]:
+        lines.append(f"with {facts['archived']} archived rows and {facts['blobs']} blobs")
+    if facts["blobs_lost"]:
+        lines.append(f"{facts['blobs_lost']} blobs were missing or damaged, and are left out")
+    return lines
+
+
+@journal.command(epilog="Example: actonce journal vacuum --data actonce-data/a")
+@data_option
+@json_option
+def vacuum(data: Path, as_json: bool) -> None:
+    """Shrink the journal file of a stopped replica.
+
+    A journal reuses its free space, but a large one does not return it to the file system. This rewrites the file,
+    which needs free disk space of up to twice its content. The replica keeps its votes and permits.
+    """
+    facts = maintenance.vacuum(data)
+    _show(facts, as_json, [f"the journal in {data} went from {facts['bytes_before']} to {facts['bytes']} bytes"])
 
 
 @journal.command(
@@ -164,7 +214,7 @@ def import_(file: Path, data: Path, agent: str, name: str, renew: bool, as_json:
     """
     facts: dict[str, Any] = maintenance.import_(data, file, agent=agent, replica=name, renew=renew)
     lines = [
-        f"{facts['entries']} entries of agent {facts['agent']} are in {data}, digest {facts['digest']}",
+        *_summary(facts, data),
         f"start it: actonce run ... --name {name} --data {data} --new, and all others with --join, on empty folders",
     ]
     _show(facts, as_json, lines)

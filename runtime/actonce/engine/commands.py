@@ -12,6 +12,7 @@ from actonce.features.memory.service import NAME_BYTES_MAX, check_text, shape_of
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.mesh.followers.link_router import LinkRouter
 from actonce.model.writes import Put, Write
+from actonce.storage.archive_head import ArchiveHead
 from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
 from actonce.tasks.inbox import Submitted
@@ -137,6 +138,16 @@ class Commands:
     def found_quotas(self) -> str | None:
         """Make this replica create quota permits in place of a lost founder. Returns None, or why it does not."""
         return self._engine.quotas.found_late()
+
+    # Findings of the journal's scrubber
+
+    def check_archived_row(self, key: str) -> None:
+        """Have a row repaired if it is damaged."""
+        self._engine.ledger.archive.check(key)
+
+    def correct_archive_totals(self, stated: ArchiveHead, counted: ArchiveHead) -> None:
+        """Apply a recount of the archive."""
+        self._engine.ledger.archive.correct_totals(stated, counted)
 
     # Start and end of the replica
 

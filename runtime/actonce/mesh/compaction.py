@@ -71,6 +71,8 @@ STEPS_A_FORGET = 8
 """How often the floor is raised within `forget_after_s`."""
 SNAPSHOT_BYTES_MIN = 1024 * 1024
 """Minimum journal growth since the last snapshot before another is taken."""
+SNAPSHOT_SHRINKAGE = 8
+"""A snapshot is also taken when the document has shrunk by this factor since the last one."""
 
 EXPIRED_BYTES_MIN = 4 * 1024 * 1024
 """Expired values are removed only once memory holds this much, half its limit."""
@@ -186,8 +188,16 @@ class Compactor:
         elif self._ledger.archives:
             self._pass = self._next_pass(now, acting=False)
         self._ledger.expiry.step()
-        if self._ledger.journal_bytes > max(SNAPSHOT_BYTES_MIN, 2 * self._ledger.snapshot_bytes):
+        if self._is_snapshot_due():
             self._ledger.snapshot()
+
+    def _is_snapshot_due(self) -> bool:
+        ledger = self._ledger
+        if ledger.journal_bytes > max(SNAPSHOT_BYTES_MIN, 2 * ledger.snapshot_bytes):
+            return True
+        # Archiving shrinks the document and hardly grows the journal, so every start would replay the large one.
+        has_drained = ledger.document.entry_count * SNAPSHOT_SHRINKAGE < ledger.snapshot_entries
+        return ledger.archives and has_drained and ledger.snapshot_bytes > SNAPSHOT_BYTES_MIN
 
     def _time(self, now: float) -> float:
         """The replicas' common time in unix seconds. Call only while in contact; otherwise it is just our own clock.

@@ -225,6 +225,9 @@ class EngineThread:
                 self.address = transport.address
                 engine.start()
                 commands.join(setup.join)
+                journal.start_scrubber(
+                    on_bad_row=commands.check_archived_row, on_wrong_totals=commands.correct_archive_totals
+                )
                 self.started.set_result(engine)
                 await asyncio.wrap_future(self._stopped)
                 engine.stop()

@@ -15,7 +15,7 @@ from actonce.core.errors import ActonceError
 from actonce.core.events import Event
 from actonce.core.world import World
 from actonce.storage.archive_head import ArchiveHead
-from actonce.storage.archive_rows import Contents, is_intact, make_row
+from actonce.storage.archive_rows import Contents, is_intact, make_row, read_contents
 from actonce.storage.retention import to_stamp
 
 PAGE_ROWS = 64
@@ -214,14 +214,27 @@ class Archive:
     # Writing, on the engine
 
     def check(self, key: str) -> None:
-        """Replace the row by an incomplete one if it is damaged, so that a peer is asked for it."""
+        """Replace the row by an incomplete one if it is damaged, so that a peer is asked for it.
+
+        If only its index columns are wrong, they are derived from its data again.
+        """
         if key in self._uncommitted:
             return
         row = self._read(self._world.archive.get, key)
-        if row is not None and not is_intact(row):
-            self.put(self._placeholder(key), replaces=row)
+        if row is None:
+            return
+        contents = read_contents(row.data if is_intact(row) else self._placeholder(key).data)
+        replacement = make_row(key, contents)
+        if replacement != row:
+            self.put(replacement, replaces=row, blobs=contents.blobs)
             self.commit()
             self.damage_found.emit(key)
+
+    def correct_totals(self, stated: ArchiveHead, counted: ArchiveHead) -> None:
+        """Apply a recount. The totals drift when a row is replaced whose checksum or columns were damaged."""
+        self.head.correct(stated, counted)
+        self._head_changed = True
+        self.commit()
 
     def put(self, row: ArchiveRow, *, replaces: ArchiveRow | None, blobs: tuple[bytes, ...] = ()) -> None:
         """Write a row in place of the one that `get` returned. It reaches the disk with the next batch."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from contextlib import suppress
 
 from msgspec import Struct, field
@@ -13,6 +14,9 @@ from actonce_crdt import Cell, Clear, Tally, cleared_name
 from actonce_crdt.memory.clears import note_writer
 
 FINGERPRINT_MODULUS = 1 << 63
+
+_SPREAD = (1 << 65) + 1
+"""Repeats the 63-bit fingerprint in both halves of a digest, since people compare only its start."""
 
 CURSORS_MAX = 128
 """Peers whose cursor is kept. Without a cursor, a peer's feed is listed again from its start."""
@@ -72,6 +76,23 @@ class ArchiveHead(Struct):
             for record in read_contents(row.data).records:
                 if isinstance(record, Cell | Tally | Clear):
                     note_writer(self.writers, record)
+
+    @property
+    def totals(self) -> tuple[object, ...]:
+        """The sums over all rows, for comparisons."""
+        return self.fingerprint, self.size, self.rows, self.effects
+
+    def correct(self, stated: ArchiveHead, counted: ArchiveHead) -> None:
+        """Add the difference between the counted and the stated totals of an earlier moment."""
+        self.fingerprint = (self.fingerprint + counted.fingerprint - stated.fingerprint) % FINGERPRINT_MODULUS
+        self.size = max(0, self.size + counted.size - stated.size)
+        self.rows = dict(Counter(self.rows) + Counter(counted.rows) - Counter(stated.rows))
+        self.effects = dict(Counter(self.effects) + Counter(counted.effects) - Counter(stated.effects))
+
+    def digest_with(self, document: bytes) -> bytes:
+        """The digest of the whole state, from that of the document. It is the same while the archive is empty."""
+        combined = int.from_bytes(document) + self.fingerprint * _SPREAD
+        return (combined % (1 << 8 * len(document))).to_bytes(len(document))
 
     def move_cursor(self, journal: str, number: int) -> None:
         """Record how far we hold the rows of a peer's journal."""

@@ -49,9 +49,6 @@ from actonce_crdt import (
 )
 from actonce_crdt.buckets import Standing
 
-_SPREAD = (1 << 65) + 1
-"""Repeats the archive's 63-bit fingerprint in both halves of the digest, since people compare only its start."""
-
 
 class SideRows(Protocol):
     """State outside the document that is journaled atomically with it."""
@@ -139,6 +136,8 @@ class Ledger:
         """Of the updates in the journal, since its last snapshot."""
         self.snapshot_bytes = 0
         """Of the last snapshot, with what was beside it."""
+        self.snapshot_entries = 0
+        """Entries of the document at the last snapshot."""
         self.written_bytes = 0
         """Of all updates of our own since the start."""
         self._unread: dict[EntryId, bytes] = {}
@@ -398,6 +397,7 @@ class Ledger:
         beside = side.rows_for_snapshot() if side is not None else []
         self.journal_bytes = 0
         self.snapshot_bytes = len(whole) + sum(len(row.data) for row in beside)
+        self.snapshot_entries = self.document.entry_count
         if len(whole) <= self.document.limits.update_bytes_max:
             self._world.journal.snapshot(whole, nothing, beside)
 
@@ -513,9 +513,7 @@ class Ledger:
     @property
     def digest(self) -> bytes:
         """A fingerprint of the document and the archive. It is the document's own while the archive is empty."""
-        digest = self.document.digest
-        combined = int.from_bytes(digest) + self.archive.head.fingerprint * _SPREAD
-        return (combined % (1 << 8 * len(digest))).to_bytes(len(digest))
+        return self.archive.head.digest_with(self.document.digest)
 
     def state_vector(self) -> dict[int, int]:
         """What we have integrated, as others may know it: of our own entries only those on disk. A copy."""

@@ -13,11 +13,12 @@ high-water mark, is a consistent journal. Only the peers' knowledge of this repl
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from actonce.core.journal import TEXT, UPDATE, Row, checksum
-from actonce_crdt import CrdtError, Document, TextDocument
+from actonce_crdt import CrdtError, Document, EntryInvalid, Record, TextDocument, decode
 from actonce_crdt.ranges import Ranges
 
 SNAPSHOT = "snapshot"
@@ -73,6 +74,37 @@ def name_rows(missing: Ranges) -> str:
         named.append(f"{rest} more")
     text = named[0] if len(named) == 1 else ", ".join(named[:-1]) + " and " + named[-1]
     return f"row{'' if text.isdigit() else 's'} {text}"
+
+
+def make_texts(rows: Sequence[bytes]) -> TextDocument:
+    """The texts that these rows make.
+
+    Raises:
+        CrdtError: they make none.
+    """
+    texts = TextDocument(1)
+    for row in rows:
+        texts.take(texts.parse(row))
+    return texts
+
+
+def make_document(updates: Sequence[bytes]) -> Document:
+    """The document that these updates make.
+
+    Raises:
+        CrdtError: they make none.
+    """
+    document = Document("export", 1)
+    for update in updates:
+        document.integrate(update)
+    return document
+
+
+def readable_records(document: Document) -> Iterator[Record]:
+    """The entries of a document that this version can decode."""
+    for entry in document.entries():
+        with suppress(EntryInvalid):
+            yield decode(entry.data)
 
 
 def applicable_updates(updates: Iterable[bytes]) -> list[bytes]:

@@ -63,7 +63,7 @@ def tree(folder: Path) -> dict[str, bytes]:
     }
 
 
-@pytest.mark.parametrize("command", ["check", "repair", "export", "backup", "import"])
+@pytest.mark.parametrize("command", ["check", "repair", "export", "backup", "import", "vacuum"])
 def test_help_teaches(command: str) -> None:
     text = journal(command, "--help").output
     assert "Example: actonce journal " + command in text
@@ -209,7 +209,7 @@ def test_bad_input_is_one_sentence_and_nothing_changes(tmp_path: Path) -> None:
     (tmp_path / "cut").write_bytes(state[:-30])
     (tmp_path / "less").write_bytes(b"".join(lines[:2] + lines[3:]))
     (tmp_path / "flipped").write_bytes(state.replace(lines[2][:1], b"%"))
-    (tmp_path / "newer").write_bytes(state.replace(b'"actonce export": 1', b'"actonce export": 2', 1))
+    (tmp_path / "newer").write_bytes(state.replace(b'"actonce export": 1', b'"actonce export": 3', 1))
     (tmp_path / "text").write_text("shopping: milk, eggs")
     (tmp_path / "list").write_text("[1, 2]\n")
     (tmp_path / "empty").write_text("")
@@ -230,7 +230,7 @@ def test_bad_input_is_one_sentence_and_nothing_changes(tmp_path: Path) -> None:
         (("backup", tmp_path / "x", "--data", tmp_path / "nowhere"), "there is no journal in"),
         (("import", tmp_path / "gone", *new, *kevin), "cannot be read: No such file"),
         (("import", tmp_path / "state", *new, "--agent", "other"), "of agent 'kevin', not of 'other'"),
-        (("import", tmp_path / "newer", *new, *kevin), "(export format 2, this one reads 1)"),
+        (("import", tmp_path / "newer", *new, *kevin), "(export format 3, this one reads up to 2)"),
         (("import", tmp_path / "text", *new, *kevin), "was not made by"),
         (("import", tmp_path / "list", *new, *kevin), "was not made by"),
         (("import", tmp_path / "empty", *new, *kevin), "was not made by"),

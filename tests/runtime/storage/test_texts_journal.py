@@ -11,8 +11,7 @@ from tests.runtime.features.memory.test_texts import edit, text_of
 from tests.runtime.harness import Lab, run
 
 from actonce.core.journal import TEXT, UPDATE, Row
-from actonce.storage.recovery import salvaged
-from actonce.storage.sqlite import backup as transfer
+from actonce.storage.recovery import make_document, make_texts, salvaged
 from actonce.storage.sqlite import maintenance
 from actonce.storage.sqlite import store as journal_store
 from actonce.storage.sqlite.journal import open_journal
@@ -96,7 +95,7 @@ def test_export_and_import_carry_the_texts(tmp_path: Path) -> None:
     assert maintenance.export(tmp_path / "one", file)["texts"] == 4
     maintenance.import_(tmp_path / "two", file, agent="kevin", replica="b")
     recovered, _ = journal_store.read(tmp_path / "two" / journal_store.FILE_NAME, agent="kevin", replica="b")
-    assert transfer.make_texts(recovered.texts).read("notes").text == "0 1 2 3 "
+    assert make_texts(recovered.texts).read("notes").text == "0 1 2 3 "
     assert recovered.texts == tuple(row.data for row in rows if row.kind == TEXT)
 
 
@@ -112,7 +111,7 @@ def test_an_import_that_renews_gives_up_what_only_grows(tmp_path: Path) -> None:
     assert maintenance.export(tmp_path / "one", tmp_path / "file")["entries"] == 7
     made = maintenance.import_(tmp_path / "two", tmp_path / "file", agent="kevin", replica="b", renew=True)
     recovered, _ = journal_store.read(tmp_path / "two" / journal_store.FILE_NAME, agent="kevin", replica="b")
-    document, texts = transfer.make_document(recovered.updates), transfer.make_texts(recovered.texts)
+    document, texts = make_document(recovered.updates), make_texts(recovered.texts)
     assert encode(kept) in {entry.data for entry in document.entries()}
     assert (made["entries"], made["digest"], document.entry_count) == (5, document.digest.hex(), 5)
     assert texts.read("notes").text == "0 1 2 3 "
@@ -127,7 +126,7 @@ def test_texts_that_were_renewed_on_two_replicas_are_there_once(tmp_path: Path) 
         maintenance.import_(tmp_path / name, tmp_path / "file", agent="kevin", replica=name, renew=True)
         recovered, _ = journal_store.read(tmp_path / name / journal_store.FILE_NAME, agent="kevin", replica=name)
         rows += recovered.texts
-    assert transfer.make_texts(rows).read("notes").text == "0 1 2 3 "
+    assert make_texts(rows).read("notes").text == "0 1 2 3 "
 
 
 def test_a_live_backup_carries_the_texts(tmp_path: Path) -> None:
@@ -149,14 +148,14 @@ def test_a_snapshot_of_the_journal_carries_the_texts(tmp_path: Path) -> None:
         tmp_path, agent="kevin", replica="a", post=lambda call: None, on_error=lambda error: pytest.fail(str(error))
     )
     journal.append(rows[:4], lambda: None)
-    texts = transfer.make_texts([row.data for row in rows[:4] if row.kind == TEXT])
-    whole = transfer.make_document([row.data for row in rows[:4] if row.kind == UPDATE]).diff({})
+    texts = make_texts([row.data for row in rows[:4] if row.kind == TEXT])
+    whole = make_document([row.data for row in rows[:4] if row.kind == UPDATE]).diff({})
     journal.snapshot(whole, lambda: None, [Row(TEXT, texts.diff({}))])
     journal.append(rows[4:], lambda: None)
     journal.close()
     recovered, _ = journal_store.read(tmp_path / journal_store.FILE_NAME, agent="kevin", replica="a")
     assert len(recovered.texts) == 3
-    assert transfer.make_texts(recovered.texts).read("notes").text == "0 1 2 3 "
+    assert make_texts(recovered.texts).read("notes").text == "0 1 2 3 "
 
 
 def test_a_replica_that_made_a_snapshot_starts_with_its_texts() -> None:

@@ -16,8 +16,9 @@ from pathlib import Path
 from typing import Any
 
 from actonce.core.archive import LIVE, ArchiveBatch, ArchiveRow, Position, RowChange
-from actonce.core.errors import JournalDamaged, JournalFailed
+from actonce.core.errors import JournalFailed
 from actonce.core.journal import checksum
+from actonce.storage.sqlite import damage_marker
 
 SCHEMA = (
     """CREATE TABLE archive (
@@ -177,18 +178,10 @@ class SqliteArchive:
             db = self._acquire()
             return db.execute(sql, parameters).fetchall()
         except (sqlite3.Error, MemoryError) as error:  # MemoryError: a damaged length
-            raise self._failure(error) from None
+            raise damage_marker.read_failure(self._path, error) from None
         finally:
             if db is not None:
                 self._release(db)
-
-    def _failure(self, error: Exception) -> JournalDamaged | JournalFailed:
-        code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF
-        if code not in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_IOERR):
-            return JournalFailed(f"the archive in {self._path} cannot be read: {error}")
-        what = f"its archive cannot be read: {error}"
-        advice = "Start the replica with --join to refetch it, or see `actonce journal repair --help`."
-        return JournalDamaged(f"the journal {self._path} is damaged ({what}). {advice}", what)
 
     def _acquire(self) -> sqlite3.Connection:
         with self._lock:

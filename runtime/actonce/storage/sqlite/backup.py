@@ -1,283 +1,279 @@
-"""Export and import of a journal as one file, for backups, moves to other disks and new meshes. The file is text:
+"""Export and import of a journal as one file, for backups, moves to other disks and new meshes.
 
-    {"actonce export": 1, "agent": ..., "replica": ..., "journal": ..., "digest": ..., "entries": ..., "made_at": ...}
-    base64 of an update                   as many as there are
-    "text " and base64                    an update of the texts' document, as many as there are
-    {"updates": ..., "texts": ..., "sum": ...}          BLAKE2b-128 of all lines before, as hex
-
-An export holds the replicated document and none of a replica's local state. An import is a new journal with a new id
-and no view. So a restored backup is never trusted as a replica's own history, and any replica's export serves for all
-of them.
+An export holds the replicated state (document, texts, archive and blobs) and none of a replica's local state. An import
+is a new journal with a new id and no view. So a restored backup is never trusted as a replica's own history, and any
+replica's export serves for all of them. Only the document is held in memory. `export_file.py` has the format.
 """
 
 from __future__ import annotations
 
-import base64
-import binascii
-import hashlib
 import json
 import os
 import secrets
+import shutil
 import sqlite3
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import closing, suppress
-from dataclasses import asdict, dataclass, replace
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from actonce.core.errors import ConfigError, ExportRefused, JournalError, JournalFailed, JournalUnreadable
+from actonce.core.errors import ConfigError, ExportRefused, JournalFailed, JournalUnreadable
 from actonce.core.journal import TEXT, UPDATE, Row
-from actonce.storage.sqlite import quarantine
+from actonce.storage.archive_head import ArchiveHead
+from actonce.storage.archive_rows import Contents, RowInvalid, check_belongs, read_contents
+from actonce.storage.blobs.files import BlobFiles, digest_of
+from actonce.storage.recovery import make_document, make_texts, readable_records
+from actonce.storage.sqlite import archive_check, quarantine
 from actonce.storage.sqlite import store as journal_store
+from actonce.storage.sqlite.archive_builder import NewArchive, history_marker
+from actonce.storage.sqlite.disk_set import DiskSet
+from actonce.storage.sqlite.export_file import ARCHIVE_FORMAT, FORMAT, Export, ExportedRow, ExportReader, ExportWriter
 from actonce.storage.sqlite.high_water_mark import read_mark, sync_folder
-from actonce.storage.sqlite.store import FILE_NAME
-from actonce_crdt import Cell, CrdtError, Document, EntryInvalid, State, TextDocument, decode
+from actonce.storage.sqlite.renewal import renewed, renewed_rows, renewed_texts
+from actonce.storage.sqlite.store import ARCHIVE_HEAD, FILE_NAME
+from actonce_crdt import CrdtError, Document, blob_refs
 
-FORMAT = 1
-MAGIC = "actonce export"
-TEXT_LINE = b"text "
-
-
-@dataclass(frozen=True, slots=True)
-class Export:
-    """The metadata of an export file."""
-
-    agent: str
-    replica: str
-    journal: str
-    digest: str
-    """Of the document: equal on all replicas that hold the same entries."""
-    entries: int
-    updates: int
-    texts: int
-    made_at: float
-    """Unix seconds."""
+REFILL = "let the replica run with --join until a peer has repaired that, or back up another replica"
+ACCEPT = "if no replica has the data, see `actonce journal repair --help`"
 
 
-def make_texts(rows: Sequence[bytes]) -> TextDocument:
-    """The texts that these rows make.
+def export_journal(path: Path, file: Path, *, live: bool, skip_lost_blobs: bool = False) -> Export:
+    """Write one verified moment of the journal at `path` into `file`: whole and on disk, or not at all.
+
+    Args:
+        live: a replica runs on the journal. Otherwise the caller holds its lock.
+        skip_lost_blobs: leave out the blobs that are missing or damaged, instead of failing.
 
     Raises:
-        CrdtError: they make none.
+        ConfigError: the file is there already, or cannot be written.
+        JournalError: the journal is damaged, incomplete, or not readable by this version.
     """
-    texts = TextDocument(1)
-    for row in rows:
-        texts.take(texts.parse(row))
-    return texts
+    has_log = live or journal_store.check_files(path)
+    blobs = BlobFiles(path.parent)
+    with ExitStack() as stack:
+        if live:
+            _pin(stack, blobs)
+        referenced = stack.enter_context(closing(DiskSet[bytes]()))
+        # The blobs are copied after this transaction, because it keeps the write-ahead log from being reused.
+        with journal_store.reading(path, has_log=has_log) as db:
+            seq, rows = journal_store.read_rows(path, db, has_log)
+            identity = json.loads(rows[0].data)
+            if not live:
+                journal_store.check_mark(path, identity["id"], seq)
+            updates = [row.data for row in rows if row.kind == UPDATE]
+            texts = [row.data for row in rows if row.kind == TEXT]
+            document = _valid_document(updates, texts)
+            has_archive = rows[-1].kind == ARCHIVE_HEAD
+            writer = stack.enter_context(
+                _writing(file, identity, document, updates, texts, ARCHIVE_FORMAT if has_archive else FORMAT)
+            )
+            if not has_archive:
+                return writer.finish()
+            for record in readable_records(document):
+                for digest in blob_refs(record):
+                    referenced.add(digest)
+            _copy_rows(path, db, ArchiveHead.decode(rows[-1].data), writer, referenced)
+        return writer.finish(blobs_lost=_copy_blobs(blobs, referenced, writer, skip_lost=skip_lost_blobs))
 
 
-def make_document(updates: Sequence[bytes]) -> Document:
-    """The document that these updates make.
-
-    Raises:
-        CrdtError: they make none.
-    """
-    document = Document("export", 1)
-    for update in updates:
-        document.integrate(update)
-    return document
+def _pin(stack: ExitStack, blobs: BlobFiles) -> None:
+    """Without a pin, a blob may be collected during a long backup, which then fails and can be repeated."""
+    with suppress(OSError):
+        owner = blobs.folder.stat()
+        stack.enter_context(blobs.pinned())
+        if os.geteuid() == 0:  # the replica must be able to open a lock file that we have created
+            os.chown(blobs.folder / "pin", owner.st_uid, owner.st_gid, follow_symlinks=False)
 
 
-Content = tuple[dict[str, Any], tuple[bytes, ...], tuple[bytes, ...]]
-
-
-def read_live(folder: Path) -> Content:
-    """First row, updates, and updates of texts, of a journal that a running replica goes on writing: all of one moment,
-    verified.
-
-    Raises:
-        JournalError: damaged, or not there.
-    """
-    path = folder / FILE_NAME
-    if not path.is_file():
-        raise JournalUnreadable(f"there is no journal in {folder}")
+def _valid_document(updates: Sequence[bytes], texts: Sequence[bytes]) -> Document:
     try:
-        with closing(sqlite3.connect(path.resolve().as_uri() + "?mode=ro", uri=True)) as db:
-            db.execute("BEGIN")
-            _, rows = journal_store.read_rows(path, db, True)
-    except (sqlite3.Error, UnicodeError, MemoryError) as error:
-        raise journal_store.damaged(path, str(error)) from None
-    return _content(json.loads(rows[0].data), rows)
+        make_texts(texts)
+        return make_document(updates)
+    except CrdtError as error:
+        raise JournalUnreadable(f"the journal holds an update that is not valid: {error}") from None
 
 
-def read_stopped(path: Path) -> Content:
-    """The same of a journal file whose lock the caller holds: verified to the last row that was on the disk.
+def _copy_rows(
+    path: Path, db: sqlite3.Connection, head: ArchiveHead, writer: ExportWriter, referenced: DiskSet[bytes]
+) -> None:
+    if not head.complete:
+        raise ExportRefused(f"the archive in {path} may lack rows since a repair: {REFILL}; {ACCEPT}")
+    count = 0
+    for found in archive_check.scan(db):
+        if found.contents is None or found.contents.incomplete:
+            raise ExportRefused(f"the archived row {found.row.key!r} in {path} is damaged: {REFILL}; {ACCEPT}")
+        writer.add_row(ExportedRow(found.row.key, found.row.data))
+        count += 1
+        for digest in found.contents.blobs:
+            referenced.add(digest)
+    if missing := archive_check.missing_rows(head, count):
+        raise journal_store.damaged(path, missing)
 
-    Raises:
-        JournalError: damaged, or not readable by this version.
-    """
-    identity, seq, rows = journal_store.read_file(path)
-    journal_store.check_mark(path, identity["id"], seq)
-    return _content(identity, rows)
 
-
-def _content(identity: dict[str, Any], rows: Sequence[Row]) -> Content:
-    found = (tuple(row.data for row in rows if row.kind == kind) for kind in (UPDATE, TEXT))
-    return identity, next(found), next(found)
+def _copy_blobs(blobs: BlobFiles, digests: Iterable[bytes], writer: ExportWriter, *, skip_lost: bool) -> int:
+    """Returns how many were left out."""
+    lost = 0
+    for digest in digests:
+        found = blobs.read(digest)
+        if isinstance(found, bytes):
+            writer.add_blob(found)
+        elif skip_lost:
+            lost += 1
+        else:
+            raise ExportRefused(
+                f"the blob {blobs.path(digest)} is {found.value}: {REFILL}; if no replica has it, use --skip-lost-blobs"
+            )
+    return lost
 
 
 def write_export(file: Path, identity: dict[str, Any], updates: Sequence[bytes], texts: Sequence[bytes]) -> Export:
-    """Make `file`, which must not be there: whole and on disk, or not at all.
+    """Export a document that has no archive. Raises as `export_journal` does."""
+    with _writing(file, identity, _valid_document(updates, texts), updates, texts, FORMAT) as writer:
+        return writer.finish()
 
-    Raises:
-        ConfigError: it is there, or cannot be written.
-        JournalUnreadable: the updates make no document.
-    """
-    try:
-        document = make_document(updates)
-        make_texts(texts)
-    except CrdtError as error:
-        raise JournalUnreadable(f"the journal holds an update that is not valid: {error}") from None
-    made = Export(
-        agent=identity["agent"],
-        replica=identity["replica"],
-        journal=identity["id"],
-        digest=document.digest.hex(),
-        entries=document.entry_count,
-        updates=len(updates),
-        texts=len(texts),
-        made_at=time.time(),
-    )
+
+@contextmanager
+def _writing(
+    file: Path,
+    identity: dict[str, Any],
+    document: Document,
+    updates: Sequence[bytes],
+    texts: Sequence[bytes],
+    version: int,
+) -> Iterator[ExportWriter]:
+    """Write under another name, which becomes `file` if the block ends without an error."""
     draft = file.with_name(file.name + ".new")
+    if os.path.lexists(file):
+        raise ConfigError(f"{file} is there already: name another file, nothing is overwritten")
     try:
-        if os.path.lexists(file):
-            raise ConfigError(f"{file} is there already: name another file, nothing is overwritten")
         draft.unlink(missing_ok=True)
         draft.touch(0o600, exist_ok=False)  # payloads and memory are private; never follow a symlink
         with draft.open("wb") as out:
-            out.writelines(_lines(made, updates, texts))
+            yield ExportWriter(
+                out,
+                identity=identity,
+                document=document,
+                updates=updates,
+                texts=texts,
+                made_at=time.time(),
+                version=version,
+            )
             out.flush()
             os.fsync(out.fileno())
         draft.rename(file)
         sync_folder(file.absolute().parent)
     except OSError as error:
-        with suppress(OSError):  # where nothing can be written, nothing can be removed either
-            draft.unlink()
         raise ConfigError(f"{file} cannot be written: {error.strerror}") from None
-    return made
+    finally:
+        with suppress(OSError):  # it was renamed; or where nothing can be written, nothing can be removed either
+            draft.unlink()
 
 
-def _lines(made: Export, updates: Sequence[bytes], texts: Sequence[bytes]) -> Iterator[bytes]:
-    facts = asdict(made)
-    del facts["updates"], facts["texts"]
-    digest = hashlib.blake2b(digest_size=16)
-    written = [*map(base64.b64encode, updates), *(TEXT_LINE + base64.b64encode(text) for text in texts)]
-    for line in (json.dumps({MAGIC: FORMAT, **facts}).encode(), *written):
-        digest.update(line + b"\n")
-        yield line + b"\n"
-    yield json.dumps({"updates": len(updates), "texts": len(texts), "sum": digest.hexdigest()}).encode() + b"\n"
+@contextmanager
+def _reading(file: Path) -> Iterator[ExportReader]:
+    try:
+        source = file.open("rb")
+    except OSError as error:
+        raise ConfigError(f"{file} cannot be read: {error.strerror}") from None
+    with source:
+        yield ExportReader(file, source)
 
 
-def read_export(file: Path) -> tuple[Export, tuple[bytes, ...], tuple[bytes, ...]]:
-    """What `write_export` wrote, verified to the last byte.
+def verify_export(file: Path, *, agent: str) -> Export:
+    """Verify an export of this agent to its last byte.
 
     Raises:
         ConfigError: it cannot be read.
-        ExportRefused: it is none, is damaged, or was made by a later version.
+        ExportRefused: it is none, is damaged, is another agent's, or was made by a later version.
     """
-    try:
-        lines = file.read_bytes().splitlines(keepends=True)
-    except OSError as error:
-        raise ConfigError(f"{file} cannot be read: {error.strerror}") from None
-    try:
-        header = json.loads(lines[0])
-        version = header.pop(MAGIC)
-    except (ValueError, KeyError, IndexError, AttributeError, TypeError):
-        raise ExportRefused(f"{file} was not made by `actonce journal export` or `backup`") from None
-    if version != FORMAT:
-        raise ExportRefused(
-            f"{file} was made by another version of Actonce (export format {version}, this one reads {FORMAT}): "
-            "import it with that version"
-        )
-    try:
-        footer = json.loads(lines[-1])
-        whole = footer["sum"] == hashlib.blake2b(b"".join(lines[:-1]), digest_size=16).hexdigest()
-        body = [line[:-1] for line in lines[1:-1]]
-        updates = tuple(base64.b64decode(line, validate=True) for line in body if not line.startswith(TEXT_LINE))
-        texts = tuple(_read_text(line) for line in body if line.startswith(TEXT_LINE))
-        made = Export(**header, updates=footer["updates"], texts=footer["texts"])
-        document = make_document(updates)
-        make_texts(texts)
-    except (ValueError, KeyError, TypeError, binascii.Error, CrdtError):
-        whole = False
-    if not whole or (document.digest.hex(), len(updates), len(texts)) != (made.digest, made.updates, made.texts):
-        raise ExportRefused(f"{file} is damaged or was cut off: make another export, or use an older one")
-    return made, updates, texts
+    with _reading(file) as reader:
+        return _finish(file, reader, agent)
 
 
-def _read_text(line: bytes) -> bytes:
-    return base64.b64decode(line.removeprefix(TEXT_LINE), validate=True)
-
-
-def renewed(updates: Sequence[bytes]) -> tuple[bytes, ...]:
-    """The same entries in the same logs, as if one process had written each log, so that no old client id is kept.
-
-    Memory tombstones are dropped too: they are needed only for replicas that return with an old copy.
-    """
-    entries = list(make_document(updates).entries())
-    state = State()
-    for entry in entries:
-        with suppress(EntryInvalid):  # one that nobody can read is kept
-            state.add(entry.id, decode(entry.data))
-    empty = {key for key, cells in state.cells.items() if not any(cell.value for cell in cells.live)}
-    logs: dict[str, list[bytes]] = {}
-    for entry in entries:
-        record = state.get(entry.id)
-        if not isinstance(record, Cell) or record.key not in empty:
-            logs.setdefault(entry.log, []).append(entry.data)
-    ids = {log: secrets.randbits(53) or 1 for log in logs}
-    return tuple(Document(log, ids[log]).append(entries).update for log, entries in logs.items())
-
-
-def renewed_texts(rows: Sequence[bytes]) -> tuple[bytes, ...]:
-    """The same texts without their history, as if one process had just written them.
-
-    The client id is derived from the content, so that no text is duplicated when several renewed replicas meet.
-    """
-    old = make_texts(rows)
-    texts = [(name, text) for name in old.names if (text := old.read(name).text)]
-    digest = hashlib.blake2b(json.dumps(texts).encode(), digest_size=6).digest()
-    new = TextDocument(int.from_bytes(digest) or 1)
-    for name, text in texts:
-        new.edit(name, "", 0, (text,))
-    return () if new.is_empty else (new.diff({}),)
-
-
-def import_journal(folder: Path, file: Path, *, agent: str, replica: str, renew: bool = False) -> Export:
-    """Make the journal in `folder`, whose lock the caller holds, from a file. All or nothing. `renew`: see `renewed`,
-    `renewed_texts`.
-
-    Raises:
-        ConfigError, ExportRefused: see `read_export`; or the file is another agent's.
-        JournalUnreadable: a journal is there, or was; or none can be made.
-        JournalFailed: it is made, and could not be put in its place: the next start does that.
-    """
-    made, updates, texts = read_export(file)
-    if renew:
-        updates = renewed(updates)
-        texts = renewed_texts(texts)
-        document = make_document(updates)
-        made = replace(made, digest=document.digest.hex(), entries=document.entry_count)
+def _finish(file: Path, reader: ExportReader, agent: str) -> Export:
+    made = reader.finish()
     if made.agent != agent:
         raise ExportRefused(f"{file} holds the journal of agent {made.agent!r}, not of {agent!r}")
-    try:
-        if os.path.lexists(folder / FILE_NAME) or read_mark(folder) is not None:
-            raise JournalUnreadable(f"there is a journal in {folder}: move it aside, nothing is overwritten")
-        rows = [Row("opened", b"%d" % int(time.time() * 1000)), *(Row(UPDATE, update) for update in updates)]
-        rows += [Row(TEXT, text) for text in texts]
-        after = {"imported": made.journal, "made_at": made.made_at, "new": True}
-        journal = secrets.token_hex(16)
-        quarantine.write_draft(folder, agent=agent, replica=replica, journal=journal, rows=rows, after=after)
-        quarantine.install(folder)
-    except (sqlite3.Error, OSError) as error:
-        raise _failed(folder, error) from None
     return made
 
 
-def _failed(folder: Path, error: Exception) -> JournalError:
-    if any(os.path.lexists(folder / name) for name in (quarantine.REPLACING, FILE_NAME)):  # no way back
-        return JournalFailed(f"the import into {folder} was interrupted: {error}; the next start finishes it")
-    with suppress(OSError):
-        (folder / quarantine.DRAFT).unlink()
-    return JournalUnreadable(f"no journal can be made in {folder}: {error}")
+def import_journal(folder: Path, file: Path, *, agent: str, replica: str, renew: bool = False) -> Export:
+    """Make the journal in `folder`, whose lock the caller holds, from a file. All or nothing.
+
+    Args:
+        renew: see `renewal.py`.
+
+    Raises:
+        ConfigError, ExportRefused: see `verify_export`.
+        JournalUnreadable: a journal is there, or was; or none can be made.
+        JournalFailed: it is made, and could not be put in its place: the next start does that.
+    """
+    if os.path.lexists(folder / FILE_NAME) or read_mark(folder) is not None:
+        raise JournalUnreadable(f"there is a journal in {folder}: move it aside, nothing is overwritten")
+    blobs = BlobFiles(folder)
+    had_blobs = blobs.folder.exists()
+    try:
+        with _reading(file) as reader:
+            made = _write_draft(folder, reader, replica=replica, agent=agent, renew=renew)
+            for data in reader.blobs():
+                blobs.write(digest_of([data]), [data])
+            exported = _finish(file, reader, agent)
+        quarantine.install(folder)
+    except (sqlite3.Error, OSError) as error:
+        if _is_committed(folder):
+            raise JournalFailed(
+                f"the import into {folder} was interrupted: {error}; the next start finishes it"
+            ) from None
+        raise JournalUnreadable(f"no journal can be made in {folder}: {error}") from None
+    finally:
+        if not _is_committed(folder):
+            with suppress(OSError):
+                quarantine.remove_draft(folder)
+            if not had_blobs:
+                shutil.rmtree(blobs.folder, ignore_errors=True)
+    return replace(exported, **made)
+
+
+def _is_committed(folder: Path) -> bool:
+    return any(os.path.lexists(folder / name) for name in (quarantine.REPLACING, FILE_NAME))
+
+
+def _write_draft(folder: Path, reader: ExportReader, *, agent: str, replica: str, renew: bool) -> dict[str, Any]:
+    """Returns the fields of `Export` that describe the new journal."""
+    has_archive = reader.version >= ARCHIVE_FORMAT
+    updates: Sequence[bytes] = reader.updates
+    texts: Sequence[bytes] = reader.texts
+    document = reader.document
+    archived = _parsed_rows(reader)
+    if renew:
+        updates = renewed(updates, has_archive=has_archive)
+        if has_archive:
+            updates = [*updates, history_marker(replica)]
+        texts = renewed_texts(texts)
+        document = make_document(updates)
+        archived = renewed_rows(archived, document)
+    rows = [Row("opened", b"%d" % int(time.time() * 1000)), *(Row(UPDATE, update) for update in updates)]
+    rows += [Row(TEXT, text) for text in texts]
+    head = quarantine.write_draft(
+        folder,
+        agent=agent,
+        replica=replica,
+        journal=secrets.token_hex(16),
+        rows=rows,
+        after={"imported": reader.header.get("journal"), "made_at": reader.header.get("made_at"), "new": True},
+        archive=NewArchive(rows=archived, complete=True) if has_archive else None,
+    )
+    digest = head.digest_with(document.digest).hex()
+    return {"digest": digest, "entries": document.entry_count, "archived": sum(head.rows.values())}
+
+
+def _parsed_rows(reader: ExportReader) -> Iterator[tuple[str, Contents]]:
+    for key, data in reader.rows():
+        try:
+            contents = read_contents(data)
+            check_belongs(key, contents)
+        except RowInvalid:
+            raise reader.damaged() from None
+        yield key, contents

@@ -24,10 +24,12 @@ from typing import NamedTuple
 from actonce.core.archive import ArchiveBatch
 from actonce.core.errors import JournalDamaged, JournalError, JournalFailed, JournalInUse, JournalUnreadable
 from actonce.core.journal import Recovered, Row
-from actonce.storage.sqlite import quarantine
+from actonce.storage.archive_head import ArchiveHead
+from actonce.storage.sqlite import damage_marker, quarantine
 from actonce.storage.sqlite import store as journal_store
 from actonce.storage.sqlite.archive import SqliteArchive
 from actonce.storage.sqlite.high_water_mark import make_mark, read_mark
+from actonce.storage.sqlite.scrubber import Findings, Scrubber
 from actonce.storage.sqlite.store import FILE_NAME, Store
 
 LOCK_NAME = "lock"
@@ -78,6 +80,7 @@ class SqliteJournal:
         self._opened = SimpleQueue[Recovered | BaseException]()
         self._names = ("", "")
         self._rejoin = False
+        self._scrubber: Scrubber | None = None
         self._closed = False
 
     def open(self, agent: str, replica: str, rejoin: bool) -> Recovered:
@@ -96,10 +99,24 @@ class SqliteJournal:
     def snapshot(self, update: bytes, durable: Durable, beside: Sequence[Row] = ()) -> None:
         self._queue.put(_Queued(PendingSnapshot(update, tuple(beside)), durable))
 
+    def start_scrubber(
+        self, *, on_bad_row: Callable[[str], None], on_wrong_totals: Callable[[ArchiveHead, ArchiveHead], None]
+    ) -> None:
+        """Verify the archive in the background until `close`. The calls run on the engine thread: see `Findings`."""
+        findings = Findings(
+            bad_row=lambda key: self._notify(partial(on_bad_row, key)),
+            wrong_totals=lambda stated, counted: self._notify(partial(on_wrong_totals, stated, counted)),
+            failed=lambda error: self._notify(partial(self._on_error, error)),
+        )
+        self._scrubber = Scrubber(self._folder / FILE_NAME, findings)
+        self._scrubber.start()
+
     def close(self) -> None:
         if self._closed:
             return
         self._closed = True
+        if self._scrubber is not None:
+            self._scrubber.stop()
         self.archive.close()
         self._queue.put(None)
         self._thread.join()
@@ -119,7 +136,7 @@ class SqliteJournal:
         try:
             self._write(store)
         except Exception as error:  # whatever it was: the engine must learn that nothing is durable any more
-            self._notify(partial(self._on_error, failed(self._folder, error)))
+            self._notify(partial(self._on_error, _write_failure(self._folder, error)))
             while self._queue.get() is not None:
                 pass
         finally:
@@ -174,7 +191,7 @@ def open_journal(
     on_error: Callable[[JournalError], None],
     rejoin: bool = False,
 ) -> tuple[SqliteJournal, Recovered]:
-    """Open the journal in the folder `path`, or make a new one there. Blocks: reads and verifies all rows.
+    """Open the journal in the folder `path`, or make a new one there. Blocks: reads and verifies all but the archive.
 
     `post` runs a call on the engine's thread soon, in order, from any thread (`loop.call_soon_threadsafe`); it may
     raise RuntimeError once nobody listens. `on_error` is called there once, when a write fails: nothing is acknowledged
@@ -239,13 +256,14 @@ def open_store(folder: Path, agent: str, replica: str, rejoin: bool) -> tuple[St
         store = Store(path, seq, recovered.journal_id)
         try:
             store.append([Row("opened", str(recovered.incarnation).encode())])
+            store.vacuum_if_cheap()
             store.checkpoint()
         except BaseException:
             with contextlib.suppress(sqlite3.Error, OSError):
                 store.close()
             raise
     except (sqlite3.Error, OSError) as error:
-        raise failed(folder, error) from None
+        raise _write_failure(folder, error) from None
     return store, recovered
 
 
@@ -264,11 +282,18 @@ def recover_or_create(folder: Path, agent: str, replica: str) -> tuple[Recovered
                 "for a replica that is to begin anew, move the whole folder aside",
                 what,
             )
+        damage_marker.clear(folder)
         journal_store.create(path, agent=agent, replica=replica, journal_id=secrets.token_hex(16))
     recovered, seq = journal_store.read(path, agent=agent, replica=replica)
     if read_mark(folder) is None:
         make_mark(folder, recovered.journal_id, seq)
     return recovered, seq
+
+
+def _write_failure(folder: Path, error: Exception) -> JournalError:
+    if damage_marker.is_corruption(error):
+        return damage_marker.record(folder / FILE_NAME, f"a write met damage: {error}")
+    return failed(folder, error)
 
 
 def failed(folder: Path, error: Exception) -> JournalError:

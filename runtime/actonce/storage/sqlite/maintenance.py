@@ -5,25 +5,33 @@ Each function takes the folder of a journal and returns facts as a JSON-like dic
 
 from __future__ import annotations
 
+import json
 import os
 import sqlite3
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from actonce.core.blob_store import BlobStatus
 from actonce.core.errors import ConfigError, JournalDamaged, JournalInUse, JournalUnreadable
-from actonce.core.journal import UPDATE, Recovered
+from actonce.core.journal import UPDATE, Recovered, Row
 from actonce.core.naming import check_name
+from actonce.storage.archive_head import ArchiveHead
+from actonce.storage.archive_rows import make_row
+from actonce.storage.blobs.files import BlobFiles
+from actonce.storage.recovery import make_document, readable_records
+from actonce.storage.sqlite import archive_check, high_water_mark, quarantine
 from actonce.storage.sqlite import backup as backup_file
-from actonce.storage.sqlite import high_water_mark, quarantine
 from actonce.storage.sqlite import store as journal_store
-from actonce.storage.sqlite.backup import Export
+from actonce.storage.sqlite.disk_set import DiskSet
+from actonce.storage.sqlite.export_file import Export
 from actonce.storage.sqlite.journal import failed, take_lock
 from actonce.storage.sqlite.salvage import salvage
-from actonce.storage.sqlite.store import FILE_NAME, log_of
-from actonce_crdt import CrdtError
+from actonce.storage.sqlite.store import ARCHIVE_HEAD, FILE_NAME, log_of
+from actonce_crdt import CrdtError, blob_refs
 
 Facts = dict[str, Any]
 
@@ -64,23 +72,88 @@ def check(folder: Path) -> Facts:
 def _check(folder: Path) -> Facts:
     quarantine.finish(folder)
     kept = sorted(str(path) for path in folder.glob("damaged-*"))
-    path = folder / FILE_NAME
-    files = [file for file in (path, log_of(path)) if file.exists()]
     facts: Facts = {"data": str(folder), "damage": "", "lost": "", "set_aside": kept}
-    facts["bytes"] = sum(file.stat().st_size for file in files)
-    left = salvage(folder)
-    names = {name: left.identity.get(name, "") for name in ("agent", "replica")}
-    facts |= names | {"journal": left.journal, "rows": len(left.verdict.rows)}
-    facts["updates"] = sum(row.kind == UPDATE for row in left.verdict.rows)
+    facts["bytes"] = _size(folder / FILE_NAME)
+    facts |= {"archived": 0, "archived_incomplete": 0, "archive_complete": True}
+    facts |= {"blobs": 0, "blobs_damaged": 0, "blobs_missing": 0}
     try:
-        recovered = _read(folder, names)
+        return facts | _verify(_file(folder))
     except JournalDamaged as error:
-        return facts | {"damage": error.what, "lost": left.verdict.lost}
-    try:
-        document = backup_file.make_document(recovered.updates)
-    except CrdtError as error:
-        return facts | {"damage": f"it holds an update that is not valid: {error}"}
-    return facts | {"entries": document.entry_count, "digest": document.digest.hex()}
+        damage = error.what
+    with salvage(folder) as left:
+        facts |= _describe(left.identity | {"id": left.journal}, left.verdict.rows)
+        return facts | {"damage": damage, "lost": left.verdict.lost}
+
+
+def _describe(identity: dict[str, Any], rows: Sequence[Row]) -> Facts:
+    return {
+        "agent": identity.get("agent", ""),
+        "replica": identity.get("replica", ""),
+        "journal": identity["id"],
+        "rows": sum(row.kind != ARCHIVE_HEAD for row in rows),
+        "updates": sum(row.kind == UPDATE for row in rows),
+    }
+
+
+def _verify(path: Path) -> Facts:
+    """
+    Raises:
+        JournalDamaged: the first damage that is found in the database.
+    """
+    has_log = journal_store.check_files(path)
+    with journal_store.reading(path, has_log=has_log) as db, closing(DiskSet[bytes]()) as referenced:
+        seq, rows = journal_store.read_rows(path, db, has_log)
+        identity = json.loads(rows[0].data)
+        journal_store.check_mark(path, identity["id"], seq)
+        try:
+            document = make_document([row.data for row in rows if row.kind == UPDATE])
+        except CrdtError as error:
+            raise journal_store.damaged(path, f"it holds an update that is not valid: {error}") from None
+        facts = _describe(identity, rows) | {"format": identity["format"], "entries": document.entry_count}
+        head = ArchiveHead()
+        if rows[-1].kind == ARCHIVE_HEAD:
+            head = ArchiveHead.decode(rows[-1].data)
+            for record in readable_records(document):
+                for digest in blob_refs(record):
+                    referenced.add(digest)
+            facts |= _verify_archive(path, db, head, referenced)
+            facts |= _verify_blobs(BlobFiles(path.parent), referenced)
+    return facts | {"digest": head.digest_with(document.digest).hex()}
+
+
+def _verify_archive(path: Path, db: sqlite3.Connection, head: ArchiveHead, referenced: DiskSet[bytes]) -> Facts:
+    def fail_on(damage: str) -> None:
+        if damage:
+            raise journal_store.damaged(path, damage)
+
+    fail_on(archive_check.structure_damage(db, indexes=True))
+    counted = ArchiveHead()
+    incomplete = 0
+    for found in archive_check.scan(db):
+        key = found.row.key
+        if found.contents is None:
+            raise journal_store.damaged(path, f"the archived row {key!r} fails its checksum")
+        if make_row(key, found.contents) != found.row:
+            raise journal_store.damaged(path, f"the columns of the archived row {key!r} do not match its data")
+        fail_on(archive_check.index_damage(db, found))
+        counted.count(found.row, 1)
+        incomplete += found.contents.incomplete
+        for digest in found.contents.blobs:
+            referenced.add(digest)
+    count = sum(counted.rows.values())
+    fail_on(archive_check.missing_rows(head, count))
+    if head.totals != counted.totals:
+        raise journal_store.damaged(path, "the totals of its archive do not match its rows")
+    return {"archived": count, "archived_incomplete": incomplete, "archive_complete": head.complete}
+
+
+def _verify_blobs(blobs: BlobFiles, digests: Iterable[bytes]) -> Facts:
+    found = Counter(map(blobs.verify, digests))
+    return {
+        "blobs": found[BlobStatus.INTACT],
+        "blobs_damaged": found[BlobStatus.DAMAGED],
+        "blobs_missing": found[BlobStatus.MISSING],
+    }
 
 
 def _require_journal(folder: Path) -> None:
@@ -134,36 +207,62 @@ def repair(folder: Path, *, agent: str | None = None, replica: str | None = None
     return facts | {
         "replaces": found["journal"],
         "updates": made.kept,
+        "archived": made.archived,
+        "archived_lost": made.archived_lost,
         "aside": str(made.quarantine_path),
         "alone": alone,
     }
 
 
-def _waits_for_peer(folder: Path, names: dict[str, str]) -> bool:
-    """Whether a replica on this journal must catch up with a peer before it acts, as after an earlier repair."""
-    recovered = _read(folder, names)
+def _waits_for_peer(folder: Path, found: Facts) -> bool:
+    """Whether a replica on this journal needs data from a peer, as after an earlier repair."""
+    if found["archived_incomplete"] or not found["archive_complete"]:
+        return True
+    recovered = _read(folder, found)
     return recovered.view is None and not recovered.new
 
 
-def export(folder: Path, file: Path) -> Facts:
-    """Write the document of a stopped replica into `file`.
+def vacuum(folder: Path) -> Facts:
+    """Return the free pages of a stopped replica's journal to the file system. It keeps its id and content.
 
     Raises:
-        JournalError: there is no journal, it is damaged, or a replica runs on it.
+        JournalError: there is no journal, it is damaged, a replica runs on it, or the disk has no room for a copy.
+    """
+    with held(folder):
+        quarantine.finish(folder)
+        path = _file(folder)
+        identity, seq, _ = journal_store.read_file(path)
+        journal_store.check_mark(path, identity["id"], seq)
+        before = _size(path)
+        with closing(journal_store.Store(path, seq, identity["id"])) as store:
+            store.vacuum()
+            store.checkpoint()
+        return {"data": str(folder), "bytes_before": before, "bytes": _size(path)}
+
+
+def _size(path: Path) -> int:
+    return sum(file.stat().st_size for file in (path, log_of(path)) if file.exists())
+
+
+def export(folder: Path, file: Path, *, skip_lost_blobs: bool = False) -> Facts:
+    """Write the state of a stopped replica into `file`.
+
+    Raises:
+        JournalError: there is no journal, it is damaged or incomplete, or a replica runs on it.
         ConfigError: the file is there, or cannot be written.
     """
     with held(folder):
         quarantine.finish(folder)
-        content = backup_file.read_stopped(_file(folder))
-    return _facts(folder, file, backup_file.write_export(file, *content))
+        made = backup_file.export_journal(_file(folder), file, live=False, skip_lost_blobs=skip_lost_blobs)
+    return _facts(folder, file, made)
 
 
-def backup(folder: Path, file: Path) -> Facts:
+def backup(folder: Path, file: Path, *, skip_lost_blobs: bool = False) -> Facts:
     """The same, whether a replica runs on the journal or not."""
-    try:
-        return export(folder, file)
-    except JournalInUse:
-        return _facts(folder, file, backup_file.write_export(file, *backup_file.read_live(folder)))
+    with suppress(JournalInUse):
+        return export(folder, file, skip_lost_blobs=skip_lost_blobs)
+    made = backup_file.export_journal(_file(folder), file, live=True, skip_lost_blobs=skip_lost_blobs)
+    return _facts(folder, file, made)
 
 
 def import_(folder: Path, file: Path, *, agent: str, replica: str, renew: bool = False) -> Facts:
@@ -174,7 +273,7 @@ def import_(folder: Path, file: Path, *, agent: str, replica: str, renew: bool =
     """
     check_name("a replica", replica)
     check_name("an agent", agent)
-    backup_file.read_export(file)  # before any folder is made
+    backup_file.verify_export(file, agent=agent)  # before any folder is made
     with held(folder, new=True):
         quarantine.finish(folder)  # of an import that was killed, too
         made = backup_file.import_journal(folder, file, agent=agent, replica=replica, renew=renew)

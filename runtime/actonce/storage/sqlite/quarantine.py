@@ -5,7 +5,8 @@
     replacing            says that from here on the new one counts: a start that finds it finishes the replacement
 
 The new journal has its own id, starts with the readable rows of the old one, and names its predecessor in its first row
-("after"). See `actonce.storage.recovery` for why.
+("after"). See `actonce.storage.recovery` for why. If the old journal may have had an archive, the new one gets its
+intact rows and is marked incomplete, so that the replica refills it from a peer before it acts.
 """
 
 from __future__ import annotations
@@ -23,13 +24,28 @@ from errno import ENOENT
 from pathlib import Path
 from typing import Any
 
+from actonce.core.archive import ARCHIVE_VERSION
 from actonce.core.errors import JournalForeign, JournalUnreadable
-from actonce.core.journal import Row, checksum
-from actonce.storage.recovery import SNAPSHOT, salvaged
-from actonce.storage.sqlite import high_water_mark
+from actonce.core.journal import UPDATE, Row, checksum
+from actonce.storage.archive_head import ArchiveHead
+from actonce.storage.recovery import SNAPSHOT, make_document, readable_records, salvaged
+from actonce.storage.sqlite import damage_marker, high_water_mark
+from actonce.storage.sqlite.archive_builder import NewArchive, build, history_marker
+from actonce.storage.sqlite.archive_salvage import ArchiveSalvage
 from actonce.storage.sqlite.high_water_mark import make_mark, sync_folder
 from actonce.storage.sqlite.salvage import Salvage, copy_readable, salvage
-from actonce.storage.sqlite.store import CLOSED, FILE_NAME, FORMAT, SCHEMA, connect, log_of, write_head
+from actonce.storage.sqlite.store import (
+    ARCHIVE_FORMAT,
+    CLOSED,
+    FILE_NAME,
+    FORMAT,
+    SCHEMA,
+    add_archive,
+    connect,
+    log_of,
+    write_head,
+)
+from actonce_crdt import Document, MeshVersion
 
 DRAFT = FILE_NAME + ".new"
 REPLACING = "replacing"
@@ -47,6 +63,10 @@ class RepairResult:
     quarantine_path: Path
     damage: str
     """All of it as one sentence."""
+    archived: int
+    """Archive rows in the new journal."""
+    archived_lost: int
+    """Archive rows that are known to be damaged or gone."""
 
 
 def quarantine(folder: Path, why: str, *, agent: str, replica: str, alone: bool = False) -> RepairResult:
@@ -55,43 +75,78 @@ def quarantine(folder: Path, why: str, *, agent: str, replica: str, alone: bool 
     Args:
         why: what is damaged, for people.
         alone: the user confirms that there is no other replica, and that lost work may be repeated; the next start may
-            then use --new. Otherwise the replica waits for a peer that has the data.
+            then use --new, and the archive counts as complete without its damaged rows.
+            Otherwise the replica waits for a peer that has the data.
 
     Raises:
         JournalForeign: the journal is readably another replica's. Nothing changed.
         JournalUnreadable: too many damaged ones are here already. Nothing changed.
     sqlite3.Error and OSError pass through: nothing changed, or the next start finishes it.
     """
-    left = salvage(folder)
-    names = (left.identity.get("agent", agent), left.identity.get("replica", replica))
-    if names != (agent, replica):
-        raise JournalForeign(
-            f"the journal in {folder} is damaged, and belongs to replica {names[1]!r} of agent {names[0]!r}, "
-            f"not to replica {replica!r} of agent {agent!r}"
-        )
     quarantine_path = _quarantine_path(folder)
-    rows = salvaged(left.verdict.rows)
-    lost = left.verdict.lost or "no row that is known of"
-    damage = (
-        f"the journal was damaged ({why}): {lost} lost, {len(rows)} updates went into a new journal, the damaged one "
-        f"is kept in {quarantine_path}"
-    )
-    journal = secrets.token_hex(16)
-    after = {"journal": left.journal, "damage": "" if alone else damage, "new": alone}
     copy = folder / "damaged.new"  # until all is there: who is killed here again and again keeps one copy, not many
     try:
-        _copy_files(folder, copy)
-        write_draft(folder, agent=agent, replica=replica, journal=journal, rows=[_opened(left), *rows], after=after)
+        with salvage(folder) as left:
+            _check_owner(folder, left, agent=agent, replica=replica)
+            made = _draft_from(left, folder, quarantine_path, why=why, agent=agent, replica=replica, alone=alone)
+        _copy_files(folder, copy)  # only now, so that the disk never holds this copy and that of the salvage
         copy.rename(quarantine_path)
         sync_folder(folder)
     except (sqlite3.Error, OSError):
         for one in (copy, quarantine_path):
             shutil.rmtree(one, ignore_errors=True)
         with suppress(OSError):
-            (folder / DRAFT).unlink()
+            remove_draft(folder)
         raise
     install(folder)
-    return RepairResult(journal, lost, len(rows), quarantine_path, damage)
+    return made
+
+
+def _check_owner(folder: Path, left: Salvage, *, agent: str, replica: str) -> None:
+    names = (left.identity.get("agent", agent), left.identity.get("replica", replica))
+    if names != (agent, replica):
+        raise JournalForeign(
+            f"the journal in {folder} is damaged, and belongs to replica {names[1]!r} of agent {names[0]!r}, "
+            f"not to replica {replica!r} of agent {agent!r}"
+        )
+
+
+def _draft_from(
+    left: Salvage, folder: Path, quarantine_path: Path, *, why: str, agent: str, replica: str, alone: bool
+) -> RepairResult:
+    rows = salvaged(left.verdict.rows)
+    kept = len(rows)
+    lost = left.verdict.lost or "no row that is known of"
+    damage = (
+        f"the journal was damaged ({why}): {lost} lost, {kept} updates went into a new journal, the damaged one "
+        f"is kept in {quarantine_path}"
+    )
+    document = make_document([row.data for row in rows if row.kind == UPDATE])
+    remains = ArchiveSalvage(left.copy)
+    archive = None
+    if left.identity.get("format", FORMAT) >= ARCHIVE_FORMAT or remains.exists or _may_have_archived(document):
+        archive = NewArchive(rows=remains.rows(accept_loss=alone), complete=alone)
+        if alone and not document.would_skip({}):
+            rows.append(Row(UPDATE, history_marker(replica)))
+    journal = secrets.token_hex(16)
+    after = {"journal": left.journal, "damage": "" if alone else damage, "new": alone}
+    head = write_draft(
+        folder, agent=agent, replica=replica, journal=journal, rows=[_opened(left), *rows], after=after, archive=archive
+    )
+    return RepairResult(
+        journal=journal,
+        lost=lost,
+        kept=kept,
+        quarantine_path=quarantine_path,
+        damage=damage,
+        archived=sum(head.rows.values()),
+        archived_lost=remains.lost,
+    )
+
+
+def _may_have_archived(document: Document) -> bool:
+    versions = (record.version for record in readable_records(document) if isinstance(record, MeshVersion))
+    return any(version >= ARCHIVE_VERSION for version in versions)
 
 
 def _opened(left: Salvage) -> Row:
@@ -120,12 +175,21 @@ def _copy_files(folder: Path, target: Path) -> None:
 
 
 def write_draft(
-    folder: Path, *, agent: str, replica: str, journal: str, rows: Sequence[Row], after: dict[str, Any]
-) -> None:
-    """A whole journal beside the present one, on disk. It counts once `install` was called."""
+    folder: Path,
+    *,
+    agent: str,
+    replica: str,
+    journal: str,
+    rows: Sequence[Row],
+    after: dict[str, Any],
+    archive: NewArchive | None = None,
+) -> ArchiveHead:
+    """A whole journal beside the present one, on disk. It counts once `install` was called.
+
+    Returns the head of its archive. Without `archive`, the journal has format 1.
+    """
     draft = folder / DRAFT
-    for suffix in ("-wal", "-shm", ""):
-        draft.with_name(draft.name + suffix).unlink(missing_ok=True)
+    remove_draft(folder)
     identity = {"format": FORMAT, "id": journal, "agent": agent, "replica": replica, "after": after}
     rows = [Row("journal", json.dumps(identity, sort_keys=True).encode()), *rows]
     draft.touch(0o600)  # as in `journal_store.create`
@@ -137,10 +201,20 @@ def write_draft(
             [(seq, row.kind, row.data, checksum(seq, row.kind, row.data)) for seq, row in enumerate(rows, 1)],
         )
         write_head(db, len(rows), CLOSED)
+        if archive is not None:
+            add_archive(db)
         db.execute("COMMIT")
+        head = build(db, archive) if archive is not None else ArchiveHead()
         db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
     with draft.open("rb") as file:
         os.fsync(file.fileno())
+    return head
+
+
+def remove_draft(folder: Path) -> None:
+    """Remove a draft that was not installed."""
+    for suffix in ("-wal", "-shm", ""):
+        (folder / (DRAFT + suffix)).unlink(missing_ok=True)
 
 
 def install(folder: Path) -> None:
@@ -162,6 +236,7 @@ def finish(folder: Path) -> None:
         # The old log must be gone before the new file has its name: SQLite would replay it into the new one.
         for file in (log_of(path), path.with_name(path.name + "-shm"), folder / high_water_mark.FILE_NAME):
             file.unlink(missing_ok=True)
+        damage_marker.clear(folder)
         sync_folder(folder)
         draft.rename(path)
         sync_folder(folder)

@@ -8,7 +8,7 @@ import shutil
 import sqlite3
 import tempfile
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -33,9 +33,12 @@ class Salvage:
     identity: dict[str, Any]
     journal: str
     verdict: Verdict
+    copy: Path
+    """A copy of the database, from which `archive_salvage.py` reads. It is removed when `salvage` ends."""
 
 
-def salvage(folder: Path) -> Salvage:
+@contextmanager
+def salvage(folder: Path) -> Iterator[Salvage]:
     """All rows of the journal in `folder` that are as they were written. The folder is left as it is.
 
     The caller holds its lock. OSError passes through: a copy of the files has to fit there, or among temporary files.
@@ -43,29 +46,35 @@ def salvage(folder: Path) -> Salvage:
     for left in folder.glob("salvage-*"):  # of a process that was killed here
         shutil.rmtree(left, ignore_errors=True)
     try:
-        image, head = _read_copy(folder, folder)
+        scratch = _copy(folder, folder)
     except OSError:  # the disk is full, or cannot be written
-        image, head = _read_copy(folder, None)
-    marked = read_mark(folder)
-    verdict = verify_rows(image, max(head, marked.seq if marked is not None else 0))
-    identity = {}
-    if image and image[0].seq == 1 and is_intact(image[0]) and image[0].row.kind == "journal":
-        identity = json.loads(image[0].row.data)
-    return Salvage(identity, identity.get("id", marked.journal if marked is not None else ""), verdict)
-
-
-def _read_copy(folder: Path, room: Path | None) -> tuple[list[StoredRow], int]:
-    """Copy the files to `room`, by default to where temporary files are, and read them there."""
-    with tempfile.TemporaryDirectory(dir=room, prefix="salvage-") as name:
+        scratch = _copy(folder, None)
+    with scratch as name:
         copy = Path(name) / FILE_NAME
-        for file in (folder / FILE_NAME, log_of(folder / FILE_NAME)):
-            if file.is_file():
-                copy_readable(file, copy.with_name(file.name))
         image, head = read_image(copy)
         if not image and log_of(copy).exists():  # with a log that stops SQLite: what is in the main file
             log_of(copy).unlink()
             image, head = read_image(copy)
-    return image, head
+        marked = read_mark(folder)
+        verdict = verify_rows(image, max(head, marked.seq if marked is not None else 0))
+        identity = {}
+        if image and image[0].seq == 1 and is_intact(image[0]) and image[0].row.kind == "journal":
+            identity = json.loads(image[0].row.data)
+        journal = identity.get("id", marked.journal if marked is not None else "")
+        yield Salvage(identity=identity, journal=journal, verdict=verdict, copy=copy)
+
+
+def _copy(folder: Path, room: Path | None) -> tempfile.TemporaryDirectory[str]:
+    """Copy the files to a new directory in `room`, by default where temporary files are."""
+    scratch = tempfile.TemporaryDirectory(dir=room, prefix="salvage-")
+    try:
+        for file in (folder / FILE_NAME, log_of(folder / FILE_NAME)):
+            if file.is_file():
+                copy_readable(file, Path(scratch.name) / file.name)
+    except OSError:
+        scratch.cleanup()
+        raise
+    return scratch
 
 
 def copy_readable(source: Path, target: Path) -> None:
@@ -80,12 +89,19 @@ def copy_readable(source: Path, target: Path) -> None:
             copy.write(data)
 
 
+def connect_leniently(copy: Path) -> sqlite3.Connection:
+    """A connection that reads on when the file is shorter than its header says, or part of its schema is damaged."""
+    db = sqlite3.connect(copy)
+    db.execute("PRAGMA writable_schema=ON")
+    return db
+
+
 def read_image(path: Path) -> tuple[list[StoredRow], int]:
     """The rows that SQLite still finds, in order, and the seq in the head, or 0 if the head is damaged."""
     if not path.is_file():
         return [], 0
     try:
-        with closing(sqlite3.connect(path)) as db:
+        with closing(connect_leniently(path)) as db:
             head = _head(db)
             return list(_rows(db, head)), head
     except UNREADABLE:

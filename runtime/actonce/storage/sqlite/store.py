@@ -1,4 +1,4 @@
-"""The journal's SQLite file: created atomically, verified in full, then appended to. Blocking; one thread at a time.
+"""The journal's SQLite file: created atomically, verified, then appended to. Blocking; one thread at a time.
 
     rows(seq, kind, data, sum)    seq counts from 1 without a gap; sum = checksum(seq, kind, data)
       row 1, "journal"            JSON: format, id, agent, replica. Its shape stays the same in all later formats
@@ -20,8 +20,8 @@ from __future__ import annotations
 import json
 import os
 import sqlite3
-from collections.abc import Sequence
-from contextlib import closing, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from errno import EIO
 from pathlib import Path
 from typing import Any
@@ -30,7 +30,7 @@ from actonce.core.archive import ArchiveBatch
 from actonce.core.errors import JournalDamaged, JournalForeign, JournalTooNew, JournalTooOld, JournalUnreadable
 from actonce.core.journal import TEXT, UPDATE, VIEW, Recovered, Row, checksum
 from actonce.storage.recovery import SNAPSHOT, only_own
-from actonce.storage.sqlite import archive
+from actonce.storage.sqlite import archive, damage_marker
 from actonce.storage.sqlite.high_water_mark import HighWaterMark, read_mark
 from actonce.storage.sqlite.wal import wal_is_damaged
 
@@ -42,6 +42,12 @@ FILE_NAME = "journal.db"
 FILE_HEADER_BYTES = 100
 MAGIC = b"SQLite format 3\x00"
 IN_WAL_MODE = b"\x02\x02"  # bytes 18 and 19 of the file
+
+LOG_BYTES_KEPT = 16 * 1024 * 1024
+"""A write-ahead log that has grown beyond this, behind a backup or a large commit, is cut back when it is reused."""
+VACUUM_FREE_BYTES_MIN = 32 * 1024 * 1024
+VACUUM_USED_BYTES_MAX = 64 * 1024 * 1024
+"""A start rewrites a file that is mostly free pages, if that is quick."""
 
 NO_INDEX = {sqlite3.SQLITE_IOERR_SHMOPEN, sqlite3.SQLITE_IOERR_SHMSIZE, sqlite3.SQLITE_IOERR_SHMMAP}
 """To read a log SQLite makes a file beside it. A full disk that has no room for that is no damage."""
@@ -117,6 +123,19 @@ class Store:
         self.record_durable()
         self._mark.sync()
 
+    def vacuum(self) -> None:
+        """Rewrite the file without its free pages, atomically. It shrinks with the next `checkpoint`."""
+        self._db.execute("VACUUM")
+
+    def vacuum_if_cheap(self) -> None:
+        """Free pages are reused in any case. This returns them to the file system, if the disk has room for a copy."""
+        sql = "SELECT * FROM pragma_page_count(), pragma_freelist_count(), pragma_page_size()"
+        pages, free, page_bytes = self._db.execute(sql).fetchone()
+        used = pages - free
+        if free > used and free * page_bytes >= VACUUM_FREE_BYTES_MIN and used * page_bytes <= VACUUM_USED_BYTES_MAX:
+            with suppress(sqlite3.OperationalError):
+                self.vacuum()
+
     def close(self) -> None:
         try:
             if self._consistent:
@@ -134,6 +153,7 @@ def connect(path: Path) -> sqlite3.Connection:
     db = sqlite3.connect(path, isolation_level=None)
     db.execute("PRAGMA journal_mode=WAL").fetchall()  # that it failed is said only after its row
     db.execute("PRAGMA synchronous=FULL")
+    db.execute(f"PRAGMA journal_size_limit={LOG_BYTES_KEPT}").fetchall()
     return db
 
 
@@ -218,23 +238,37 @@ def read(path: Path, *, agent: str, replica: str) -> tuple[Recovered, int]:
 def read_file(path: Path) -> tuple[dict[str, Any], int, list[Row]]:
     """What the first row says, the last seq, and all rows: verified, but for an end that is gone (`check_mark`)."""
     has_log = check_files(path)
-    address = path.resolve().as_uri() + ("?mode=ro" if has_log else "?mode=ro&immutable=1")  # makes no empty log
-    try:
-        with closing(sqlite3.connect(address, uri=True)) as db:
-            seq, rows = read_rows(path, db, has_log)
-    except (sqlite3.Error, UnicodeError, MemoryError) as error:  # MemoryError: a damaged length
-        code = getattr(error, "sqlite_errorcode", 0)
-        if code in NO_INDEX:
-            raise JournalUnreadable(f"the journal {path} cannot be read: free the disk, then start again") from None
-        if code & 0xFF == sqlite3.SQLITE_CANTOPEN:
-            raise JournalUnreadable(f"the journal {path} cannot be opened: {error}") from None
-        raise damaged(path, str(error)) from None
+    with reading(path, has_log=has_log) as db:
+        seq, rows = read_rows(path, db, has_log)
     identity: dict[str, Any] = json.loads(rows[0].data)
     return identity, seq, rows
 
 
+@contextmanager
+def reading(path: Path, *, has_log: bool) -> Iterator[sqlite3.Connection]:
+    """A read-only connection that sees one moment of the journal. `has_log` must be true if a replica runs on it.
+
+    Raises:
+        JournalDamaged, JournalUnreadable: in place of SQLite's errors within the block.
+    """
+    address = path.resolve().as_uri() + ("?mode=ro" if has_log else "?mode=ro&immutable=1")  # makes no empty log
+    try:
+        with closing(sqlite3.connect(address, uri=True)) as db:
+            db.execute("BEGIN")
+            yield db
+    except (sqlite3.Error, UnicodeError, MemoryError) as error:  # MemoryError: a damaged length
+        code = getattr(error, "sqlite_errorcode", 0)
+        if code in NO_INDEX or code == sqlite3.SQLITE_FULL:
+            raise JournalUnreadable(f"the journal {path} cannot be read: free the disk, then start again") from None
+        if code & 0xFF == sqlite3.SQLITE_CANTOPEN:
+            raise JournalUnreadable(f"the journal {path} cannot be opened: {error}") from None
+        raise damaged(path, str(error)) from None
+
+
 def check_mark(path: Path, journal_id: str, seq: int) -> None:
-    """Whether rows that were durable are missing at the end, which nothing else shows."""
+    """Whether rows that were durable are missing at the end, which nothing else shows, or damage was recorded."""
+    if recorded := damage_marker.read(path.parent):
+        raise damaged(path, recorded)
     marked = read_mark(path.parent)
     if marked is None:
         if seq > 1:  # with one row, its process ended between making the journal and making the mark
@@ -297,7 +331,7 @@ def read_rows(path: Path, db: sqlite3.Connection, has_log: bool) -> tuple[int, l
     if read_format(db) < ARCHIVE_FORMAT:
         _check_structure(path, db, "1")
         return seq, rows
-    # Checking the archive would make a start cost as much as all history. Its rows are verified when they are read.
+    # Checking the archive would make a start cost as much as all history. See `scrubber.py`.
     _check_structure(path, db, "rows")
     archive_head = archive.read_head(db)
     if archive_head is None:

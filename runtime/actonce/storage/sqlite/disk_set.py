@@ -1,0 +1,29 @@
+"""A set that may be larger than memory."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from typing import Generic, TypeVar
+
+_Item = TypeVar("_Item", int, bytes)
+
+
+class DiskSet(Generic[_Item]):
+    """Kept in a temporary SQLite database, which uses a file once it outgrows its cache."""
+
+    def __init__(self) -> None:
+        self._db = sqlite3.connect("")
+        self._db.execute("CREATE TABLE items (item PRIMARY KEY) WITHOUT ROWID")
+
+    def add(self, item: _Item) -> bool:
+        """Returns whether the item is new."""
+        return self._db.execute("INSERT OR IGNORE INTO items VALUES (?)", (item,)).rowcount > 0
+
+    def __iter__(self) -> Iterator[_Item]:
+        """In ascending order."""
+        return (item for (item,) in self._db.execute("SELECT item FROM items ORDER BY item"))
+
+    def close(self) -> None:
+        """Discard the set."""
+        self._db.close()
