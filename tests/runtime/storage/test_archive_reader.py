@@ -1,0 +1,119 @@
+"""The contract of `ArchiveReader`, on SQLite and on the simulator's twin."""
+
+import threading
+
+import pytest
+from tests.runtime.storage.archives import opened
+
+from actonce.core.archive import LIVE, ArchiveBatch, ArchiveRow, RowChange, RowWrite
+from actonce.lab.sim.archive import SimArchive
+from actonce.storage.sqlite.archive import KEYS_PER_QUERY
+
+WAIT_S = 60
+
+
+class Bench:
+    """A reader, and the means to commit batches for it."""
+
+    def __init__(self, reader, commit):
+        self.reader = reader
+        self._commit = commit
+        self._number = 1 << 60
+
+    def commit(self, *rows, deletes=(), blobs=()):
+        """Returns the change number of the last row."""
+        writes = tuple(RowWrite(number, one, blobs) for number, one in enumerate(rows, self._number + 1))
+        self._number += len(rows)
+        self._commit(ArchiveBatch(writes=writes, deletes=deletes, head=b"head"))
+        return self._number
+
+
+@pytest.fixture(params=["sqlite", "simulated"])
+def bench(request, tmp_path):
+    if request.param == "simulated":
+        archive = SimArchive()
+        yield Bench(archive, archive.commit)
+        return
+    journal, _ = opened(tmp_path)
+
+    def commit(batch):
+        durable = threading.Event()
+        journal.append([], durable.set, batch)
+        assert durable.wait(WAIT_S)
+
+    yield Bench(journal.archive, commit)
+    journal.close()
+
+
+def row(key, *, kind="reply", state="done", stamp=1, flags=0, checksum=b"sum"):
+    return ArchiveRow(
+        key=key, kind=kind, state=state, stamp=stamp, flags=flags, effects="posted", checksum=checksum, data=b"\0data"
+    )
+
+
+def keys(rows):
+    return [one.key for one in rows]
+
+
+def test_an_empty_archive(bench):
+    bench.commit()
+    reader = bench.reader
+    assert (reader.get("a"), reader.checksums(["a"]), reader.refers_to(b"1")) == (None, {}, False)
+    assert reader.changes(0, 9) == reader.blob_refs(b"", 9) == reader.rows_between("", "z", 9) == []
+
+
+def test_rows_come_back_as_written_and_unverified(bench):
+    rows = [row("t\0ü🦩", stamp=2**63 - 1, flags=5), row("t"), row("T", kind="", state=LIVE)]
+    bench.commit(*rows)
+    assert [bench.reader.get(one.key) for one in rows] == rows
+    assert bench.reader.get("t\0") is None
+
+
+def test_a_replaced_row_moves_to_the_end_of_the_feed_and_a_deleted_one_leaves_it(bench):
+    third = bench.commit(row("a"), row("b"), row("c"))
+    fourth = bench.commit(row("a", state="failed", checksum=b"new"), deletes=("b", "unknown"))
+    reader = bench.reader
+    assert reader.changes(0, 9) == [RowChange(third, "c", b"sum"), RowChange(fourth, "a", b"new")]
+    assert (keys(reader.changes(0, 1)), keys(reader.changes(third, 9)), reader.changes(fourth, 9)) == (["c"], ["a"], [])
+    assert reader.checksums(["a", "b"]) == {"a": b"new"}
+    assert keys(reader.by_state("reply", "done", None, 9, reverse=False)) == ["c"]
+
+
+def test_checksums_of_more_keys_than_one_query_takes(bench):
+    names = [f"t{number}" for number in range(2 * KEYS_PER_QUERY + 1)]
+    bench.commit(*map(row, names))
+    assert bench.reader.checksums(["absent", *names]) == dict.fromkeys(names, b"sum")
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.parametrize("listing", ["by_state", "flagged"])
+def test_pages_are_ordered_by_stamp_then_key(bench, listing, reverse):
+    positions = [(1, "z"), (2, "a"), (2, "b"), (2, "\uffff"), (2, "🦩"), (10, "c")]
+    others = [row("kind", kind="other"), row("state", state="failed", flags=8)]
+    bench.commit(*others, *(row(key, stamp=stamp, flags=3) for stamp, key in positions[::2] + positions[1::2]))
+    selection = ("reply", "done") if listing == "by_state" else (2 | 4,)
+    found = []
+    while page := getattr(bench.reader, listing)(*selection, found[-1] if found else None, 2, reverse=reverse):
+        assert len(page) == 2
+        found += [(one.stamp, one.key) for one in page]
+    assert found == sorted(positions, reverse=reverse)
+
+
+def test_key_ranges_exclude_their_bounds(bench):
+    bench.commit(row("m\0c", state="removed"), *(row(key, state=LIVE) for key in ("m\1", "m\0ü", "m", "m\0b", "m\0")))
+    reader = bench.reader
+    assert keys(reader.live_rows("m", "m\1", 9, reverse=False)) == ["m\0", "m\0b", "m\0ü"]
+    assert keys(reader.live_rows("m", "m\1", 2, reverse=True)) == ["m\0ü", "m\0b"]
+    assert keys(reader.rows_between("m\0", "m\1", 9)) == ["m\0b", "m\0c", "m\0ü"]
+    assert keys(reader.rows_between("m\0", "m\1", 1)) == ["m\0b"]
+
+
+def test_blob_references_follow_their_rows(bench):
+    reader = bench.reader
+    bench.commit(row("a"), blobs=(b"3", b"1"))
+    bench.commit(row("b"), blobs=(b"1", b"2"))
+    assert (reader.blob_refs(b"", 9), reader.blob_refs(b"1", 1)) == ([b"1", b"2", b"3"], [b"2"])
+    bench.commit(row("a"))
+    assert (reader.refers_to(b"1"), reader.refers_to(b"3")) == (True, False)
+    bench.commit(deletes=("b",))
+    assert reader.blob_refs(b"", 9) == []
