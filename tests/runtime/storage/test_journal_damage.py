@@ -214,7 +214,7 @@ def test_an_older_format_is_refused_and_not_taken_for_damage(tmp_path: Path) -> 
     with sqlite3.connect(tmp_path / "journal.db") as db:
         db.execute("UPDATE rows SET data = ?, sum = ? WHERE seq = 1", (data, checksum(1, "journal", data)))
     db.close()
-    with pytest.raises(JournalTooOld, match="format 0, this version of Actonce reads only 1: export it"):
+    with pytest.raises(JournalTooOld, match="format 0, this version of Actonce reads from 1 on: export it"):
         Opened(tmp_path, rejoin=True)
     assert not (tmp_path / "damaged-1").exists()
 
@@ -367,12 +367,12 @@ def test_a_commit_is_shared_by_all_that_came_while_the_disk_was_slow(
     begun, released = threading.Event(), threading.Event()
     genuine = Store.append
 
-    def slow(self: Store, rows: list[Row], state: str = "open") -> None:
+    def slow(self: Store, rows: list[Row], state: str = "open", batches=()) -> None:
         commits.append(len(rows))
         begun.set()
         if len(commits) == 1:
             assert released.wait(WAIT_S)
-        genuine(self, rows, state)
+        genuine(self, rows, state, batches)
 
     journal, _ = open_journal(tmp_path, agent="kevin", replica="a", post=lambda call: call(), on_error=fail)
     journals.append(journal)

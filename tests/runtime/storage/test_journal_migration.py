@@ -100,7 +100,7 @@ def replica_on(folder):
 async def until(replica, condition):
     async with asyncio.timeout(WAIT_S):
         while not await replica.inspect(condition):
-            await asyncio.sleep(0)
+            pass
 
 
 @pytest.mark.parametrize("tasks", [60, pytest.param(5000, marks=pytest.mark.slow, id="real_size")])
