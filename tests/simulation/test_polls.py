@@ -62,7 +62,7 @@ def test_what_the_other_side_read_is_known_while_it_is_remembered(remembered_s: 
 
     async def cut_off() -> tuple[int, list[int]]:
         settings = replace(LAN, retention_s=remembered_s, forget_after_s=2 * remembered_s)
-        cluster = Polling(1, "abc", settings=settings)
+        cluster = Polling(3, "abc", settings=settings)
         seen = {"a": 0, "b": 0, "c": 0}
 
         def answer(ctx: SourceContext, cursor: Any) -> Polled:
