@@ -11,7 +11,7 @@ inequality are measured on two machines, and `clock_rate_error_max` is the slack
 """
 
 import math
-from dataclasses import dataclass, fields, replace
+from dataclasses import KW_ONLY, dataclass, fields, replace
 
 from actonce.core.errors import ConfigError
 
@@ -74,13 +74,6 @@ class Settings:
     as late. Finished tasks are kept this much longer than their retention, and up to twice that.
     """
 
-    compact_after_entries: int = 512
-    """A replica compacts its log once it holds this many entries, or twice as many as after the last compaction.
-    Compaction moves finished tasks and memory to the archive."""
-    archive_after_s: float = 1.0
-    """How long a compaction waits before it removes entries, so that tasks in progress can finish first."""
-    compact_absent_after_s: float = 600.0
-    """How long a replica may be away before another one moves the finished tasks in its log to the archive."""
     slots: int = 32
     """Number of handlers that run at once on this replica."""
 
@@ -102,6 +95,15 @@ class Settings:
     effect_attempts_max: int = 5
     """Attempts of one effect inside one attempt of its handler, before the handler sees `EffectFailed`."""
 
+    _: KW_ONLY  # release 0.1.0 takes the fields above by position
+
+    compact_after_entries: int = 512
+    """A replica compacts its log once it holds this many entries, or twice as many as after the last compaction.
+    Compaction moves finished tasks and memory to the archive."""
+    archive_after_s: float = 1.0
+    """How long a compaction waits before it removes entries, so that tasks in progress can finish first."""
+    compact_absent_after_s: float = 600.0
+    """How long a replica may be away before another one moves the finished tasks in its log to the archive."""
     silent_sender_wait_s: float = 15.0
     """How long after a takeover an in-doubt effect waits for its silent sender before it is skipped. A sender that only
     stalled comes back and says whether the effect left; if it did not, it is sent once.
