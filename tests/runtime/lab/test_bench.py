@@ -52,15 +52,14 @@ def figures(*, lost: int = 0, doubled: int = 0, stuck: int = 0, digests: int = 1
     return Figures(samples=samples, effects=[], lost=lost, doubled=doubled, stuck=stuck, digests=digests, **counts)
 
 
-def test_whatever_is_wrong_is_not_ok_but_slowness_is_a_goal_missed() -> None:
+def test_whatever_is_wrong_is_not_ok_but_slowness_is_only_reported() -> None:
     assert figures().ok
     assert not any(wrong.ok for wrong in (figures(lost=1), figures(doubled=1), figures(stuck=1), figures(digests=2)))
     made = figures().as_json()
     assert (made["certain_p99_s"], made["silent_p50_s"]) == (0.1, 1.5)
     assert (made["stopped_n"], made["vanished_p50_s"]) == (1, None)
     assert figures(slow=True).ok
-    assert dict(figures().rows())["goal: certain p99 0.3 s"] == "met"
-    assert dict(figures(slow=True).rows())["goal: certain p99 0.3 s"] == "MISSED"
+    assert dict(figures(slow=True).rows())["killed"] == "p50 4.000 s, p99 4.000 s, max 4.000 s (1 tasks)"
 
 
 def test_a_task_that_lost_a_process_before_is_counted_apart() -> None:

@@ -11,8 +11,6 @@ from typing import Any
 
 CERTAIN = ("killed",)
 SILENT = ("stopped", "vanished")
-GOALS_S = {"certain": 0.3, "silent": 3.0}
-"""For the p99 of the takeover, with the `lan` settings."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,10 +87,6 @@ class Figures:
             if found[f"{name}_n"]:
                 spreads = (f"{part} {found[f'{name}_{part}_s']:.3f} s" for part in ("p50", "p99", "max"))
                 rows.append((what, f"{', '.join(spreads)} ({found[f'{name}_n']} tasks)"))
-        for name, goal_s in GOALS_S.items():
-            p99_s = found[f"{name}_p99_s"]
-            if p99_s is not None:
-                rows.append((f"goal: {name} p99 {goal_s:g} s", "met" if p99_s <= goal_s else "MISSED"))
         doubts = f"{self.doubts:,} ({self.found} found at the feed, {self.resent} sent again)"
         counts = [(name, f"{getattr(self, name):,}") for name in ("messages", "lost", "doubled")]
         return [*rows, *counts, ("doubts", doubts), ("never taken over", f"{self.stuck:,}")]
