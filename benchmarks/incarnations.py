@@ -142,7 +142,7 @@ async def restart(a: Replica, data: Path) -> dict[str, float]:
 
 
 async def digest(replica: Replica) -> bytes:
-    return await replica.inspect(lambda engine: engine.ledger.document.digest)
+    return await replica.inspect(lambda engine: engine.ledger.digest)
 
 
 def rows_of(found: Sequence[tuple[str, dict[str, Any]]]) -> list[str]:

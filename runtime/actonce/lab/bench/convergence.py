@@ -22,8 +22,10 @@ from actonce.engine.context import Context
 from actonce.engine.engine import Engine
 from actonce.lab.bench.floor import ROUND_TRIPS, Missing, measure_missing
 from actonce.lab.bench.healing import Healed
+from actonce.lab.bench.holdings import entry_bytes, known_tasks
 from actonce.lab.bench.meter import Meter, Traffic
 from actonce.lab.bench.shapes import Cut, make_cut, outlasts
+from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.checkers import effect_tasks
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed, FeedSink
@@ -268,7 +270,7 @@ class Trial:
             await asyncio.sleep(0.05)
 
     def _sides_agree(self) -> bool:
-        digests = {name: engine.ledger.document.digest for name, engine in self.engines.items()}
+        digests = {name: engine.ledger.digest for name, engine in self.engines.items()}
         return all(len({digests[name] for name in side}) == 1 for side in self.cut.sides)
 
     def _missing(self) -> Missing:
@@ -311,14 +313,14 @@ class Trial:
     def _facts(self) -> int:
         """Bytes of all entries, as msgpack: in one copy, from a replica that has them all once all agree."""
         engine = next(iter(self.engines.values()))
-        return sum(len(entry.data) for entry in engine.ledger.document.entries())
+        return entry_bytes(engine)
 
     def _done(self, engine: Engine) -> set[str]:
-        return {task for task, state in engine.ledger.state.tasks.items() if state.done is not None}
+        return {task for task, over in known_tasks(engine).items() if over}
 
     def _count_sides(self) -> None:
         for side in self.cut.sides:
-            self._knowing.update(set().union(*(self.cluster.engine(name).ledger.state.tasks for name in side)))
+            self._knowing.update(set().union(*(known_tasks(self.cluster.engine(name)) for name in side)))
 
     def _bound(self) -> int:
         """How many posts beyond the first the guarantees allow: one for each further side that knew the task in time,
@@ -348,5 +350,5 @@ class Trial:
         engines = list(self.engines.values())
         done = set.intersection(*(self._done(engine) for engine in engines))
         lost = set(self.cluster.acknowledged) - done
-        effects = engines[0].ledger.state.effects.items()
+        effects = whole_state(engines[0]).effects.items()
         return len(lost) + sum(effect.receipt is not None and key not in posted for key, effect in effects)

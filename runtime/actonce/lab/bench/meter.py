@@ -66,7 +66,7 @@ class Meter:
         self.cpu_s.clear()
         self._watched = engines
         self.equal_at = None
-        self._digests = {name: engine.ledger.document.digest for name, engine in engines.items()}
+        self._digests = {name: engine.ledger.digest for name, engine in engines.items()}
         self._compare()
 
     def stop(self) -> None:
@@ -75,7 +75,7 @@ class Meter:
 
     def _check_digest(self, name: str) -> None:
         if self._watched is not None and self.equal_at is None:
-            digest = self._watched[name].ledger.document.digest
+            digest = self._watched[name].ledger.digest
             if digest != self._digests[name]:
                 self._digests[name] = digest
                 self._compare()

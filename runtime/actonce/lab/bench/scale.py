@@ -177,7 +177,7 @@ class _Measurement:
 
         def fresh(update: bytes, clients: tuple[int, ...]) -> None:
             for task in self.submitted:
-                if (name, task) not in self.arrived and task in engine.ledger.state.tasks:
+                if (name, task) not in self.arrived and task in engine.ledger.tasks:
                     self.arrived[name, task] = self.cluster.loop.time()
 
         engine.ledger.integrated.subscribe(fresh)

@@ -1,0 +1,30 @@
+"""What a replica holds, in its document and its archive."""
+
+from __future__ import annotations
+
+from actonce.engine.engine import Engine
+from actonce.lab.sim.archive_checkers import all_records, whole_state
+from actonce_crdt import encode
+
+
+def known_tasks(engine: Engine) -> dict[str, bool]:
+    """Every known task, and whether it has an outcome. Reads the whole archive."""
+    return {task: state.done is not None for task, state in whole_state(engine).tasks.items()}
+
+
+def entry_bytes(engine: Engine) -> int:
+    """The size of all distinct entries as msgpack. Reads the whole archive."""
+    return sum(map(len, {encode(record) for record in all_records(engine)}))
+
+
+def sizes(engine: Engine) -> dict[str, int]:
+    """The replica's running totals. Reading them takes constant time."""
+    ledger = engine.ledger
+    return {
+        "document_bytes": ledger.document_bytes,
+        "entries": ledger.document.entry_count,
+        "remembered": len(ledger.state.tasks),
+        "archived": sum(ledger.archive.head.rows.values()),
+        "held_bytes": ledger.document_bytes + ledger.archive.head.size + engine.world.blobs.usage.bytes,
+        "late": len(ledger.state.late),
+    }
