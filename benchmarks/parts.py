@@ -13,6 +13,7 @@ from typing import Any
 
 import anyio
 
+from actonce.lab.bench import growth_report
 from benchmarks import incarnations as often
 from benchmarks.rivals.catalog import OURS, RIVALS, Rival
 from benchmarks.rivals.measure import measure_speed, measure_takeover
@@ -24,8 +25,7 @@ FLOOD_S, TRICKLE_TASKS, TRICKLE_RATE = 2.0, 100, 50.0
 TAKEOVER_LIMIT_S = 65.0
 AT_ONCE = 6
 """Takeovers that are waited for at once: they take seconds, and hardly any CPU."""
-PLOT, GROWTH_PLOT = "convergence.png", "growth.png"
-GROWTH_ROWS = 10
+PLOT = "convergence.png"
 PROCESS_RUNS, RESTARTS = 10_000, 15
 
 Say = Callable[[str], None]
@@ -193,37 +193,13 @@ def _counts(row: Mapping[str, Any]) -> str:
 
 
 def growth(options: Options) -> list[str]:
-    """`actonce bench growth`: the unchanged engine in virtual time, beside one key for each task."""
-    where, command = conditions(1), ["growth", *options.growth]
-    plot, picture = _picture(options, GROWTH_PLOT, "document, journal and memory by tasks done")
-    found = _actonce(options, *command, *plot)
-    heads = (
-        "tasks done",
-        "document, KB",
-        "journal, KB",
-        "tasks remembered",
-        "memory of three replicas, MB",
-        "one key a task: document, KB",
-        "its memory, three documents, MB",
-    )
-    units = (
-        ("tasks", 1),
-        ("document_bytes", 1e3),
-        ("journal_bytes", 1e3),
-        ("remembered", 1),
-        ("rss_bytes", 1e6),
-        ("naive_bytes", 1e3),
-        ("naive_rss_bytes", 1e6),
-    )
-    shown = found["rows"][:: -max(1, len(found["rows"]) // GROWTH_ROWS)][::-1]
-    rows = [[f"{row[name] / unit:,.{int(unit == 1e6)}f}" for name, unit in units] for row in shown]
-    slopes = (
-        f"Memory over the second half: {found['rss_slope_bytes_per_task']:,.2f} bytes a task (two standard errors: "
-        f"{found['rss_noise_bytes_per_task']:,.2f}), one key a task {found['naive_rss_slope_bytes_per_task']:,.2f}. "
-        f"CPU a task, all three: {found['cpu_ms_per_task'][0]:.2f} ms in the first half, "
-        f"{found['cpu_ms_per_task'][1]:.2f} ms in the second."
-    )
-    return [_repeat(f"actonce bench {' '.join(command)}", where), "", *table(heads, rows), "", slopes, *picture]
+    """`actonce bench growth --real`: agent-sized tasks at default settings, then a restart and a join."""
+    where = conditions(1)
+    command = ["growth", "--real", *options.growth]
+    found = _actonce(options, *command)
+    samples = table(*growth_report.sample_table(found))
+    facts = [f"- {sentence}" for sentence in growth_report.summary(found)]
+    return [_repeat(f"actonce bench {' '.join(command)}", where), "", *samples, "", *facts]
 
 
 def _picture(options: Options, name: str, what: str) -> tuple[list[str], list[str]]:

@@ -13,7 +13,9 @@ from benchmarks.tables import conditions, insert, spread, table
 
 from actonce.lab.bench.growth import Footprint, summarize
 from actonce.lab.bench.healing import Healed, summary
+from actonce.lab.bench.lasting import Checked, Performance
 from actonce.lab.bench.naive import Size
+from actonce.lab.bench.recovery import Recovery
 from benchmarks import __main__ as command
 from benchmarks import parts
 
@@ -87,7 +89,8 @@ def found_by(command: Sequence[str]) -> list[dict[str, Any]]:
             return [{**row, "sweep": [row, row]}]
         case "growth":
             weights = [Footprint(n, 10, 10, 1, 1, 10, n / 10) for n in range(1, 9)]
-            return [asdict(summarize(weights, [Size(n, n, n) for n in range(1, 9)]))]
+            real = {field.name: 1 for kind in (Checked, Performance, Recovery) for field in fields(kind)}
+            return [{**asdict(summarize(weights, [Size(n, n, n) for n in range(1, 9)])), **real, "real": True}]
         case _:
             return [{"run": "with", "taken": 5}, {"run": "without", "taken": 9}]
 

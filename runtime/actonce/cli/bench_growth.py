@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import asdict
 from pathlib import Path
+from typing import Any
 
 import anyio
 import click
@@ -13,36 +14,50 @@ from actonce.cli.failure import Failure
 from actonce.cli.show import on_terminal, print_json, print_lines, print_rendered, table
 from actonce.lab.bench.figures import machine
 from actonce.lab.bench.growth import Growth, run_growth
-from actonce.lab.bench.lasting import Checked, run_lasting
+from actonce.lab.bench.growth_report import sample_table, summary
+from actonce.lab.bench.lasting import RealResults, run_lasting
 from actonce.lab.bench.plot import check_plot, plot_growth
+from actonce.lab.bench.turn_task import VALUE_BYTES
 
-SHOWN = 10
-"""How many of the samples are printed."""
+VALUE_BYTES_MAX = 1_000_000
 TASKS_SIMULATED = 3_000
 TASKS_REAL = 5_000
 
 
-@click.command(epilog="Example, more than an hour: actonce bench growth --tasks 1000000 --plot growth.png --json")
+@click.command(epilog="Example, with about 5 GB of disk: actonce bench growth --real --tasks 100000 --json")
 @click.option(
     "--tasks",
     type=click.IntRange(120, 10_000_000),
     metavar="N",
     help=f"Number of tasks.  [default: {TASKS_SIMULATED}; with --real {TASKS_REAL}]",
 )
+@click.option(
+    "--bytes",
+    "value_bytes",
+    type=click.IntRange(1, VALUE_BYTES_MAX),
+    default=VALUE_BYTES,
+    show_default=True,
+    metavar="N",
+    help="Size of each of a task's five values.",
+)
 @click.option("--real", is_flag=True, help="Three processes, with journals on this disk, in real time.")
-@click.option("--rate", metavar="N/s", help="Tasks a second, with --real.  [default: 300/s]")
+@click.option("--rate", metavar="N/s", help="Tasks a second, with --real.  [default: as fast as possible]")
 @click.option(
     "--plot", type=click.Path(path_type=Path), metavar="FILE.png", help="Write a chart; needs actonce[bench]."
 )
 @click.option("--json", "as_json", is_flag=True, help="End with one line of JSON on stdout.")
-def growth(tasks: int | None, real: bool, rate: str | None, plot: Path | None, as_json: bool) -> None:
+def growth(tasks: int | None, value_bytes: int, real: bool, rate: str | None, plot: Path | None, as_json: bool) -> None:
     """Measure how storage and memory grow with tasks.
 
-    Three replicas with a short retention run the tasks, each with one effect. They are simulated, at some hundred
-    tasks a second a core, or with --real are three processes with journals. It samples the document, the journal,
-    resident memory and CPU. For comparison, a separate process fills a shared map with one key for each task, the
-    usual layout, which grows without bound. Memory levels off after some ten thousand tasks, so read its slope from
-    a long run.
+    Three replicas at default settings run agent-sized tasks: a payload, three step results and one post. They are
+    simulated, or with --real are three processes with journals and 24 tasks in flight. It samples the document, the
+    disk, resident memory and CPU. Memory levels off after some thousand tasks, so read its slope from a long run.
+
+    --real also measures throughput, the longest engine turn and takeovers. At the end it times a restart after
+    kill -9, and the join of a fresh replica.
+
+    For comparison, a separate process fills a shared map with one key for each task, the usual layout, which grows
+    without bound. It uses values of a few bytes and stops at 100,000 tasks.
 
     With --real, exit status 1 if a task was lost or posted twice, or the replicas disagree at the end.
     """
@@ -51,61 +66,37 @@ def growth(tasks: int | None, real: bool, rate: str | None, plot: Path | None, a
     if plot is not None:
         check_plot(plot)
     before = machine()
-    checked = None
-    per_s = read_rate(rate or "300/s")
+    facts: dict[str, Any] = {"real": real}
     if real:
-        found, checked = anyio.run(_measure_real, tasks or TASKS_REAL, per_s, as_json)
+        per_s = read_rate(rate) if rate is not None else None
+        found, results = anyio.run(_measure_real, tasks or TASKS_REAL, per_s, value_bytes, as_json)
+        facts |= {"rate": per_s, **asdict(results.checked), **asdict(results.performance), **asdict(results.recovery)}
     else:
-        found = run_growth(tasks or TASKS_SIMULATED)
+        found = run_growth(tasks or TASKS_SIMULATED, value_bytes)
+    facts = {**asdict(found), **facts, "machine": before}
     if plot is not None:
-        plot_growth(plot, [asdict(row) for row in found.rows], title(found, real))
-    how = {"real": real, **({"rate": per_s} if real else {}), **(asdict(checked) if checked is not None else {})}
+        plot_growth(plot, facts["rows"], title(found, real))
     if as_json:
-        print_json({**asdict(found), **how, "machine": before})
+        print_json(facts)
     else:
-        show(found, checked)
-    if checked is not None and (checked.lost or checked.doubled):
-        raise Failure(f"{checked.lost} tasks lost, {checked.doubled} doubled; {checked.late} were late")
+        show(facts)
+    if real and (facts["lost"] or facts["doubled"]):
+        raise Failure(f"{facts['lost']} tasks lost, {facts['doubled']} doubled; {facts['late']} were late")
 
 
-async def _measure_real(tasks: int, rate: float, as_json: bool) -> tuple[Growth, Checked]:
+async def _measure_real(tasks: int, rate: float | None, value_bytes: int, as_json: bool) -> tuple[Growth, RealResults]:
     with make_narrator(as_json, "tasks of each replica") as narrator:
-        return await run_lasting(tasks, rate, narrator)
+        return await run_lasting(tasks, rate, value_bytes, narrator)
 
 
 def title(found: Growth, real: bool) -> str:
     return f"{found.tasks:,} tasks through three {'processes' if real else 'simulated replicas'}"
 
 
-def show(found: Growth, checked: Checked | None) -> None:
+def show(found: dict[str, Any]) -> None:
     """Print the samples and the summary."""
-    headings = ("tasks", "document", "entries", "remembered", "journal", "memory", "one key a task", "its memory")
-    shown = found.rows[:: -max(1, len(found.rows) // SHOWN)][::-1]
-    rows = [
-        tuple(
-            f"{count:,}"
-            for count in (
-                row.tasks,
-                row.document_bytes,
-                row.entries,
-                row.remembered,
-                row.journal_bytes,
-                row.rss_bytes,
-                row.naive_bytes,
-                row.naive_rss_bytes,
-            )
-        )
-        for row in shown
-    ]
-    slope = found.rss_slope_bytes_per_task
-    noise = found.rss_noise_bytes_per_task
-    facts = [
-        f"second half: {slope:,.1f} bytes of memory a task (two standard errors: {noise:,.1f}); "
-        f"one key a task: {found.naive_rss_slope_bytes_per_task:,.1f}",
-        f"CPU a task, first and second half: {found.cpu_ms_per_task[0]:.2f} and {found.cpu_ms_per_task[1]:.2f} ms",
-    ]
-    if checked is not None:
-        facts.append(", ".join(f"{value} {name}" for name, value in asdict(checked).items()))
+    headings, rows = sample_table(found)
+    facts = summary(found)
     if on_terminal():
         print_rendered(table(headings, rows))
         print_lines(facts)

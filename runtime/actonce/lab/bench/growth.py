@@ -1,42 +1,47 @@
 """How a mesh's size grows with the number of tasks it has run, compared with a naive layout.
 
-Three replicas, each the whole engine on a simulated host in virtual time, so that years of work fit into minutes; a
-task is submitted, claimed, posts once and returns. Outcomes are remembered for `RETENTION_S`, so what is alive at any
-moment is about a thousand tasks, and whatever grows with the number of tasks done shows. All three live in one process,
-whose resident memory is measured (what the simulation itself notes down is thrown away as it comes). `lasting.py` does
-the same with real processes.
+Three replicas at default settings, each the whole engine on a simulated host in virtual time, run the agent-sized task
+of `turn_task.py`. All three live in one process, whose resident memory is measured. Their archives are real SQLite
+files, the blobs on their simulated disks are subtracted, and the simulation's own records are dropped as they come.
+`lasting.py` does the same with real processes.
 
-The naive layout (`naive.py`) is fed with as many tasks, in the same run, in a process of its own.
+The naive layout (`naive.py`) is fed with as many tasks, up to its limit, in a process of its own.
 """
 
 from __future__ import annotations
 
 import asyncio
 import gc
+import random
+import tempfile
 import time
-from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
-from itertools import pairwise
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import asdict, dataclass
+from itertools import pairwise, zip_longest
+from pathlib import Path
 
-from actonce.core.settings import LAN
-from actonce.engine.context import Context
+from actonce.core.errors import ActonceError
+from actonce.lab.bench.file_archive import FileArchive
+from actonce.lab.bench.holdings import sizes
 from actonce.lab.bench.naive import Size, measure_naive, rss_bytes
+from actonce.lab.bench.turn_task import KIND, VALUE_BYTES, add_turn_task, make_payload, user_bytes
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
-from actonce_crdt import Json
 
-RETENTION_S = 1.0
-FORGET_AFTER_S = 2.0
 TASKS_A_SECOND = 200
-"""Of virtual time."""
-BURST = 60
-"""Tasks that come at once."""
+"""At most, in virtual time."""
+BURST = 24
+"""Tasks that come at once. The next burst waits for their outcomes."""
+BURST_LIMIT_S = 120.0
 ROWS = 40
 NAMES = "abc"
-FORGET_EACH = 500
-"""Tasks after which what the simulation has noted down is thrown away."""
+
+
+class GrowthFailed(ActonceError):
+    """The simulated mesh did not finish its tasks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,22 +50,39 @@ class Footprint:
 
     tasks: int
     document_bytes: int
+    """Of its entries."""
     journal_bytes: int
+    """All that is on the disk: journal, archive and blobs."""
     entries: int
     remembered: int
-    """Tasks of which anything is known."""
+    """Tasks that are held in RAM."""
     rss_bytes: int
     """Of all three together."""
     cpu_s: float
     """User and system time so far, of all three together."""
+    archived: int = 0
+    """Rows in the archive."""
+    tasks_per_s: float | None = None
+    """Since the previous measurement. This and the following are measured on real processes only."""
+    peak_rss_bytes: int | None = None
+    """Of the largest replica, so far."""
+    longest_turn_s: float | None = None
+    """Of any engine, since the previous measurement."""
+    longest_turn_cpu_s: float | None = None
+    """Likewise, counting only the CPU time of the engine's thread."""
+    takeovers: int | None = None
+    """So far, of all three together."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Row(Footprint):
     """A measurement, with the naive layout's size after as many tasks."""
 
-    naive_bytes: int
-    naive_rss_bytes: int
+    disk_ratio: float
+    """Bytes on the disk for each byte of payloads, step results and post bodies."""
+    naive_bytes: int | None
+    """None beyond the naive layout's limit."""
+    naive_rss_bytes: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,19 +98,29 @@ class Growth:
     """What that slope may be off by: two standard errors."""
     cpu_ms_per_task: tuple[float, float]
     """In the first half and in the second, of all three replicas together."""
+    value_bytes: int
+    user_bytes: int
+    disk_ratio: float
+    """At the end."""
+    naive_tasks: int
+    """How far the naive layout was measured."""
     naive_document_bytes: int
     naive_rss_slope_bytes_per_task: float
     """Likewise of three documents in one process."""
     rows: tuple[Row, ...]
 
 
-def run_growth(tasks: int) -> Growth:
-    """Do so many tasks in a simulation, and measure on the way. Deterministic but for memory and CPU."""
+def run_growth(tasks: int, value_bytes: int = VALUE_BYTES) -> Growth:
+    """Do so many tasks in a simulation, and measure on the way. Deterministic but for memory and CPU.
 
-    async def go() -> list[Footprint]:
-        return await _work(tasks)
-
-    return summarize(simulate(go), measure_naive(tasks, step(tasks)))
+    Raises:
+        GrowthFailed: a task was refused or did not finish.
+    """
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="actonce-growth-")))
+        archives = {name: stack.enter_context(closing(FileArchive(folder / name))) for name in NAMES}
+        weights = simulate(lambda: _work(tasks, value_bytes, archives))
+    return summarize(weights, measure_naive(tasks, step(tasks)), value_bytes)
 
 
 def step(tasks: int) -> int:
@@ -96,11 +128,16 @@ def step(tasks: int) -> int:
     return max(1, tasks // ROWS)
 
 
-def summarize(weights: Sequence[Footprint], naive: Sequence[Size]) -> Growth:
-    """What was measured of both, after equal numbers of tasks."""
+def summarize(weights: Sequence[Footprint], naive: Sequence[Size], value_bytes: int = VALUE_BYTES) -> Growth:
+    """What was measured of both, after equal numbers of tasks. The naive layout's samples may end earlier."""
     rows = [
-        Row(**asdict(weight), naive_bytes=size.document_bytes, naive_rss_bytes=size.rss_bytes)
-        for weight, size in zip(weights, naive, strict=True)
+        Row(
+            **asdict(weight),
+            disk_ratio=round(weight.journal_bytes / user_bytes(weight.tasks, value_bytes), 3),
+            naive_bytes=size.document_bytes if size is not None else None,
+            naive_rss_bytes=size.rss_bytes if size is not None else None,
+        )
+        for weight, size in zip_longest(weights, naive)
     ]
     middle = len(rows) // 2
     half = rows[middle:]
@@ -109,68 +146,79 @@ def summarize(weights: Sequence[Footprint], naive: Sequence[Size]) -> Growth:
     slope, error = line(done, [float(row.rss_bytes) for row in half])
     before = (rows[0], rows[middle], last)
     cpu = [(b.cpu_s - a.cpu_s) / max(1, b.tasks - a.tasks) * 1000 for a, b in pairwise(before)]
+    naive_half = naive[len(naive) // 2 :]
+    naive_slope, _ = line([float(size.tasks) for size in naive_half], [float(size.rss_bytes) for size in naive_half])
     return Growth(
-        last.tasks,
-        max(row.document_bytes for row in half),
-        max(row.journal_bytes for row in half),
-        round(slope, 2),
-        round(2 * error, 2),
-        (round(cpu[0], 3), round(cpu[1], 3)),
-        last.naive_bytes,
-        round(line(done, [float(row.naive_rss_bytes) for row in half])[0], 2),
-        tuple(rows),
+        tasks=last.tasks,
+        document_bytes=max(row.document_bytes for row in half),
+        journal_bytes=max(row.journal_bytes for row in half),
+        rss_slope_bytes_per_task=round(slope, 2),
+        rss_noise_bytes_per_task=round(2 * error, 2),
+        cpu_ms_per_task=(round(cpu[0], 3), round(cpu[1], 3)),
+        value_bytes=value_bytes,
+        user_bytes=user_bytes(last.tasks, value_bytes),
+        disk_ratio=last.disk_ratio,
+        naive_tasks=naive[-1].tasks if naive else 0,
+        naive_document_bytes=naive[-1].document_bytes if naive else 0,
+        naive_rss_slope_bytes_per_task=round(naive_slope, 2),
+        rows=tuple(rows),
     )
 
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
     agent = Agent("growth")
     agent.sink("room", FeedSink(feed, world))
-
-    @agent.task("reply")
-    async def reply(ctx: Context, payload: Json) -> Json:
-        await ctx.post("room", payload)
-        return payload
-
+    add_turn_task(agent, random.Random(world.name))
     return agent
 
 
-async def _work(tasks: int) -> list[Footprint]:
-    settings = replace(LAN, retention_s=RETENTION_S, forget_after_s=FORGET_AFTER_S)
-    cluster = Cluster(1, NAMES, make_agent, settings)
+async def _work(tasks: int, value_bytes: int, archives: Mapping[str, FileArchive]) -> list[Footprint]:
+    cluster = Cluster(1, NAMES, make_agent)
     for name in NAMES:
+        cluster.nodes[name].disk.archive = archives[name]  # type: ignore[assignment]
         cluster.start(name, new=name == "a")
     await cluster.until(lambda: all(len(one.membership.view.members) == len(NAMES) for one in cluster.live()), 10.0)
+    rng = random.Random(cluster.seed)
     found: list[Footprint] = []
-    for number in range(1, tasks + 1):
-        cluster.submit(NAMES[number % len(NAMES)], "reply", {"n": number}, f"m{number}")
-        if number % BURST == 0:
-            await asyncio.sleep(BURST / TASKS_A_SECOND)
-        if number % FORGET_EACH == 0:
-            forget(cluster)
-        if number % step(tasks) == 0:
-            found.append(measure(cluster, number))
-    if cluster.failures:
-        raise RuntimeError(cluster.failures[0])
+    each = step(tasks)
+    for upto in range(each, tasks + 1, each):
+        for first in range(upto - each, upto, BURST):
+            await _run_burst(cluster, range(first, min(first + BURST, upto)), value_bytes, rng)
+        found.append(measure(cluster, upto, archives))
     return found
 
 
-def forget(cluster: Cluster) -> None:
-    """What the simulation notes down for its checkers."""
-    for notes in (cluster.history.events, cluster.feed.posts, cluster.acknowledged, cluster.history.outcomes):
-        notes.clear()
+async def _run_burst(cluster: Cluster, numbers: range, value_bytes: int, rng: random.Random) -> None:
+    for number in numbers:
+        cluster.submit(NAMES[number % len(NAMES)], KIND, make_payload(rng, number, value_bytes), f"m{number}")
+    await asyncio.sleep(len(numbers) / TASKS_A_SECOND)
+
+    def finished() -> bool:
+        return len(cluster.acknowledged) == len(numbers) and not any(engine.claims.open for engine in cluster.live())
+
+    if not await cluster.until(finished, BURST_LIMIT_S):
+        raise GrowthFailed(f"tasks {numbers[0]} to {numbers[-1]} were refused or took more than {BURST_LIMIT_S:g} s")
+    if cluster.failures:
+        raise GrowthFailed(cluster.failures[0])
+    cluster.forget()
 
 
-def measure(cluster: Cluster, tasks: int) -> Footprint:
-    engines = cluster.live()
+def measure(cluster: Cluster, tasks: int, archives: Mapping[str, FileArchive]) -> Footprint:
+    found = [sizes(engine) for engine in cluster.live()]
+    disks = {name: node.disk for name, node in cluster.nodes.items()}
+    blobs = {id(blob): len(blob) for disk in disks.values() for blob in disk.blobs.files.values()}
     gc.collect()
     return Footprint(
-        tasks,
-        max(len(engine.ledger.document.diff({})) for engine in engines),
-        max(node.disk.bytes for node in cluster.nodes.values()),
-        max(engine.ledger.document.entry_count for engine in engines),
-        max(len(engine.ledger.state.tasks) for engine in engines),
-        rss_bytes(),
-        round(time.process_time(), 2),
+        tasks=tasks,
+        document_bytes=max(one["document_bytes"] for one in found),
+        journal_bytes=max(
+            disk.bytes + archives[name].bytes + sum(map(len, disk.blobs.files.values())) for name, disk in disks.items()
+        ),
+        entries=max(one["entries"] for one in found),
+        remembered=max(one["remembered"] for one in found),
+        rss_bytes=rss_bytes() - sum(blobs.values()),
+        cpu_s=round(time.process_time(), 2),
+        archived=max(one["archived"] for one in found),
     )
 
 

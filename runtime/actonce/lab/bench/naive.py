@@ -2,6 +2,7 @@
 
     python -m actonce.lab.bench.naive TASKS EVERY
 
+Its values are a few bytes, whatever the size of the tasks it is compared with: deleted values take no space.
 It runs in a process of its own, so that its memory can be told from anybody else's: a line of JSON each EVERY tasks.
 """
 
@@ -21,6 +22,8 @@ from pycrdt import Doc, Map, TransactionEvent
 from actonce.core.errors import ActonceError
 
 REPLICAS = 3
+TASKS_MAX = 100_000
+"""The layout is measured no further, as it takes about 1 KB of memory for each task."""
 
 
 class NaiveFailed(ActonceError):
@@ -83,12 +86,12 @@ def sizes(tasks: int, every: int) -> Iterator[Size]:
 
 
 def measure_naive(tasks: int, every: int) -> list[Size]:
-    """The same in a process of its own.
+    """The same in a process of its own, up to `TASKS_MAX` tasks.
 
     Raises:
         NaiveFailed: it ended early.
     """
-    command = [sys.executable, "-m", "actonce.lab.bench.naive", str(tasks), str(every)]
+    command = [sys.executable, "-m", "actonce.lab.bench.naive", str(min(tasks, TASKS_MAX)), str(every)]
     done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
     if done.returncode:
         raise NaiveFailed(f"the naive layout could not be measured: its process ended with status {done.returncode}")
@@ -99,6 +102,12 @@ def rss_bytes() -> int:
     """Resident memory of this process."""
     pages = int(Path("/proc/self/statm").read_text().split()[1])
     return pages * os.sysconf("SC_PAGE_SIZE")
+
+
+def peak_rss_bytes() -> int:
+    """The highest resident memory that this process has had."""
+    status = Path("/proc/self/status").read_text()
+    return int(status.partition("VmHWM:")[2].split()[0]) * 1024
 
 
 if __name__ == "__main__":

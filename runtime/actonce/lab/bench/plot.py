@@ -81,13 +81,14 @@ def plot_growth(path: Path, rows: Sequence[Mapping[str, Any]], title: str) -> No
     figure = Figure(figsize=SIZE_INCHES, layout="constrained")
     tasks = [row["tasks"] for row in rows]
     sides = (
-        (("document_bytes", "document"), ("journal_bytes", "journal"), ("naive_bytes", "one key a task, document")),
+        (("document_bytes", "document"), ("journal_bytes", "disk"), ("naive_bytes", "one key a task, document")),
         (("rss_bytes", "three replicas"), ("naive_rss_bytes", "one key a task, three documents")),
     )
     names = ("MB on the wire, on the disk", "MB resident")
     for axes, lines, what in zip(figure.subplots(1, 2), sides, names, strict=True):
         for key, label in lines:
-            axes.plot(tasks, [row[key] / 1e6 for row in rows], "k--" if key.startswith("naive") else "-", label=label)
+            sizes = [math.nan if row[key] is None else row[key] / 1e6 for row in rows]
+            axes.plot(tasks, sizes, "k--" if key.startswith("naive") else "-", label=label)
         axes.set(xlabel="tasks done", ylabel=what, ylim=(0, None))
         axes.legend()
     _save(figure, path, title)

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from types import MappingProxyType, TracebackType
+from types import TracebackType
 from typing import Any, Self
 
 from actonce.core.errors import ActonceError
@@ -94,6 +94,14 @@ class WorkerProcess:
         self._process.stdin.write(json.dumps({"do": do, **command}).encode() + b"\n")
         return await self.read()
 
+    async def kill(self) -> None:
+        """End the process with SIGKILL. `begin` starts it again."""
+        process = self._process
+        assert process is not None
+        self._process = None
+        process.kill()
+        await process.communicate()
+
     async def end(self) -> None:
         """Close its input; kill it if it does not end soon."""
         process = self._process
@@ -118,33 +126,24 @@ class WorkerPool:
         replicas: int,
         via: Via | None = None,
         module: str = "actonce.lab.bench.worker",
-        settings: Mapping[str, float] = MappingProxyType({}),
     ) -> None:
         """
         Args:
             folder: of the journals, must exist.
             via: leads a link through something else. Without it all dial all directly.
             module: what the processes run.
-            settings: of `Start`, for all.
         """
-        rng = random.Random()
+        self._rng = random.Random()
         self._via = via
         self._module = module
-        self._settings = settings
         self.posts = folder / "posts"
         self.posts.touch()
-        self.addresses = {name: f"127.0.0.1:{free_port(rng)}" for name in NAMES[:replicas]}
+        self.addresses = {name: f"127.0.0.1:{free_port(self._rng)}" for name in NAMES[:replicas]}
         self._folder = folder
         self.workers: list[WorkerProcess] = []
 
     async def __aenter__(self) -> Self:
-        for name, listen in self.addresses.items():
-            others = ((other, address) for other, address in self.addresses.items() if other != name)
-            join = [self._via(name, other, address) if self._via else address for other, address in others]
-            data = str(self._folder / name)
-            first = name == "a"
-            start = Start(name, listen, [to for to in join if to], data, first, str(self.posts), **self._settings)
-            self.workers.append(WorkerProcess(name, (sys.executable, "-m", self._module, start.encode())))
+        self.workers = [self._make_worker(name) for name in self.addresses]
         try:
             for worker in self.workers:
                 await worker.begin()
@@ -160,6 +159,38 @@ class WorkerPool:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self._end()
+
+    def _make_worker(self, name: str) -> WorkerProcess:
+        others = ((other, address) for other, address in self.addresses.items() if other != name)
+        join = [self._via(name, other, address) if self._via else address for other, address in others]
+        start = Start(
+            name=name,
+            listen=self.addresses[name],
+            join=[to for to in join if to],
+            data=str(self._folder / name),
+            new=name == NAMES[0],
+            posts=str(self.posts),
+        )
+        return WorkerProcess(name, (sys.executable, "-m", self._module, start.encode()))
+
+    async def add(self) -> WorkerProcess:
+        """Start one more replica with an empty journal, and return it once it has caught up."""
+        name = NAMES[len(self.workers)]
+        self.addresses[name] = f"127.0.0.1:{free_port(self._rng)}"
+        worker = self._make_worker(name)
+        self.workers.append(worker)
+        await worker.begin()
+        await worker.read()
+        return worker
+
+    def disk_bytes(self, name: str) -> int:
+        """The size of all files in this replica's data folder."""
+        total = 0
+        for folder, _, files in os.walk(self._folder / name):
+            for file in files:
+                with suppress(FileNotFoundError):  # the replica is running
+                    total += Path(folder, file).stat().st_size
+        return total
 
     async def _end(self) -> None:
         await asyncio.gather(*(worker.end() for worker in self.workers))

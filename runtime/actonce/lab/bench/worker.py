@@ -18,12 +18,12 @@ import resource
 import sys
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from actonce.core.settings import LAN
 from actonce.engine.context import Context
+from actonce.lab.bench.holdings import entry_bytes, known_tasks
 from actonce.model.agent import Agent
 from actonce.server.handle import Handle
 from actonce.server.replica import Replica
@@ -50,8 +50,6 @@ class Start:
     new: bool
     posts: str = os.devnull
     """File that gets a line for each post: its key."""
-    retention_s: float = LAN.retention_s
-    forget_after_s: float = LAN.forget_after_s
 
     def encode(self) -> str:
         return json.dumps(asdict(self))
@@ -200,7 +198,7 @@ class Worker:
         return await self._replica.inspect(
             lambda engine: {
                 "members": len(engine.membership.view.members),
-                "digest": engine.ledger.document.digest.hex(),
+                "digest": engine.ledger.digest.hex(),
                 "entries": engine.ledger.document.entry_count,
                 "open": len(engine.claims.open),
                 "sent": [engine.gossip.counts["frames_sent"], engine.gossip.counts["bytes_sent"]],
@@ -209,15 +207,11 @@ class Worker:
 
     async def _tasks(self) -> dict[str, bool]:
         """All tasks that are known; whether they are over."""
-        return await self._replica.inspect(
-            lambda engine: {task: state.done is not None for task, state in engine.ledger.state.tasks.items()}
-        )
+        return await self._replica.inspect(known_tasks)
 
     async def _size(self) -> int:
         """Bytes of all entries, as msgpack."""
-        return await self._replica.inspect(
-            lambda engine: sum(len(entry.data) for entry in engine.ledger.document.entries())
-        )
+        return await self._replica.inspect(entry_bytes)
 
     async def _dump(self, file: str) -> None:
         """Write the whole document to a file, as one update."""
@@ -244,7 +238,7 @@ class Worker:
         return self._digests
 
     async def _check_digest(self) -> None:
-        digest = await self._replica.inspect(lambda engine: engine.ledger.document.digest.hex())
+        digest = await self._replica.inspect(lambda engine: engine.ledger.digest.hex())
         if not self._digests or self._digests[-1][1] != digest:
             self._digests.append((time.monotonic(), digest))
 
@@ -254,12 +248,13 @@ def answer(value: object) -> None:
     print(json.dumps(value), flush=True)
 
 
-async def work(start: Start, make: Callable[[Start, Replica], Worker] = Worker) -> None:
+async def work(
+    start: Start, make: Callable[[Start, Replica], Worker] = Worker, agent_for: Callable[[Path], Agent] = make_agent
+) -> None:
     """Start the replica, wait until it has caught up, then execute commands."""
-    agent = make_agent(Path(start.posts))
-    settings = replace(LAN, retention_s=start.retention_s, forget_after_s=start.forget_after_s)
+    agent = agent_for(Path(start.posts))
     options = {"name": start.name, "data": start.data, "listen": start.listen, "join": start.join, "new": start.new}
-    async with Replica(agent, advertise="", settings=settings, **options) as replica:  # type: ignore[arg-type]
+    async with Replica(agent, advertise="", **options) as replica:  # type: ignore[arg-type]
         gc.freeze()  # as `actonce run` does
         await replica.settled()
         await make(start, replica).serve()

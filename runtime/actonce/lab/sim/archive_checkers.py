@@ -75,6 +75,10 @@ class OutcomeWitness:
         self._written: dict[int, list[tuple[int, str]]] = {}
         """By client id: the clock and the task of each successful outcome that it wrote."""
 
+    def forget(self) -> None:
+        """Stop checking the outcomes that were written so far."""
+        self._written.clear()
+
     def watch(self, engine: Engine) -> None:
         """Follow a process that has just recovered its journal."""
         ledger = engine.ledger

@@ -175,6 +175,15 @@ class Cluster:
         engine.link_router.join(node.join or [other for other in sorted(self.nodes) if not self.nodes[other].follow])
         return engine
 
+    def forget(self) -> None:
+        """Drop what was recorded of each task for the checkers, so that a long run does not fill the memory."""
+        self.history.events.clear()
+        self.history.outcomes.clear()
+        self.history.commits.clear()
+        self.feed.posts.clear()
+        self.acknowledged.clear()
+        self._outcomes.forget()
+
     def wipe(self, name: str) -> None:
         """Its disk is replaced by an empty one. Not while it runs."""
         self.nodes[name].disk.wipe()
