@@ -1,6 +1,7 @@
 """Record the fixtures of a new release from the current code: `python -m tests.release.record FOLDER`.
 
-The folder must hold `agent.py` and nothing else. The fixtures of a release are never recorded a second time.
+The folder must hold `agent.py` and nothing else. Until a format is released, `--replace` records its fixtures again.
+Those of a release are never recorded a second time.
 """
 
 import argparse
@@ -16,8 +17,10 @@ from pathlib import Path
 
 from tests.release import surface
 from tests.release.program import ROOT
-from tests.release.rig import NAMES, WAIT_S, Rig
+from tests.release.rig import LARGE_VALUE, NAMES, WAIT_S, Rig
 
+RELEASED = ("format-1",)
+RECORDED = ("data.tar.gz", "expected.json", "export.actonce", "surface.json")
 OWN_FACTS = ("quota", "marks")
 """The facts that differ from replica to replica."""
 
@@ -29,7 +32,7 @@ def temporary_rig(fixtures):
 
 
 def run_workload(rig):
-    """Leave finished, failed, paused, delayed, cancelled, half-done and in-doubt tasks behind."""
+    """Leave finished, failed, paused, delayed, cancelled, half-done and in-doubt tasks behind, and an archive."""
     rig.start("a", "--new", "--roster=a,b,c", KIT_MAKING="1")
     for name in ("b", "c"):
         rig.start(name, "--roster=a,b,c", join=NAMES, KIT_MAKING="1")
@@ -42,6 +45,8 @@ def run_workload(rig):
     for number, (task, payload) in enumerate(work.items()):
         rig.submit(task, payload, at=NAMES[number % 3])
         rig.outcome(task)
+    for name in NAMES:
+        rig.outcome(rig.submit(f"bulk/{name}", LARGE_VALUE, at=name)["task"])
     rig.post("b", "/control", {"mode": "pause", "kind": "paused", "reason": "kept for later"})
     rig.wait_for_equal_digests()
     rig.submit("paused/1", "paused")
@@ -115,7 +120,14 @@ def record_surface(fixtures):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path)
-    fixtures = parser.parse_args().folder.resolve()
+    parser.add_argument("--replace", action="store_true", help="replace the fixtures of an unreleased format")
+    arguments = parser.parse_args()
+    fixtures = arguments.folder.resolve()
+    if arguments.replace:
+        if fixtures.name in RELEASED:
+            parser.error(f"{fixtures.name} was released: its fixtures must not change")
+        for name in RECORDED:
+            (fixtures / name).unlink(missing_ok=True)
     if [path.name for path in fixtures.glob("*")] != ["agent.py"]:
         parser.error(f"{fixtures} must hold agent.py and nothing else")
     record_surface(fixtures)

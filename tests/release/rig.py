@@ -17,6 +17,8 @@ FORMATS = sorted(HERE.glob("format-*"))
 """One folder of fixtures for each released format of stored data."""
 NAMES = ("a", "b", "c")
 MEMORY = ("register", "expiring", "counter", "set", "map", "list", "text", "answered")
+LARGE_VALUE = "blob " * 3400
+"""Just above the size at which a value becomes a blob."""
 WAIT_S = 90
 POLL_S = 0.1
 

@@ -1,0 +1,41 @@
+"""The archives and blobs in the fixtures open whole. `test_stored_data.py` continues their work."""
+
+import json
+
+import pytest
+from tests.release.rig import FORMATS, LARGE_VALUE, NAMES
+
+from actonce.storage.sqlite import maintenance
+
+
+@pytest.fixture(params=FORMATS[1:], ids=lambda folder: folder.name)
+def fixtures(request):
+    """Format 1 has no archive."""
+    return request.param
+
+
+def assert_whole(folder):
+    found = maintenance.check(folder)
+    assert (found["damage"], found["blobs_damaged"], found["blobs_missing"]) == ("", 0, 0)
+    assert found["archived"] > 520
+    assert found["blobs"] > 0
+    return found
+
+
+def test_every_row_and_blob_of_each_folder_is_intact(rig):
+    rig.unpack_data()
+    for name in NAMES:
+        assert_whole(rig.folder / name)
+
+
+def test_the_export_restores_archived_tasks_memory_and_a_blob(rig, fixtures):
+    export = fixtures / "export.actonce"
+    stated = json.loads(export.read_bytes().splitlines()[-1])
+    maintenance.import_(rig.folder / "a", export, agent="kit", replica="a")
+    found = assert_whole(rig.folder / "a")
+    assert (found["archived"], found["digest"]) == (stated["archived"], stated["digest"])
+    rig.start("a", "--new")
+    rig.wait_for_route("/readyz")
+    assert rig.get("a", "/memory/large")["value"] == LARGE_VALUE
+    assert set(rig.get("a", "/memory/numbers")["value"]) == set(map(str, range(520)))
+    assert not rig.submit("reply/0", 0)["new"]
