@@ -487,3 +487,21 @@ def test_mixed_faults_with_every_value_in_a_blob(seed):
     assert outcome.violations == []
     assert outcome.errors == {}
     assert outcome.posts > 0
+
+
+def test_an_archived_memory_row_refers_only_to_the_blob_of_its_present_value():
+    async def scenario():
+        lab = Blobby("a", UNHURRIED)
+        await lab.form()
+        ledger = lab.engine("a").ledger
+        for letter in "mn":
+            await lab.outcome("write", letter, key=letter)
+            for number in range(600):
+                lab.send("echo", number, key=f"{letter}{number}")
+            await asyncio.sleep(200.0)
+            assert not ledger.state.blobs
+            assert ledger.refers_to_blob(digest_of(large(letter)))
+        await asyncio.sleep(1400.0)
+        assert [lab.holders(large(letter)) for letter in "mn"] == [[], ["a"]]
+
+    run(scenario)

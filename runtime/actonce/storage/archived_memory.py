@@ -77,7 +77,8 @@ class ArchivedMemory:
         elif row is not None and row != before:
             if not head.sweep_due:
                 head.swept = head.number
-            self._archive.put(row, replaces=before, blobs=kept.blobs)
+            blobs = read_contents(row.data).blobs if kept.blobs else ()  # the row lacks the writes that were replaced
+            self._archive.put(row, replaces=before, blobs=blobs)
             if cleared_name(subject(key)) is not None:
                 self._last_clear = head.number
         return row
