@@ -505,3 +505,41 @@ def test_an_archived_memory_row_refers_only_to_the_blob_of_its_present_value():
         assert [lab.holders(large(letter)) for letter in "mn"] == [[], ["a"]]
 
     run(scenario)
+
+
+def test_a_poll_does_not_hold_the_blobs_of_repeated_items():
+    async def scenario():
+        lab = Blobby("a")
+
+        @lab.agent.poll("1s", kind="echo")
+        async def poll(ctx, cursor):
+            return [Item("polled", large("f", 20_000))], 1
+
+        await lab.form()
+        await lab.lapse(10.0)
+        assert await lab.result("echo/polled") == large("f", 20_000)
+        await lab.sure(lambda: not lab.engine("a").blobs.uploads.active)
+
+    run(scenario)
+
+
+def test_a_rerun_does_not_hold_the_blobs_of_known_children_and_posts():
+    async def scenario():
+        lab = Blobby("a")
+
+        @lab.agent.task("twice", retries=1)
+        async def twice(ctx, payload):
+            await ctx.gather(await ctx.spawn("echo", large("c")))
+            await ctx.post("room", large("b"))
+            if ctx.attempt == 1:
+                raise RuntimeError("once more")
+            lab.calls.append("replayed")
+            await anyio.sleep_forever()
+
+        await lab.form()
+        lab.put("twice")
+        await lab.sure(lambda: lab.calls)
+        await lab.lapse(1.0)
+        assert not lab.engine("a").blobs.uploads.active
+
+    run(scenario)

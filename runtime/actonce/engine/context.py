@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from actonce.core.errors import ConfigError, EffectFailed, KeyReused, PayloadInvalid, TaskFailed
@@ -22,6 +23,7 @@ from actonce.tasks.children import check_run, child_key
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.inbox import check_kind, task_id
 from actonce.tasks.readiness import make_terms
+from actonce.tasks.values import Hold
 from actonce_crdt import Done, same_value, unpack_value
 
 
@@ -152,16 +154,18 @@ class Context:
         terms = make_terms(services.world.wall(), priority=priority, delay=delay, after=ids)
         name = self._place(self._children) if key is None else key
         task = task_id(kind, child_key(self.task, name))
-        packed = await services.values.store(services.values.pack("the payload", payload), run, self.deadline)
-        if not same_value(self._asked.setdefault(task, packed), packed):
-            raise KeyReused(f"key {name!r} names another child of this handler: give each its own key")
+        packed = services.values.pack("the payload", payload)
 
-        def add(reply: Callable[[int], None]) -> None:
+        def add(stored: bytes, reply: Callable[[int], None]) -> None:
             check_run(run)
             services.inbox.check_begun(kind)
-            reply(services.inbox.add(task, kind, packed, replace(terms, parent=self.task)))
+            reply(services.inbox.add(task, kind, stored, replace(terms, parent=self.task)))
 
-        await services.ask(add)
+        with Hold() as hold:
+            stored = await services.values.store(packed, run, self.deadline, hold=hold)
+            if not same_value(self._asked.setdefault(task, stored), stored):
+                raise KeyReused(f"key {name!r} names another child of this handler: give each its own key")
+            await services.ask(partial(add, stored))
         return Child(task)
 
     async def gather(self, *tasks: Child | str, return_exceptions: bool = False) -> list[Any]:

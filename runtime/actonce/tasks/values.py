@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from types import TracebackType
 from typing import Any
 
 from actonce.core.blob_store import BlobStore
@@ -42,6 +43,26 @@ class BlobNotHere(BaseException):
         self.ref = ref
 
 
+class Hold:
+    """Keeps stored blobs pinned on all members while a `with` block writes their entries, or finds them written.
+
+    Without one, only a new reference or the end of the run releases a blob, and a repeated value brings no new
+    reference. A block that is cancelled releases nothing, because the engine may still write its entry.
+    """
+
+    def __init__(self) -> None:
+        self.released = False
+        """Written on the handler loop, read by the engine."""
+
+    def __enter__(self) -> Hold:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.released = error is None or isinstance(error, Exception)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Values(ThreadBridge):
     """Stores and loads the values of running tasks. Call it on the handler loop, unless a method says otherwise."""
@@ -66,17 +87,22 @@ class Values(ThreadBridge):
         if len(packed) > INLINE_BYTES_LIMIT and not self.blobs.enabled:
             raise PayloadTooLarge(too_large_before_upgrade(what, len(packed)))
 
-    async def store(self, packed: bytes, run: Run, deadline: AttemptDeadline | None = None) -> bytes:
+    async def store(
+        self, packed: bytes, run: Run, deadline: AttemptDeadline | None = None, *, hold: Hold | None = None
+    ) -> bytes:
         """The bytes for an entry of this run. For a large value, returns once every member in play has its blob.
+
+        Args:
+            hold: may be left out if the entry is written as the run ends.
 
         Raises:
             GateClosed: the run was revoked.
         """
         if len(packed) <= self.blobs.inline_bytes_max:
             return packed
-        return await self._wait(run, deadline, partial(self._save, packed, run))
+        return await self._wait(run, deadline, partial(self._save, packed, run, hold or Hold()))
 
-    def _save(self, packed: bytes, run: Run, reply: _Reply) -> Callable[[], None]:
+    def _save(self, packed: bytes, run: Run, hold: Hold, reply: _Reply) -> Callable[[], None]:
         cancelled = False
 
         def cancel() -> None:
@@ -86,7 +112,7 @@ class Values(ThreadBridge):
         def is_cancelled() -> bool:
             if run.revoked:  # a thread that outlives its attempt is not cancelled, and would wait for ever
                 reply(GateClosed(f"task {run.task!r} was taken over, or its handler has ended"))
-            return cancelled or run.revoked
+            return cancelled or run.revoked or hold.released
 
         terms = UploadTerms(
             quorum=Quorum.ALL_MEMBERS,

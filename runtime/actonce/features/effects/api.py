@@ -34,7 +34,7 @@ from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import SLOT_KEPT_S, AttemptDeadline
 from actonce.tasks.executor import Executor
-from actonce.tasks.values import Values
+from actonce.tasks.values import Hold, Values
 from actonce_crdt import Json, parse_ref, same_value, unpack_value
 
 log = logging.getLogger("actonce.handlers")
@@ -92,9 +92,10 @@ class Effect:
         """
         self.run.doing.add(self.key)
         try:
-            self._stored = await self.services.values.store(self.body, self.run, self.deadline)
-            self._bodies[self._stored] = self.body
-            return await self._perform()
+            with Hold() as hold:
+                self._stored = await self.services.values.store(self.body, self.run, self.deadline, hold=hold)
+                self._bodies[self._stored] = self.body
+                return await self._perform()
         finally:
             self.run.doing.discard(self.key)
 

@@ -20,6 +20,7 @@ from actonce.model.agent import TaskSpec
 from actonce.model.run import Run
 from actonce.model.sources import Poll
 from actonce.tasks.inbox import task_id
+from actonce.tasks.values import Hold
 from actonce_crdt import Cursor, Json, unpack_value
 
 log = logging.getLogger("actonce.sources")
@@ -43,20 +44,21 @@ async def poll_forever(services: SourceServices, run: Run, poll: Poll) -> Json:
         if not services.gate.is_open(run):
             continue  # it closed on the way from the engine to here
         began_at = services.world.now()
-        try:
-            batch = await _call(services, run, poll, since)
-        except (Exception, SystemExit, cancelled) as error:
-            if isinstance(error, cancelled) and is_cancelled():
-                raise  # else what it awaited was cancelled, as by a client that was closed
-            await anyio.sleep(await _failed(services, poll, error))
-            continue
-        moved: bool = await services.ask(partial(services.polls.take, run, poll, batch))
+        with Hold() as hold:
+            try:
+                batch = await _call(services, run, poll, since, hold)
+            except (Exception, SystemExit, cancelled) as error:
+                if isinstance(error, cancelled) and is_cancelled():
+                    raise  # else what it awaited was cancelled, as by a client that was closed
+                await anyio.sleep(await _failed(services, poll, error))
+                continue
+            moved: bool = await services.ask(partial(services.polls.take, run, poll, batch))
         if not (batch.more and moved):
             await anyio.sleep(max(0.0, began_at + poll.period_s - services.world.now()))
     return None
 
 
-async def _call(services: SourceServices, run: Run, poll: Poll, since: Cursor | None) -> Batch:
+async def _call(services: SourceServices, run: Run, poll: Poll, since: Cursor | None, hold: Hold) -> Batch:
     context = SourceContext(services, services.polls.me, poll.name)
     cursor = unpack_value(since.value) if since is not None else None
     try:
@@ -69,7 +71,7 @@ async def _call(services: SourceServices, run: Run, poll: Poll, since: Cursor | 
     items, moved, more = read_polled(poll, value, cursor, services.agent.tasks)
     for task, _, payload in items:
         services.values.check_size(f"the payload of {task!r}", payload)
-    stored = [(task, kind, await services.values.store(payload, run)) for task, kind, payload in items]
+    stored = [(task, kind, await services.values.store(payload, run, hold=hold)) for task, kind, payload in items]
     return Batch(since, tuple(stored), moved, more)
 
 

@@ -19,7 +19,7 @@ from actonce.features.steps.service import BESIDE, NOTHING_BEFORE, Begin, Change
 from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import AttemptDeadline
-from actonce.tasks.values import Values
+from actonce.tasks.values import Hold, Values
 from actonce_crdt import Json, unpack_value
 
 inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
@@ -129,9 +129,11 @@ class StepRunner:
         """Record the value, and return it as a replay would."""
         self.services.watch("step ran", self.run, label)
         packed = self.services.values.pack(f"the result of step {label!r}", value)
-        stored = await self.services.values.store(packed, self.run, self.deadline)
-        with self.deadline.for_others(self.services.gate, self.run):
-            await self.services.wait(lambda reply: self.services.steps.finish(self.run, label, before, stored, reply))
+        services = self.services
+        with Hold() as hold:
+            stored = await services.values.store(packed, self.run, self.deadline, hold=hold)
+            with self.deadline.for_others(services.gate, self.run):
+                await services.wait(lambda reply: services.steps.finish(self.run, label, before, stored, reply))
         self._check()
         self.services.watch("step finished", self.run, label)
         result: Json = unpack_value(packed)
