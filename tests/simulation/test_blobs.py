@@ -543,3 +543,41 @@ def test_a_rerun_does_not_hold_the_blobs_of_known_children_and_posts():
         assert not lab.engine("a").blobs.uploads.active
 
     run(scenario)
+
+
+@pytest.mark.parametrize("then", ["return", "raise", "hang", "post", "step", "spawn", "gather"])
+def test_a_handler_that_swallows_a_missing_blob_leaves_no_trace_and_runs_again(then):
+    async def scenario():
+        lab = Blobby("a")
+
+        @lab.agent.task("swallow", retries=0, timeout=2)
+        async def swallow(ctx, payload):
+            async def measure():
+                return len(ctx.memory["photo"])
+
+            (size,) = await asyncio.gather(ctx.step("measure", measure), return_exceptions=True)
+            if size != SIZE:
+                size = 0
+                lab.disk("a").files[digest_of(large("m"))] = packed(large("m"))
+            if then == "raise" and not size:
+                raise RuntimeError("no photo")
+            if then == "hang" and not size:
+                await anyio.sleep_forever()
+            if then == "gather" and not size:
+                await ctx.gather("echo/never")
+            if then == "post":
+                await ctx.post("room", size)
+            if then == "step":
+                await ctx.step("note", lab.calls.append, size)
+            if then == "spawn":
+                (size,) = await ctx.gather(await ctx.spawn("echo", size))
+            return size
+
+        await lab.form()
+        await lab.outcome("write", "m")
+        lab.disk("a").damage(digest_of(large("m")))
+        assert await lab.outcome("swallow") == (True, SIZE)
+        assert lab.posts == ([SIZE] if then == "post" else [])
+        assert lab.calls == ([SIZE] if then == "step" else [])
+
+    run(scenario)

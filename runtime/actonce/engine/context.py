@@ -23,7 +23,7 @@ from actonce.tasks.children import check_run, child_key
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.inbox import check_kind, task_id
 from actonce.tasks.readiness import make_terms
-from actonce.tasks.values import Hold
+from actonce.tasks.values import Hold, check_reads
 from actonce_crdt import Done, same_value, unpack_value
 
 
@@ -183,6 +183,7 @@ class Context:
         if self.task in ids:
             raise PayloadInvalid(f"task {self.task!r} waits for itself: it would never end")
         check_run(self._run)
+        check_reads(self._run)
         with self.deadline.waiting():
             done: list[Done] = await self._services.ask_unless(
                 lambda reply: self._services.children.gather(self._run, ids, reply)

@@ -20,12 +20,14 @@ from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
 from actonce.model.writes import Put
 from actonce.tasks.executor import Finished
-from actonce.tasks.values import BlobNotHere
+from actonce.tasks.values import check_reads
 from actonce_crdt import Json, unpack_value
 
 log = logging.getLogger("actonce.handlers")
 
 CANCELLED = Finished(None, "the handler was cancelled")
+READ_AGAIN = Finished(None, again=True, keeps_steps=True)
+"""Replaces the end of an attempt in which a read lacked its blob, whatever the handler made of that."""
 LEAVES_S = 5.0
 """Who cancels a handler, and is not its replica, mostly ends the program: `asyncio.run` cancels all tasks at its end.
 So long the replica has to begin to leave: then the handler has not failed, and others go on with its task."""
@@ -36,6 +38,9 @@ async def run_handler(services: HandlerServices, run: Run) -> None:
     how = CANCELLED
     try:
         ended = await _attempt(services, run)
+        if run.missing_blob is not None:
+            await services.values.load(run.missing_blob.encode(), run)
+            ended = READ_AGAIN
         if _is_effect(run):
             await services.wait(lambda reply: services.barrier.when_open(run, reply))
         how = ended  # not earlier: who is cancelled while it waits has written nothing
@@ -78,14 +83,18 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
         with anyio.fail_after(run.spec.timeout_s) as scope:
             try:
                 value = await _call(services, run, payload, scope)
-            except ExceptionGroup as group:
-                final = _final(group)
+            except Exception as error:
+                check_reads(run)
+                final = _final(error) if isinstance(error, ExceptionGroup) else None
                 if final is None:
                     raise
                 raise final from None
             except no_failures[0] as error:
+                if not is_cancelled():
+                    check_reads(run)
                 _tell_where(run, error, late=scope.cancel_called)
                 raise
+        check_reads(run)
         result = services.values.pack("the result", value)
         if run.spec.kind != RECLAIM:  # the engine itself reads the results of these
             result = await services.values.store(result, run)
@@ -103,10 +112,7 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
     except no_failures:
         raise
     except BaseException as error:  # sys.exit() must not end one replica after the other; and Rust code may panic
-        if (absent := _blob_not_here(error)) is not None:
-            await services.values.load(absent.ref.encode(), run)
-            return Finished(None, again=True, keeps_steps=True)
-        return Finished(None, _describe(run, error))
+        return READ_AGAIN if run.missing_blob is not None else Finished(None, _describe(run, error))
 
 
 async def _store_writes(services: HandlerServices, run: Run) -> None:
@@ -114,12 +120,6 @@ async def _store_writes(services: HandlerServices, run: Run) -> None:
     for index, write in enumerate(run.writes):
         if isinstance(write, Put) and len(write.value) > services.values.blobs.inline_bytes_max:
             run.writes[index] = replace(write, value=await services.values.store(write.value, run))
-
-
-def _blob_not_here(error: BaseException) -> BlobNotHere | None:
-    if isinstance(error, BaseExceptionGroup):
-        return next(filter(None, map(_blob_not_here, error.exceptions)), None)
-    return error if isinstance(error, BlobNotHere) else None
 
 
 async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio.CancelScope) -> Json:

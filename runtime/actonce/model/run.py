@@ -15,6 +15,7 @@ from actonce.core.errors import GateClosed
 from actonce.core.world import Cancel
 from actonce.model.agent import TaskSpec
 from actonce.model.writes import Write
+from actonce_crdt import BlobRef
 
 
 @dataclass(slots=True, eq=False)
@@ -49,6 +50,8 @@ class Run:
     """On our clock: the end of the backoff that a sink it waits for asked for. Written by the handler loop."""
     writes: list[Write] = field(default_factory=list)
     """Its handler's memory writes, applied if the attempt succeeds. Until then only the handler loop touches them."""
+    missing_blob: BlobRef | None = None
+    """A blob that a memory read did not find. The attempt must then start again. Written by the reading thread."""
 
 
 class Gate:

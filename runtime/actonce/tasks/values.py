@@ -35,12 +35,22 @@ class BlobNotHere(BaseException):
     """A synchronous read needs a blob that the local store lacks.
 
     It ends the handler, which runs again once the blob is fetched, without using up an attempt. It is no `Exception`,
-    so that a handler's `except Exception` does not take it for a failure.
+    so that a handler's `except Exception` does not take it for a failure. A handler can still swallow it, as with
+    `asyncio.gather(return_exceptions=True)`, so the run remembers it: see `check_reads`.
     """
 
     def __init__(self, ref: BlobRef) -> None:
         super().__init__(f"a value of {ref.size:,} bytes must be fetched from another replica first")
-        self.ref = ref
+
+
+def check_reads(run: Run) -> None:
+    """Stop a handler that went on after a read failed: what it has computed since may be wrong. Any thread.
+
+    Raises:
+        BlobNotHere: a read of this run did not find its blob.
+    """
+    if run.missing_blob is not None:
+        raise BlobNotHere(run.missing_blob)
 
 
 class Hold:
@@ -97,7 +107,9 @@ class Values(ThreadBridge):
 
         Raises:
             GateClosed: the run was revoked.
+            BlobNotHere: see `check_reads`.
         """
+        check_reads(run)
         if len(packed) <= self.blobs.inline_bytes_max:
             return packed
         return await self._wait(run, deadline, partial(self._save, packed, run, hold or Hold()))
@@ -176,16 +188,17 @@ class _Wait:
             then()
 
 
-def resolve(store: BlobStore, stored: bytes) -> bytes:
+def resolve(store: BlobStore, stored: bytes, run: Run) -> bytes:
     """The packed value that an entry's bytes stand for, from the local store. Blocks; any thread but the engine's.
 
     Raises:
-        BlobNotHere: the blob is missing or damaged.
+        BlobNotHere: the blob is missing or damaged. The run is marked to start again.
     """
     ref = parse_ref(stored)
     if ref is None:
         return stored
     packed = store.read(ref.digest)
     if packed is None:
+        run.missing_blob = ref
         raise BlobNotHere(ref)
     return packed

@@ -46,12 +46,12 @@ class MemoryView:
         packed = self._transaction.read("r", _name(name))
         if not packed:
             raise KeyError(name)
-        return self._transaction.memory.unpack(packed)
+        return self._transaction.unpack(packed)
 
     def get(self, name: str, default: object = None) -> Any:
         """Return the register's value (the latest of concurrent ones), or `default`."""
         packed = self._transaction.read("r", _name(name))
-        return self._transaction.memory.unpack(packed) if packed else default
+        return self._transaction.unpack(packed) if packed else default
 
     def __contains__(self, name: str) -> bool:
         return bool(self._transaction.read("r", _name(name)))
@@ -77,7 +77,7 @@ class MemoryView:
         if self._transaction.own("r", _name(name)) is not None:
             return []
         cells = self._transaction.read_conflict(name)
-        return [self._transaction.memory.to_value(cell) for cell in cells] if len(cells) > 1 else []
+        return [self._transaction.to_value(cell) for cell in cells] if len(cells) > 1 else []
 
     def source(self, name: str) -> Value | None:
         """Return the register's value with the replica, time and task that wrote it.
@@ -85,9 +85,7 @@ class MemoryView:
         Return None if there is no value, or if this handler has written the register itself.
         """
         cells = self._transaction.stored("r", _name(name)).values(self._transaction.now_ms)
-        return (
-            self._transaction.memory.to_value(cells[0]) if cells and self._transaction.own("r", name) is None else None
-        )
+        return self._transaction.to_value(cells[0]) if cells and self._transaction.own("r", name) is None else None
 
     def counter(self, name: str) -> MemoryCounter:
         """Return the counter of this name."""
@@ -199,12 +197,12 @@ class MemoryMap:
         packed = self._transaction.read("m", self.name, _field(field))
         if not packed:
             raise KeyError(field)
-        return self._transaction.memory.unpack(packed)
+        return self._transaction.unpack(packed)
 
     def get(self, field: str, default: object = None) -> Any:
         """The value of a field, or `default`."""
         packed = self._transaction.read("m", self.name, _field(field))
-        return self._transaction.memory.unpack(packed) if packed else default
+        return self._transaction.unpack(packed) if packed else default
 
     def __setitem__(self, field: str, value: object) -> None:
         self.put(field, value)
@@ -262,7 +260,7 @@ class MemoryList:
         with self._transaction.lock:
             item, packed = self._at(index)
             self._transaction.remove_item(self.name, item)
-        return self._transaction.memory.unpack(packed)
+        return self._transaction.unpack(packed)
 
     def trim(self, keep: int) -> None:
         """Remove all but the last `keep` items, as one write. Items that are appended concurrently stay."""
@@ -274,7 +272,7 @@ class MemoryList:
 
     def __getitem__(self, index: int | slice) -> Any:
         if not isinstance(index, slice):
-            return self._transaction.memory.unpack(self._at(index)[1])
+            return self._transaction.unpack(self._at(index)[1])
         start, stop, step = index.start, index.stop, index.step
         if step is None or step > 0:
             if start is not None and start < 0 and (stop is None or stop < 0):
@@ -293,12 +291,10 @@ class MemoryList:
         return found
 
     def __iter__(self) -> Iterator[Any]:
-        return (self._transaction.memory.unpack(packed) for _, packed in self._transaction.items(self.name))
+        return (self._transaction.unpack(packed) for _, packed in self._transaction.items(self.name))
 
     def __reversed__(self) -> Iterator[Any]:
-        return (
-            self._transaction.memory.unpack(packed) for _, packed in self._transaction.items(self.name, reverse=True)
-        )
+        return (self._transaction.unpack(packed) for _, packed in self._transaction.items(self.name, reverse=True))
 
     def __len__(self) -> int:
         return sum(1 for _ in self._transaction.items(self.name))

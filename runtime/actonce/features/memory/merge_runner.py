@@ -52,7 +52,7 @@ async def resolve(run: Run, *, world: World, memory: Memory, merge: Callable[[Co
     if parsed is None or len(values) < 2:
         return "resolved meanwhile"
     shape, name, field = parsed
-    conflict = Conflict(name, field, tuple(map(memory.to_value, values)))
+    conflict = Conflict(name, field, tuple(memory.to_value(cell, run) for cell in values))
     value = await merge(conflict)
     ends = [cell.expires_ms for cell in live.values(now_ms)]
     seen = seen_by(dispute, memory.store.cell(dispute.place))

@@ -18,6 +18,7 @@ from actonce.core.settings import PAYLOAD_BYTES_MAX
 from actonce.features.memory.store import MemoryStore
 from actonce.mesh.blobs.service import too_large_before_upgrade
 from actonce.mesh.texts import Texts
+from actonce.model.run import Run
 from actonce.model.writes import Count, Put, Revision, Wipe, Write
 from actonce.storage.ledger import Ledger
 from actonce.tasks.values import resolve
@@ -154,17 +155,17 @@ class Memory:
         """Whether the mesh version lets memory leave the document. Else `MEMORY_BYTES_MAX` and `PLACES_MAX` apply."""
         return self._ledger.mesh_version >= ARCHIVE_VERSION
 
-    def unpack(self, stored: bytes) -> Any:
+    def unpack(self, stored: bytes, run: Run) -> Any:
         """The value of a cell or of a pending write. It may read a blob, so never call it on the engine thread.
 
         Raises:
             BlobNotHere: the value is large and must be fetched first.
         """
-        return unpack_value(resolve(self._blobs, stored))
+        return unpack_value(resolve(self._blobs, stored, run))
 
-    def to_value(self, cell: Cell) -> Value:
+    def to_value(self, cell: Cell, run: Run) -> Value:
         """The `Value` stored in a cell. See `unpack`."""
-        return Value(self.unpack(cell.value), cell.author, cell.task, stamp_wall_s(cell.stamp))
+        return Value(self.unpack(cell.value, run), cell.author, cell.task, stamp_wall_s(cell.stamp))
 
     def shapes(self, name: str, *, unsure: bool = False) -> list[str]:
         """The keys of `SHAPES` under which this name has a value, sorted. There may be two after a partition.

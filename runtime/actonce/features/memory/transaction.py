@@ -7,10 +7,11 @@ import math
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from itertools import chain, count, groupby, islice
 from threading import RLock
+from typing import Any
 
 from actonce.core.errors import ArchiveDamaged, MemoryFull, MemoryInvalid
 from actonce.core.naming import parse_duration_s
-from actonce.features.memory.service import COUNT_MAX, VALUES_MAX, Memory, check_shape, shape_of
+from actonce.features.memory.service import COUNT_MAX, VALUES_MAX, Memory, Value, check_shape, shape_of
 from actonce.features.memory.store import without
 from actonce.features.steps.api import inside
 from actonce.model.merges import Merge
@@ -49,6 +50,14 @@ class Transaction:
     def now_ms(self) -> int:
         """The wall clock, by which values expire."""
         return int(self._wall() * 1000)
+
+    def unpack(self, stored: bytes) -> Any:
+        """`Memory.unpack` for this run."""
+        return self.memory.unpack(stored, self._run)
+
+    def to_value(self, cell: Cell) -> Value:
+        """`Memory.to_value` for this run."""
+        return self.memory.to_value(cell, self._run)
 
     def _change(self, *, drop: Sequence[Hashable] = (), key: Hashable = None, write: Write | None = None) -> None:
         """Drop some pending writes and add one, or raise and change nothing."""

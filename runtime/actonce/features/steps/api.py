@@ -19,7 +19,7 @@ from actonce.features.steps.service import BESIDE, NOTHING_BEFORE, Begin, Change
 from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import AttemptDeadline
-from actonce.tasks.values import Hold, Values
+from actonce.tasks.values import Hold, Values, check_reads
 from actonce_crdt import Json, unpack_value
 
 inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
@@ -90,6 +90,7 @@ class StepRunner:
             GateClosed: another replica has the task.
         """
         services = self.services
+        check_reads(self.run)
         with self.deadline.for_others(services.gate, self.run):
             plan: Plan = await services.ask(lambda reply: services.steps.begin(self.run, label, before, reply))
         self._check()
