@@ -581,3 +581,21 @@ def test_a_handler_that_swallows_a_missing_blob_leaves_no_trace_and_runs_again(t
         assert lab.calls == ([SIZE] if then == "step" else [])
 
     run(scenario)
+
+
+def test_a_read_of_a_lost_memory_blob_ends_once_the_value_is_replaced():
+    async def scenario():
+        lab = Blobby("a", UNHURRIED)
+        await lab.form()
+        await lab.outcome("write", "m")
+        lab.disk("a").damage(digest_of(large("m")))
+        task = (await lab.answer("read", None)).task
+        await asyncio.sleep(100.0)
+        assert "which no reachable replica has" in Queries(lab.engine("a")).explain(task)["waits"]
+        await lab.outcome("write", "n", key="again")
+        await asyncio.sleep(40.0)
+        assert lab.state(task).done is not None
+        assert (await lab.result(task))[0] == large("n")
+        assert lab.calls == ["s"]
+
+    run(scenario)

@@ -28,6 +28,8 @@ log = logging.getLogger("actonce.handlers")
 CANCELLED = Finished(None, "the handler was cancelled")
 READ_AGAIN = Finished(None, again=True, keeps_steps=True)
 """Replaces the end of an attempt in which a read lacked its blob, whatever the handler made of that."""
+MISSING_BLOB_WAIT_S = 30.0
+"""After this long the handler reads again, since the value may have been replaced. A download goes on meanwhile."""
 LEAVES_S = 5.0
 """Who cancels a handler, and is not its replica, mostly ends the program: `asyncio.run` cancels all tasks at its end.
 So long the replica has to begin to leave: then the handler has not failed, and others go on with its task."""
@@ -39,7 +41,8 @@ async def run_handler(services: HandlerServices, run: Run) -> None:
     try:
         ended = await _attempt(services, run)
         if run.missing_blob is not None:
-            await services.values.load(run.missing_blob.encode(), run)
+            with anyio.move_on_after(MISSING_BLOB_WAIT_S):
+                await services.values.load(run.missing_blob.encode(), run)
             ended = READ_AGAIN
         if _is_effect(run):
             await services.wait(lambda reply: services.barrier.when_open(run, reply))
