@@ -280,3 +280,48 @@ def test_a_schedule_waits_and_misses_no_occurrence():
 
     times = run(scenario)
     assert times == [times[0] + 10 * number for number in range(11)]
+
+
+def test_a_task_that_an_open_task_comes_after_is_admitted_by_every_replica():
+    async def scenario():
+        lab = Lab(worker(), "ab", replace(LAN, open_tasks_max=1))
+        await lab.form()
+        lab.submit("a", "work", None, "last", after=["work/1", "work/2"])
+        await lab.sure(lambda: lab.engine("b").claims.open)
+        refusal(lab, "other", "b")
+        assert await lab.outcome("work", key="2", name="b") == (True, None)
+        assert await lab.outcome("work", key="1", name="a") == (True, None)
+        await lab.sure(lambda: not any(engine.claims.open for engine in lab.live()))
+        assert not any("work/1" in engine.claims.awaited for engine in lab.live())
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("polled", [False, True])
+def test_a_task_that_a_handler_gathers_is_admitted(polled):
+    async def scenario():
+        agent = worker()
+        items = []
+
+        @agent.task("wait")
+        async def wait(ctx, payload):
+            await ctx.gather("work/approval")
+
+        @agent.poll("1s", kind="work")
+        async def poll(ctx, cursor):
+            return items, len(items)
+
+        lab = Lab(agent, settings=replace(LAN, open_tasks_max=2))
+        engine = await lab.form()
+        lab.put("wait")
+        await lab.lapse(2.0)
+        engine.inbox.result("work/other", lambda done: None)  # a client's wait is no accepted work
+        refusal(lab, "other")
+        if polled:
+            items.append(("approval", None))
+        else:
+            lab.put("work", key="approval")
+        await lab.sure(lambda: lab.state("wait/k").done)
+        assert "work/approval" not in engine.claims.awaited
+
+    run(scenario)

@@ -299,6 +299,7 @@ class Parts:
             ledger=self.ledger,
             membership=self.membership,
             open_tasks=self.claims.open,
+            awaited=self.claims.awaited,
             note=self.note,
         )
         self.inbox = Inbox(
@@ -413,7 +414,7 @@ class Parts:
             executor=self.executor,
             steps=steps,
             inbox=self.inbox,
-            children=Children(inbox=self.inbox, executor=self.executor),
+            children=Children(inbox=self.inbox, executor=self.executor, awaited=self.claims.awaited),
             quotas=self.quotas,
             memory=self.memory,
             polls=polls,

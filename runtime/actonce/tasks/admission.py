@@ -1,7 +1,8 @@
 """Admission control: refuses new tasks near a limit, so that accepted work has room to finish.
 
-Only new tasks from outside are checked. Children, retries, merges, reclaims, operator commands and repeated keys are
-not. Each limit has hysteresis: once reached, it refuses until usage has fallen to `RESUME` of it.
+Only new tasks from outside are checked. Children, retries, merges, reclaims, operator commands, repeated keys and
+tasks that accepted work waits for are not. Each limit has hysteresis: once reached, it refuses until usage has fallen
+to `RESUME` of it.
 
 Every member stores every task, so disk space concerns the whole mesh, and heartbeats carry each member's `DiskLevel`.
 A member that is short of space refuses what is submitted to it. Its peers, and all sources, carry on while a majority
@@ -14,7 +15,7 @@ and each side of a partition admits up to the limit.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sized
+from collections.abc import Callable, Container, Iterator, Sized
 from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 
@@ -88,6 +89,7 @@ class Admission:
         ledger: Ledger,
         membership: Membership,
         open_tasks: Sized,
+        awaited: Container[str],
         note: Callable[[str], None],
     ) -> None:
         self._world = world
@@ -95,6 +97,7 @@ class Admission:
         self._ledger = ledger
         self._membership = membership
         self._open_tasks = open_tasks
+        self._awaited = awaited
         self._note = note
         self.pending: Port[Callable[[], int]] = Port()
         """Counts the submissions that wait for their acknowledgement."""
@@ -111,6 +114,10 @@ class Admission:
         if limit is not self._refusing:
             self._refusing = limit
             self._note(f"refuses new tasks: {self.fact(limit)}" if limit is not None else "accepts new tasks again")
+
+    def is_exempt(self, task: str) -> bool:
+        """Whether accepted work waits for this task, so that no limit applies to it."""
+        return task in self._awaited
 
     def check(self, *, source: bool = False) -> None:
         """Admit one new task.

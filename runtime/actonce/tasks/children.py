@@ -14,6 +14,7 @@ from actonce.core.errors import GateClosed
 from actonce.core.settings import KEY_BYTES_MAX
 from actonce.core.world import nothing
 from actonce.model.run import Run
+from actonce.tasks.awaited import AwaitedTasks
 from actonce.tasks.executor import Executor
 from actonce.tasks.inbox import Inbox
 from actonce_crdt import Done
@@ -22,7 +23,8 @@ from actonce_crdt import Done
 class Children:
     """Children of the tasks that run here."""
 
-    def __init__(self, inbox: Inbox, executor: Executor) -> None:
+    def __init__(self, inbox: Inbox, executor: Executor, awaited: AwaitedTasks) -> None:
+        self._awaited = awaited
         self._inbox = inbox
         self._executor = executor
 
@@ -34,6 +36,7 @@ class Children:
         outcomes: dict[int, Done] = {}
         stops: list[Callable[[], None]] = []
         parked = False
+        waiter = object()
 
         def arrive(index: int, done: Done) -> None:
             outcomes[index] = done
@@ -43,6 +46,7 @@ class Children:
         def unpark(then: Callable[[], None]) -> None:
             nonlocal parked
             parked = False
+            self._awaited.drop(waiter)
             self._executor.unpark(run, then)
 
         def stop() -> None:
@@ -64,6 +68,7 @@ class Children:
             answer()
         else:
             parked = True
+            self._awaited.put(waiter, tuple(tasks))
             self._executor.park(run)
         return stop
 

@@ -14,6 +14,7 @@ from actonce.mesh.membership import Membership
 from actonce.mesh.suspicion import is_out
 from actonce.model.agent import TaskSpec
 from actonce.storage.ledger import Ledger
+from actonce.tasks.awaited import AwaitedTasks
 from actonce.tasks.contenders import Contenders, stand_in_s
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.delegation import DELEGATE_TIMEOUT_S, is_any_able, is_delegated_to, may_start, pick
@@ -64,6 +65,7 @@ class Claims:
         self._contenders = Contenders(membership)
         self.open: dict[str, None] = {}
         """Tasks without an outcome, in the order in which they came."""
+        self.awaited = AwaitedTasks()
         self._ready = Readiness(world, self.changed)
         self._rescan = RescanTracker(membership)
         self._apart: dict[str, None] = {}
@@ -115,6 +117,7 @@ class Claims:
         """It has an outcome, or was forgotten."""
         for known in (self.open, self._apart, self._given_up, self._granted, self._delegated, self._waited):
             known.pop(task, None)
+        self.awaited.drop(task)
         self._rescan.drop(task)
         self._poison.over(task)
         self._ready.over(task)
@@ -140,6 +143,7 @@ class Claims:
             self._ready.ended(task)
         elif state.task is not None:
             self.open[task] = None
+            self.awaited.put(task, state.task.after)
             self._sort(task, state, state.task.kind, state.task.priority)
 
     def _block(self, task: str, state: TaskState) -> None:

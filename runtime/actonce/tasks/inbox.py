@@ -103,7 +103,7 @@ class Inbox:
             KeyReused: the key was used with another payload, and `first_counts` is not set.
             PayloadInvalid: the key is invalid.
             Draining: a drain command refuses new tasks of this kind.
-            Overloaded: a limit is reached, and the key is new.
+            Overloaded: a limit is reached, the key is new, and no accepted work waits for it.
             NotAMember: this replica is a follower.
         """
         self._check_kind(kind)
@@ -116,27 +116,29 @@ class Inbox:
             known = Submitted(task, new=False)
             self._world.journal.append([], lambda: self.when_kept(self._ledger.next_clock, lambda: reply(known)))
         else:
-            self._check_admitted(kind, source=source)
+            self._check_admitted(kind, task, source=source)
             self._accept(task, kind, payload, terms or Terms(), reply)
 
     def is_repeat(self, kind: str, key: str | None, *, source: bool = False) -> bool:
         """Whether `submit` would find the task known. Raises what `submit` would, apart from `KeyReused`."""
         self._check_kind(kind)
-        if key is not None:
-            known = self._ledger.task_if_intact(self._task_id(kind, key))
+        task = self._task_id(kind, key) if key is not None else None
+        if task is not None:
+            known = self._ledger.task_if_intact(task)
             if known.task is not None or known.done is not None:
                 return True
-        self._check_admitted(kind, source=source)
+        self._check_admitted(kind, task, source=source)
         return False
 
     def _task_id(self, kind: str, key: str) -> str:
         task = task_id(kind, key)
         return f"{task}@{self._membership.me.name}" if self._agent.tasks[kind].placement.way is Way.LOCAL else task
 
-    def _check_admitted(self, kind: str, *, source: bool) -> None:
+    def _check_admitted(self, kind: str, task: str | None, *, source: bool) -> None:
         if not self._controls.accepts(kind):
             raise Draining(f"{kind} takes no new tasks: somebody ordered to drain; submit it after `actonce resume`")
-        self._admission.check(source=source)
+        if task is None or not self._admission.is_exempt(task):
+            self._admission.check(source=source)
 
     def _accept(self, task: str, kind: str, payload: bytes, terms: Terms, reply: Callable[[Submitted], None]) -> None:
         caught_up = self._membership.settled is not None

@@ -152,12 +152,15 @@ class Polls:
             reply(False)
             return
         for index, (task, kind, payload) in enumerate(batch.items):
-            if self._admission.holds_sources:
+            if self._must_wait(task):
                 self._held.append((run, poll, replace(batch, items=batch.items[index:]), reply))
                 return
             self._inbox.add(task, kind, payload, Terms())
         # Also what others wrote: of an item that we found known, perhaps nobody else has read yet.
         self._barrier.when_all_read(run, lambda: self._move(run, poll, batch, reply))
+
+    def _must_wait(self, task: str) -> bool:
+        return self._admission.holds_sources and not self._admission.is_exempt(task)
 
     def _move(self, run: Run, poll: Poll, batch: Batch, reply: Callable[[bool], None]) -> None:
         known = self._ledger.state.cursors.get(poll.name)
