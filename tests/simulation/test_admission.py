@@ -325,3 +325,25 @@ def test_a_task_that_a_handler_gathers_is_admitted(polled):
         assert "work/approval" not in engine.claims.awaited
 
     run(scenario)
+
+
+def test_a_poll_stores_no_large_item_while_sources_wait():
+    async def scenario():
+        agent = worker()
+        items = []
+
+        @agent.poll("1s", kind="work")
+        async def poll(ctx, cursor):
+            return ([] if cursor else items), len(items)
+
+        lab = Lab(agent)
+        engine = await lab.form()
+        await lab.lapse(2.0)
+        await set_free(lab, "a", MIB)
+        items.append(("large", "x" * 20_000))
+        await lab.lapse(3.0)
+        assert not lab.nodes["a"].disk.blobs.files
+        await set_free(lab, "a", PLENTY)
+        await lab.sure(lambda: engine.ledger.task("work/large").done)
+
+    run(scenario)

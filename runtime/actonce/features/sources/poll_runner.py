@@ -71,7 +71,11 @@ async def _call(services: SourceServices, run: Run, poll: Poll, since: Cursor | 
     items, moved, more = read_polled(poll, value, cursor, services.agent.tasks)
     for task, _, payload in items:
         services.values.check_size(f"the payload of {task!r}", payload)
-    stored = [(task, kind, await services.values.store(payload, run, hold=hold)) for task, kind, payload in items]
+    stored = []
+    for task, kind, payload in items:
+        if len(payload) > services.values.blobs.inline_bytes_max:  # it takes space on every member's disk
+            await services.wait(partial(services.polls.when_admitted, run, task))
+        stored.append((task, kind, await services.values.store(payload, run, hold=hold)))
     return Batch(since, tuple(stored), moved, more)
 
 

@@ -87,6 +87,8 @@ class Polls:
         """Runs that wait for a control command to be lifted."""
         self._held: list[tuple[Run, Poll, Batch, Callable[[bool], None]]] = []
         """The rest of batches that wait for admission."""
+        self._held_stores: list[tuple[Run, str, Callable[[], None]]] = []
+        """Large items that wait for admission before their blob is stored."""
         self._failures: Counter[str] = Counter()
         """Source -> calls in a row that failed here."""
         self._errors: dict[str, str] = {}
@@ -108,6 +110,10 @@ class Polls:
         self._held = []
         for run, poll, batch, taken in held:
             self.take(run, poll, batch, taken)
+        held_stores = self._held_stores
+        self._held_stores = []
+        for run, task, admitted in held_stores:
+            self.when_admitted(run, task, admitted)
         tasks = self._ledger.tasks
         for _, poll in sorted(self._agent.polls.items()):
             state = tasks.get(poll.task)
@@ -141,6 +147,13 @@ class Polls:
         """Whether a control command suspends polling. A drain accepts nothing new, and a call starts like any task."""
         taken = self._controls.accepts(poll.task) and self._controls.accepts(poll.kind)
         return not taken or not self._controls.may_start(poll.task)
+
+    def when_admitted(self, run: Run, task: str, reply: Callable[[], None]) -> None:
+        """Reply once admission control would let this item in, or the run is revoked."""
+        if not run.revoked and self._must_wait(task):
+            self._held_stores.append((run, task, reply))
+        else:
+            reply()
 
     def take(self, run: Run, poll: Poll, batch: Batch, reply: Callable[[bool], None]) -> None:
         """Take the items in, then move the cursor; reply whether it moved."""
