@@ -419,7 +419,7 @@ def test_a_full_disk_refuses_submissions_and_does_not_stop_the_others():
         error = await lab.answer("echo", large("p"), name="c")
         assert isinstance(error, ValueUnavailable)
         assert "No space left on device" in str(error)
-        assert any("free disk space" in warning for warning in Queries(lab.engine("c")).warnings())
+        assert any("Free disk space" in warning for warning in Queries(lab.engine("c")).warnings())
         for number in range(8):
             await lab.answer("echo", large(str(number)), key=str(number))
         await lab.lapse(10.0)
