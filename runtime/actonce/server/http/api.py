@@ -314,7 +314,6 @@ class HttpApi:
 
     async def _recall(self, request: HttpRequest, name: str) -> HttpResponse:
         value: object
-        value: object
         if "history" in request.query:
             value = self._queries.memory_history(name)
         else:
