@@ -34,6 +34,9 @@ class Archiving(Team):
             self.steps[task] += 1
             return f"thought {self.steps[task]}"
 
+        async def filler():
+            return "x" * 16_000
+
         @agent.task("reply")
         async def reply(ctx, payload):
             await world.alive()
@@ -41,6 +44,11 @@ class Archiving(Team):
             thought = await ctx.step("think", think, ctx.task)
             await ctx.post("room", {"thought": thought})
             return payload
+
+        @agent.task("long")
+        async def long(ctx, steps):
+            for number in range(steps):
+                await ctx.step(f"step {number}", filler)
 
         @agent.task("flaky", retries=0)
         async def flaky(ctx, payload):
@@ -98,7 +106,8 @@ class Archiving(Team):
     async def settle(self):
         """Wait until all is done and equal, then apply every checker."""
         await self.sure(lambda: self.converged() and not any(one.claims.open for one in self.live()), "convergence")
-        assert [violation for checker in (*SAFETY, *LIVENESS) for violation in checker(self)] == []
+        violations = [violation for checker in (*SAFETY, *LIVENESS) for violation in checker(self)]
+        assert not violations, violations
 
 
 def keys(count, prefix="k"):

@@ -13,6 +13,7 @@ from tests.marks import first_is_quick
 
 from actonce import KeyReused
 from actonce.core.errors import ArchiveDamaged
+from actonce.core.ownership import owner
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.lab.sim.archive import SimArchive
 from actonce.lab.sim.archive_checkers import OutcomeWitness
@@ -282,6 +283,62 @@ async def a_salvaged_archive_is_refilled_before_its_replica_acts():
     await mesh.settle()
 
 
+async def a_salvaged_replica_does_not_block_the_restart_of_the_others():
+    mesh = Archiving("abc", replace(EAGER_ARCHIVE, start_alone_after_s=3.0))
+    await mesh.form()
+    mesh.kill("b")
+    await mesh.archive("a", keys(10))
+    await asyncio.sleep(1.0)
+    mesh.kill("a")
+    mesh.kill("c")
+    mesh.damage("a", "torn")
+    for name in "abc":
+        mesh.start(name)
+    assert await mesh.whole()
+    await mesh.settle()
+
+
+async def a_follower_cannot_vouch_for_a_salvaged_archive():
+    mesh = Archiving("ab")
+    await mesh.form()
+    await mesh.archive("a", keys(10))
+    mesh.add("f", follow=True)
+    await mesh.settle()
+    mesh.kill("a")
+    mesh.kill("b")
+    disk = mesh.nodes["a"].disk
+    disk.archive.salvage(disk.rng)
+    engine = mesh.start("a")
+    await mesh.sure(lambda: all(mesh.has_row("a", f"reply/{key}") for key in keys(10)), "the rows of the follower")
+    await asyncio.sleep(2.0)
+    assert not engine.ledger.archive.head.complete
+
+
+async def a_row_arrives_however_long_it_takes():
+    mesh = Archiving("ab")
+    await mesh.form()
+    mesh.kill("b")
+    await mesh.archive("a", ["large"], 100, kind="long")
+    mesh.network.bytes_per_s = 100_000.0
+    mesh.start("b")
+    await mesh.sure(lambda: mesh.has_row("b", "long/large"), "the row")
+
+
+async def a_returning_replica_does_not_join_two_runs_of_a_key():
+    mesh = Archiving("ab", replace(EXPIRING, compact_after_entries=512))
+    await mesh.form()
+    ours = [key for key in keys(40) if owner(f"reply/{key}", mesh.engine("a").membership.in_play(), bool).name == "a"]
+    await mesh.work("a", ours[:1], "first")
+    await asyncio.sleep(0.1)
+    mesh.kill("b")
+    task = f"reply/{ours[0]}"
+    assert mesh.engine("b").ledger.state.knows(task)
+    await mesh.sure(lambda: task not in mesh.engine("a").ledger.tasks, "the expiry")
+    mesh.submit("a", "reply", "second", ours[0], delay=4.0)
+    mesh.start("b")
+    await mesh.sure(lambda: mesh.runs[task] == 2, "the second run")
+
+
 async def drift_is_found_by_the_fingerprint():
     mesh = Archiving("ab")
     await mesh.form()
@@ -324,6 +381,10 @@ SCENARIOS = (
     a_damaged_row_is_repaired_from_a_peer,
     a_damaged_row_does_not_read_as_never_done,
     a_salvaged_archive_is_refilled_before_its_replica_acts,
+    a_salvaged_replica_does_not_block_the_restart_of_the_others,
+    a_follower_cannot_vouch_for_a_salvaged_archive,
+    a_row_arrives_however_long_it_takes,
+    a_returning_replica_does_not_join_two_runs_of_a_key,
     drift_is_found_by_the_fingerprint,
     ram_does_not_grow_with_history,
 )

@@ -66,6 +66,10 @@ def old_row_joined_with_the_new_run(patch):
     patch.setattr(Residency, "drop_superseded", lambda self: [])
 
 
+def expired_run_archived_with_the_new_one(patch):
+    patch.setattr(Residency, "_discard_expired_run", lambda self, task, gone: gone)
+
+
 def dependencies_expire(patch):
     patch.setattr(Retention, "dependencies", lambda self, tasks: iter(()))
 
@@ -87,6 +91,7 @@ def finished_tasks_copied_forward(patch):
         (damaged_row_reads_as_absent, scenarios.a_damaged_row_does_not_read_as_never_done),
         (expired_rows_imported, scenarios.a_returning_replica_does_not_bring_expired_tasks_back),
         (old_row_joined_with_the_new_run, scenarios.an_expired_key_runs_again_although_its_owner_still_has_the_row),
+        (expired_run_archived_with_the_new_one, scenarios.a_returning_replica_does_not_join_two_runs_of_a_key),
         (dependencies_expire, scenarios.a_dependency_outlives_its_retention),
         (finished_tasks_copied_forward, scenarios.ram_does_not_grow_with_history),
     ],

@@ -27,13 +27,13 @@ class ArchiveServer:
         self._archive = ledger.archive
         self._membership = membership
 
-    def list_changes(self, session: PeerSession, request: ListChanges) -> None:
+    def list_changes(self, session: PeerSession, request: ListChanges, *, catching_up: bool) -> None:
         """Send a page of the change feed, once the rows behind every update that we have sent are on disk."""
 
         def send() -> None:
             changes = self._archive.changes(request.after, request.limit)
             head = self._archive.head
-            current = self._membership.vouches or (self._ledger.read_only and not self._archive.is_empty)
+            current = self._membership.vouches or (self._ledger.read_only and self._archive.exists and not catching_up)
             page = Changes(
                 request=request.request,
                 changes=_pack(changes),
@@ -64,7 +64,8 @@ class ArchiveServer:
 
     def _when_committed(self, session: PeerSession, send: Callable[[], object]) -> None:
         def send_if_idle() -> None:
-            if session.is_live(session) and not session.backlog:  # else the peer asks again
+            busy = session.backlog or session.link.queued_bytes > REPLY_BYTES_MAX
+            if session.is_live(session) and not busy:  # else the peer asks again
                 send()
 
         if self._archive.has_uncommitted:

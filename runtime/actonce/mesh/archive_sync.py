@@ -86,6 +86,8 @@ class _Feed:
     read_to: int = -1
     """The peer's announced number when we last reached the end of its feed."""
     read_to_end: bool = False
+    complete: bool = True
+    """False while the peer says that its own archive has gaps."""
     authoritative: bool = False
     differs_since: float = math.inf
     page: Changes | None = None
@@ -111,6 +113,9 @@ class _Request:
     sent_at: float
     keys: tuple[str, ...] = ()
     repair: bool = False
+    received: int = 0
+    """Bytes of a large message that had arrived at `progressed_at`."""
+    progressed_at: float = -math.inf
     answered: bool = False
     """Its rows are on their way to our disk."""
 
@@ -180,8 +185,12 @@ class ArchiveSync:
 
     @property
     def is_catching_up(self) -> bool:
-        """Whether we know that we lack archived rows."""
-        return not self._archive.head.complete or any(feed.held is not None for feed in self._feeds.values())
+        """Whether we lack archived rows, and can expect to get them.
+
+        A peer with a salvaged archive does not count: it waits for a replica that acts, which may have to be us.
+        """
+        copying = any(feed.held is not None and feed.complete for feed in self._feeds.values())
+        return copying or not self._archive.head.complete
 
     def is_caught_up(self, peer: Peer) -> bool:
         """Whether the peer needs nothing from our archive. As a member, it would stop us for the length of its pull."""
@@ -239,7 +248,10 @@ class ArchiveSync:
         feed = request.feed
         if feed.session not in self._feeds:
             self._request = None
-        elif now - request.sent_at > self._stall_s * (10 if feed.session.receiving else 1):
+        elif (received := feed.session.received_part_bytes) != request.received:
+            request.received = received  # a row is sent whole, however long that takes
+            request.progressed_at = feed.heard_at = now
+        elif now - max(request.sent_at, request.progressed_at) > self._stall_s * (10 if received else 1):
             self._request = None
             feed.budget = BUDGET_BYTES_MIN
             feed.retry_at = now + self._stall_s  # another peer's turn
@@ -312,13 +324,15 @@ class ArchiveSync:
                     feed.news = message
                     feed.differs_since = math.inf
                 case ListChanges():
-                    self._server.list_changes(session, message)
+                    self._server.list_changes(session, message, catching_up=self.is_catching_up)
                 case FetchRows():
                     self._server.fetch_rows(session, message)
                 case Changes() if (request := self._answered(feed, message.request)) and not request.keys:
                     self._take_changes(feed, message)
                 case ArchiveRows() if (request := self._answered(feed, message.request)) and request.keys:
                     self._take_rows(request, message)
+                case ArchiveRows() if feed.page is not None and message.request > feed.page.request:
+                    self._take_late_rows(feed, feed.page, message)
         except (MsgspecError, RowInvalid, UnicodeError) as error:
             refuse(session, f"an invalid page of its archive: {error}")
             return
@@ -349,15 +363,31 @@ class ArchiveSync:
             raise RowInvalid("rows that were not asked for")
         took_s = max(self._world.now() - request.sent_at, self._pace_s / 4)
         feed.budget = round(min(max(feed.budget * self._pace_s / took_s, BUDGET_BYTES_MIN), REPLY_BYTES_MAX))
-        self._ledger.merge_rows(rows, reply.horizon)
-        self.counts["rows_fetched"] += len(rows)
-        self.counts["bytes_fetched"] += len(reply.rows)
+        self._merge(rows, reply)
         if not request.repair:
             for _ in range(reply.handled):
                 feed.missing.popleft()
             if feed.page is not None and not feed.missing:
                 self._finish_page(feed, feed.page)
         self._wait_for_disk(request)
+
+    def _take_late_rows(self, feed: _Feed, page: Changes, reply: ArchiveRows) -> None:
+        """Use the answer to a request that was given up. Asking again would take as long."""
+        rows = _read_rows(reply.rows)
+        arrived = {key for key, _ in rows}
+        if arrived.isdisjoint(feed.missing):
+            return
+        self._merge(rows, reply)
+        if self._request is not None and self._request.feed is feed and not self._request.answered:
+            self._request = None
+        feed.missing = deque(key for key in feed.missing if key not in arrived)
+        if not feed.missing:
+            self._finish_page(feed, page)
+
+    def _merge(self, rows: RowList, reply: ArchiveRows) -> None:
+        self._ledger.merge_rows(rows, reply.horizon)
+        self.counts["rows_fetched"] += len(rows)
+        self.counts["bytes_fetched"] += len(reply.rows)
 
     def _wait_for_disk(self, request: _Request) -> None:
         """Fetch the next rows while these are written, but never run further ahead of the disk than that."""
@@ -382,7 +412,10 @@ class ArchiveSync:
             return
         feed.read_to = feed.page_news
         feed.read_to_end = True
-        feed.authoritative = page.authoritative
+        feed.complete = page.complete
+        # A follower may lag by any amount, so its word is enough only for another follower.
+        trusted = self._ledger.read_only or not feed.session.metadata.follows_only
+        feed.authoritative = page.authoritative and trusted
         self._complete_if_possible()
         if feed.held is not None and feed.page_releases and page.complete:
             apply = feed.held

@@ -78,6 +78,11 @@ class PeerSession:
         """A message in chunks is just coming in."""
         return bool(self._parts)
 
+    @property
+    def received_part_bytes(self) -> int:
+        """How much of that message has arrived."""
+        return self._parts_bytes
+
     def send(self, message: Message) -> bool:
         """Send, or queue the parts of a large message. False: the queue is full, or the peer is too old for it."""
         if self.metadata.version > FIRST_VERSION:

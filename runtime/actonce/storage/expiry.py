@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from actonce.core.archive import LIVE, ArchiveRow, RowFlag
 from actonce.storage.archive import Archive
-from actonce.storage.archive_rows import OPEN, REMOVED, Contents, read_contents, subject
+from actonce.storage.archive_rows import OPEN, REMOVED, Contents, read_contents, subject, task_label
 from actonce.storage.residency import Residency
 from actonce.storage.retention import Retention
 from actonce_crdt import State, fold_task
@@ -60,11 +60,15 @@ class Expiry:
             self._needed_by_resident = frozenset(self._retention.dependencies(self._state.tasks.values()))
         if task in self._needed_by_resident or task in self._needed_by_archived:
             return False
-        return not self._retention.is_pinned(task, fold_task(contents.records)[0], self._residency.task)
+        state, effects = fold_task(contents.records)
+        if task_label(state, effects.values()) == OPEN:
+            return False  # it is late, and every replica lists it until an operator decides
+        return not self._retention.is_pinned(task, state, self._residency.task)
 
     def _visit_rows(self) -> Iterator[None]:
         """Yields after each row."""
-        needed: set[str] = set()
+        # A failed task that is resident now may be archived behind the listing, before its dependency is visited.
+        needed = set(self._retention.dependencies(self._state.tasks.values()))
         for row in self._archive.flagged(RowFlag.PINS):
             needed.update(self._retention.dependencies([fold_task(read_contents(row.data).records)[0]]))
             yield
@@ -81,6 +85,6 @@ class Expiry:
 
     def _expire(self, listed: ArchiveRow) -> None:
         row = self._archive.get(listed.key)  # the listing may be several turns old
-        if row is not None and row.state != OPEN and self.may_forget(subject(row.key), read_contents(row.data)):
+        if row is not None and self.may_forget(subject(row.key), read_contents(row.data)):
             self._archive.delete(row)
             self.expired += 1

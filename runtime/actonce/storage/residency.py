@@ -29,6 +29,7 @@ from actonce.storage.archive_rows import (
 from actonce.storage.archived_memory import ArchivedMemory
 from actonce.storage.retention import Retention
 from actonce_crdt import (
+    Done,
     Doubt,
     EntryId,
     Floor,
@@ -56,6 +57,8 @@ class Residency:
         self.memory = ArchivedMemory(archive, wall)
         self.rows: dict[str, ArchiveRow] = {}
         """The rows of those resident tasks that have one."""
+        self._archived_ids: dict[str, dict[Record, EntryId]] = {}
+        """The ids of those rows' entries in the state, which cannot tell the task of a receipt without an intent."""
         self._ids = count()
         self._resubmitted: dict[str, None] = {}
         self._floors: tuple[Floor, ...] = ()
@@ -149,12 +152,12 @@ class Residency:
         """Add the entries of a row to the state. Returns those that were new to it."""
         task = subject(row.key)
         self.rows[task] = row
-        present = self._state.entries_about(task)
-        known = set(present.values())
-        archived = {record for entry_id, record in present.items() if entry_id[0] == NO_CLIENT}
+        known = set(self._state.entries_about(task).values())
+        ids = self._archived_ids.setdefault(task, {})
         for record in contents.records:
-            if record not in archived:
-                self._state.add((NO_CLIENT, next(self._ids)), record)
+            if record not in ids:
+                ids[record] = (NO_CLIENT, next(self._ids))
+                self._state.add(ids[record], record)
         return [record for record in contents.records if record not in known]
 
     def drop_superseded(self) -> list[str]:
@@ -182,9 +185,11 @@ class Residency:
 
     def _forget_row(self, task: str) -> None:
         self._archive.delete(self.rows.pop(task))
-        for entry_id in self._state.entries_about(task):
-            if entry_id[0] == NO_CLIENT:
-                self._state.remove(entry_id)
+        self._remove_archived(task)
+
+    def _remove_archived(self, task: str) -> None:
+        for entry_id in self._archived_ids.pop(task, {}).values():
+            self._state.remove(entry_id)
 
     def only_archived(self, task: str) -> list[Record]:
         """The entries of a resident task that the document does not hold."""
@@ -247,6 +252,8 @@ class Residency:
 
     def _evict_task(self, task: str, gone: Mapping[EntryId, Record], unflushed: frozenset[EntryId]) -> None:
         state = self._state
+        if state.floors:
+            gone = self._discard_expired_run(task, gone)
         present = {**state.entries_about(task), **gone}
         staying = {record for one, record in present.items() if one not in gone and one not in unflushed}
         lost = [record for record in gone.values() if record not in staying]
@@ -260,6 +267,26 @@ class Residency:
                 state.remove(entry_id)
         else:
             self._unload(task, present)
+
+    def _discard_expired_run(self, task: str, gone: Mapping[EntryId, Record]) -> Mapping[EntryId, Record]:
+        """Drop the last entries of a run that expired elsewhere, if its key was submitted again. Returns the rest.
+
+        A replica that was away for long reads the removal and the new submission in one update.
+        """
+        horizon = self._retention.horizon
+        present = self._state.entries_about(task)
+        submitted = [record.stamp for record in present.values() if isinstance(record, Task) and record.stamp > horizon]
+        earlier = {one: record for one, record in present.items() if submitted and record.stamp < min(submitted)}
+        if not any(isinstance(record, Done) for record in earlier.values()):
+            return gone
+        stays = any(one[0] != NO_CLIENT and one not in gone for one in earlier)
+        if stays or not self._retention.has_expired(task, Contents.of(earlier.values()), horizon):
+            return gone
+        if task in self.rows and all(one in earlier for one in present if one[0] == NO_CLIENT):
+            self._forget_row(task)
+        for entry_id in earlier.keys() & gone.keys():
+            self._state.remove(entry_id)
+        return {one: record for one, record in gone.items() if one not in earlier}
 
     def _is_worth_archiving(self, task: str, lost: list[Record]) -> bool:
         """Of a finished task we keep the history too; of an unfinished one only what its state depends on."""
@@ -277,6 +304,7 @@ class Residency:
     def _unload(self, task: str, present: Mapping[EntryId, Record]) -> None:
         self.rows.pop(task, None)
         self._state.remove_keys(present.values())
+        self._remove_archived(task)
 
     # Rows of peers
 
