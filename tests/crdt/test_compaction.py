@@ -37,6 +37,7 @@ from actonce_crdt import (
     Unfinished,
     Unknown,
     UpdateGap,
+    Written,
     compaction,
     decode,
     encode,
@@ -300,7 +301,7 @@ def compact_all(replica: Replica) -> None:
 
 
 KINDS = {type(record): record for record, _ in EXAMPLES} | {Unknown: Unknown("u", 2, "a", "later", LATER)}
-GOES = {Claim, Try, Done, Passed, Cancel, Reopen, Grant, Release, Step, Receipt, Cut}
+GOES = {Claim, Try, Done, Passed, Cancel, Reopen, Grant, Release, Step, Receipt, Cut, Written}
 """What goes when it is old, and nothing else is known of its task. An open task, and what may have been sent, does not;
 what belongs to no task lives for ever."""
 

@@ -366,7 +366,7 @@ class Compactor:
             clock = ledger.next_clock
             written = ledger.written_bytes
             self.forgotten += len(ledger.compact(under_way.log, count, rules, cut))
-            under_way.copied += ledger.next_clock - clock
+            under_way.copied += ledger.next_clock - clock - 1  # a step that keeps nothing appends a `Cut`
             under_way.copied_bytes += ledger.written_bytes - written
             under_way.left -= count
             under_way.seen = ledger.document.count(under_way.log)

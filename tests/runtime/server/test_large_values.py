@@ -46,7 +46,10 @@ async def test_large_values_pass_through_the_api_http_and_webhooks(tmp_path):
             assert (await http.post("/submit", json={"kind": "echo", "key": "t", "payload": text})).status_code == 202
             assert (await http.get("/result/echo/t?wait=60")).json()["result"] == text
             assert (await http.get("/explain/echo/medium")).json()["payload"] == "m" * 100_000
-            assert len((await http.get("/tasks")).content) < 5_000
+            await medium.result(60)
+            listed = {row["task"]: row["result"] for row in (await http.get("/tasks")).json()}
+            assert listed["echo/medium"] == "m" * 100_000  # as in release 0.1.0
+            assert listed["echo/t"].keys() == {"$blob", "bytes"}
             event = {"specversion": "1.0", "id": "1", "source": "s", "type": "t", "data": [1.5, {"a": 1}] * 20_000}
             headers = {"content-type": "application/cloudevents+json"}
             task = (await http.post("/hook/events", content=json.dumps(event), headers=headers)).json()["task"]

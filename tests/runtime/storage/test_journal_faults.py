@@ -163,8 +163,8 @@ def journal_id_kept(patch: pytest.MonkeyPatch) -> None:
     """The repaired journal has the id of the damaged one."""
     make = quarantine.write_draft
 
-    def made(folder: Path, *, journal: str, after: dict[str, Any], **rest: Any) -> None:
-        make(folder, journal=after["journal"], after=after, **rest)
+    def made(folder: Path, *, journal: str, after: dict[str, Any], **rest: Any):
+        return make(folder, journal=after["journal"], after=after, **rest)
 
     patch.setattr(quarantine, "write_draft", made)
 
