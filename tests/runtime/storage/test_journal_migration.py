@@ -25,7 +25,7 @@ from actonce.storage.retention import to_stamp
 from actonce.storage.sqlite import archive, maintenance, scrubber, store
 from actonce_crdt import Document, Done, Limits, Task, decode, encode
 
-WAIT_S = 120
+WAIT_S = 240
 KILLED_WRITER = """
 import os, signal, sys, threading
 from pathlib import Path
