@@ -184,13 +184,9 @@ def test_a_planted_leak_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     init = Ledger.__init__
 
     def leaking(self: Ledger, *args: Any, **rest: Any) -> None:
-        changed, self.told = rest["on_changed"], set[str]()  # type: ignore[attr-defined]
-
-        def note(keys: list[str]) -> None:
-            self.told.update(keys)  # type: ignore[attr-defined]
-            changed(keys)
-
-        init(self, *args, **{**rest, "on_changed": note})
+        init(self, *args, **rest)
+        self.told = set()
+        self.changed.subscribe(self.told.update)
 
     monkeypatch.setattr(Ledger, "__init__", leaking)
     assert any("ledger.told" in path for path in grown(simulate(lambda: work(2))))

@@ -64,7 +64,7 @@ def test_a_key_that_was_forgotten_is_a_new_task_at_the_service_too() -> None:
         await cluster.form("ab")
         for _ in range(2):
             cluster.submit("a", "tries", "hello", "k")
-            assert await cluster.until(lambda: not any(e.ledger.state.tasks for e in cluster.live()), 60.0)
+            assert await cluster.until(lambda: not any("tries/k" in e.ledger.tasks for e in cluster.live()), 60.0)
         assert len(cluster.feed.posts) == 2
 
     run(scenario)

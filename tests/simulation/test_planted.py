@@ -182,8 +182,8 @@ def no_acknowledgement_of_intents(patch: pytest.MonkeyPatch) -> None:
 def gossip_before_journal(patch: pytest.MonkeyPatch) -> None:
     append = SimJournal.append
 
-    def impatient(self: SimJournal, rows: Sequence[Row], durable: Callable[[], None]) -> None:
-        append(self, rows, lambda: None)
+    def impatient(self: SimJournal, rows: Sequence[Row], durable: Callable[[], None], archive=None) -> None:
+        append(self, rows, lambda: None, archive)
         durable()
 
     patch.setattr(SimJournal, "append", impatient)
