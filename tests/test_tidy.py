@@ -260,6 +260,7 @@ def test_this_repository(rule: Rule) -> None:
     assert list(rule(ROOT)) == []
 
 
+@pytest.mark.slow
 def test_this_repository_is_read() -> None:
     """An empty list of violations would also come from a tree in which nothing was found."""
     assert "actonce.core.errors" in runtime_graph(ROOT)

@@ -182,6 +182,7 @@ def try_seeds(*, away: bool) -> None:
         logs.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "plant",
     [

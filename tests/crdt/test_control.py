@@ -28,6 +28,7 @@ def modes(state: ControlState) -> list[str]:
     return [switch.mode for switch in state.in_force]
 
 
+@pytest.mark.slow
 @given(states, states, states)
 def test_laws(a: ControlState, b: ControlState, c: ControlState) -> None:
     assert control.join(a, b) == control.join(b, a)

@@ -3,6 +3,7 @@
 from functools import reduce
 from itertools import permutations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -83,6 +84,7 @@ def test_absorbing_an_entry_of_an_effect_is_joining_it(state: EffectState, recor
     assert effect.absorb(absorbed, record) is absorbed
 
 
+@pytest.mark.slow
 @given(task_states, task_states, task_states)
 def test_task_laws(a: TaskState, b: TaskState, c: TaskState) -> None:
     assert task.join(a, b) == task.join(b, a)

@@ -35,6 +35,7 @@ states = st.lists(gifts(ONE) | shares(ONE) | lapses(ONE) | cools(ONE), max_size=
 )
 
 
+@pytest.mark.slow
 @given(states, states, states)
 def test_laws(a: QuotaState, b: QuotaState, c: QuotaState) -> None:
     assert quota.join(a, b) == quota.join(b, a)

@@ -94,6 +94,7 @@ def test_all_effects_of_a_task_are_looked_at_once_and_not_for_each_of_them(monke
     assert len(looks) == len(intents)
 
 
+@pytest.mark.slow
 def test_floors_of_the_past_take_little_memory() -> None:
     """Four are made each day, and each may name thousands of tasks."""
     tracemalloc.start()

@@ -33,6 +33,7 @@ def views(state: State) -> tuple[object, ...]:
     )
 
 
+@pytest.mark.slow
 @given(entries, st.randoms(use_true_random=False))
 def test_incremental_equals_from_scratch(present: dict[tuple[int, int], Record], random: Any) -> None:
     state = State()
@@ -50,6 +51,7 @@ def test_incremental_equals_from_scratch(present: dict[tuple[int, int], Record],
     assert views(state) == views(State())
 
 
+@pytest.mark.slow
 @given(entries, st.randoms(use_true_random=False))
 def test_the_view_is_a_function_of_the_set(present: dict[tuple[int, int], Record], random: Any) -> None:
     shuffled = list(present.items())
@@ -58,6 +60,7 @@ def test_the_view_is_a_function_of_the_set(present: dict[tuple[int, int], Record
     assert views(State.fold(again)) == views(State.fold(present.items()))
 
 
+@pytest.mark.slow
 @given(entries, st.integers(1, 3))
 def test_the_same_entry_twice_under_two_ids_changes_no_view(
     present: dict[tuple[int, int], Record], client: int
@@ -66,6 +69,7 @@ def test_the_same_entry_twice_under_two_ids_changes_no_view(
     assert State.fold(doubled).canonical() == State.fold(present.items()).canonical()
 
 
+@pytest.mark.slow
 @given(entries)
 def test_equal_canonical_bytes_mean_equal_views(present: dict[tuple[int, int], Record]) -> None:
     state = State.fold(present.items())

@@ -313,5 +313,6 @@ def test_editing_ends_before_the_document_fits_into_no_update(monkeypatch: pytes
         assert alone.has_room
 
 
+@pytest.mark.slow
 def test_hostile_updates_do_no_harm() -> None:
     counted("tests.crdt.text_fuzz", SEED, INPUTS, timeout_s=3600)

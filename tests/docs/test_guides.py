@@ -73,6 +73,7 @@ def test_the_opening_example_declares_a_valid_agent(guide: str) -> None:
     assert agent.tasks
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.parametrize("guide", RESULTS)
 async def test_the_submitted_task_succeeds(guide: str) -> None:

@@ -28,6 +28,7 @@ def test_every_row_and_blob_of_each_folder_is_intact(rig):
         assert_whole(rig.folder / name)
 
 
+@pytest.mark.slow
 def test_the_export_restores_archived_tasks_memory_and_a_blob(rig, fixtures):
     export = fixtures / "export.actonce"
     stated = json.loads(export.read_bytes().splitlines()[-1])

@@ -99,6 +99,7 @@ def test_the_folders_continue_as_a_mesh(rig, expected):
     rig.wait_for_equal_digests()
 
 
+@pytest.mark.slow
 def test_a_new_mesh_continues_from_the_export(rig, fixtures, expected):
     rig.cli("journal", "import", str(fixtures / "export.actonce"), "--data=a", "--agent=kit", "--name=a")
     rig.start("a", "--new", "--roster=a")

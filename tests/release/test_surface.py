@@ -81,10 +81,12 @@ def test_names_and_signatures(released):
     assert list(broken_names(released["names"], surface.names(released["roots"]))) == []
 
 
+@pytest.mark.slow
 def test_commands_and_flags(released):
     assert list(missing(released["commands"], surface.commands())) == []
 
 
+@pytest.mark.slow
 def test_routes_and_metrics(released, rig):
     served = surface.served(rig)
     assert list(missing(released["routes"], served["routes"])) == []

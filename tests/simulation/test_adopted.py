@@ -15,6 +15,7 @@ from actonce.lab.sim.plan import Mix
 from actonce.lab.sim.run import Scenario, run_seed
 
 
+@pytest.mark.slow
 def test_what_a_handler_puts_off_until_later_is_no_violation() -> None:
     agent = Agent("kevin")
 

@@ -199,6 +199,7 @@ def test_memory_takes_large_values_and_a_read_fetches_its_blob():
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_memory_blob_stays_in_the_archive_and_goes_when_it_is_replaced():
     async def scenario():
         lab = Blobby("a", UNHURRIED)
@@ -321,6 +322,7 @@ def test_the_recheck_alone_keeps_a_referenced_blob(monkeypatch):
     assert run(referenced_while_marked)
 
 
+@pytest.mark.slow
 def test_a_blob_stays_while_the_archive_refers_to_it_and_goes_with_its_task():
     async def scenario():
         lab = Blobby("ab", replace(UNHURRIED, retention_s=1500.0, forget_after_s=100.0))
@@ -338,6 +340,7 @@ def test_a_blob_stays_while_the_archive_refers_to_it_and_goes_with_its_task():
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("follow", [False, True])
 def test_a_joiner_fetches_all_blobs_in_the_background(follow):
     async def scenario():
@@ -411,6 +414,7 @@ def test_the_scrubber_finds_damage_that_nobody_reads():
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_full_disk_refuses_submissions_and_does_not_stop_the_others():
     async def scenario():
         lab = Blobby()
@@ -479,6 +483,7 @@ def blob_agent(world, feed):
     return agent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(30)))
 def test_mixed_faults_with_every_value_in_a_blob(seed):
     work = tuple(Work(kind, lambda number: f"task {number}, " * (1 + number * 97)) for kind in ("reply", "guarded"))
@@ -489,6 +494,7 @@ def test_mixed_faults_with_every_value_in_a_blob(seed):
     assert outcome.posts > 0
 
 
+@pytest.mark.slow
 def test_an_archived_memory_row_refers_only_to_the_blob_of_its_present_value():
     async def scenario():
         lab = Blobby("a", UNHURRIED)

@@ -109,6 +109,7 @@ def test_a_sink_that_is_gone_delays_nobody_elses_effects(seed: int, ill_at: str)
     assert played(seed, ill_at) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ill_at", ILL_AT)
 def test_a_breaker_that_is_shared_is_found(ill_at: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """By all sinks, or by all replicas: tasks whose sink is well wait, too."""
@@ -169,6 +170,7 @@ def test_the_pause_that_a_sink_asks_for_takes_neither_time_nor_slots_of_handlers
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_task_that_waits_long_for_its_sink_may_see_any_number_of_crashes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its handler does nothing meanwhile, so it has not killed them."""
     crashes, each_s = DEATHS_MAX + 2, WAITED_LONG_S + 10.0

@@ -126,6 +126,7 @@ def test_adaptive_halves_the_limit_and_not_what_is_open_or_left_of_a_budget(limi
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_budget_survives_restarts_and_raises_alarms(monkeypatch: pytest.MonkeyPatch) -> None:
     long_days(monkeypatch)
     work = Work(cents=(200, "day"))
@@ -167,6 +168,7 @@ def test_a_budget_survives_restarts_and_raises_alarms(monkeypatch: pytest.Monkey
     run(scenario)
 
 
+@pytest.mark.slow
 def test_what_a_replica_spent_before_it_left_stays_spent(monkeypatch: pytest.MonkeyPatch) -> None:
     long_days(monkeypatch)
     work = Work(cents=(200, "day"))

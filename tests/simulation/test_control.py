@@ -96,6 +96,7 @@ def test_what_is_called_off_while_its_kind_is_paused_is_over_at_once(kind: str) 
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "mode"), [("talks", "pause"), ("talks", "stop"), ("pays", "halt")])
 def test_under_an_order_for_one_replica_the_others_do_its_tasks(kind: str, mode: str) -> None:
     async def scenario() -> None:
@@ -196,6 +197,7 @@ def test_stop_cancels_after_a_while_and_all_goes_on_where_it_was() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["drain"])
 def test_sources_stand_still_and_go_on_where_they_were(mode: str) -> None:
     async def scenario() -> None:
@@ -232,6 +234,7 @@ def ticking(world: SimWorld, feed: Feed) -> Agent:
     return agent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["pause"])
 def test_slots_that_pass_under_an_order_are_missed_ones(mode: str) -> None:
     async def scenario() -> None:

@@ -100,6 +100,7 @@ def test_a_death_that_nobody_sees_is_taken_over_after_suspicion_and_grace(seed: 
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(6)))
 def test_rolling_restarts_under_load(seed: int) -> None:
     async def scenario() -> None:
@@ -120,6 +121,7 @@ def test_rolling_restarts_under_load(seed: int) -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(5)))
 def test_who_leaves_in_good_order_is_not_waited_for(seed: int) -> None:
     """A rolling restart under load: each message is begun as soon as without it, give or take a new view."""
@@ -149,6 +151,7 @@ def test_who_leaves_in_good_order_is_not_waited_for(seed: int) -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", list(permutations("abc")), ids="".join)
 def test_after_a_cold_start_nobody_acts_before_all_of_the_last_view_are_back(order: tuple[str, ...]) -> None:
     async def scenario() -> None:
@@ -170,6 +173,7 @@ def test_after_a_cold_start_nobody_acts_before_all_of_the_last_view_are_back(ord
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(10)))
 @pytest.mark.parametrize("gap_s", [0.0, 0.001, 0.01, 0.3])
 def test_after_a_cold_start_every_open_task_is_taken_up_once(gap_s: float, seed: int) -> None:
@@ -218,6 +222,7 @@ def test_a_restart_on_an_older_journal_does_nothing_again(seed: int) -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deaths", list(permutations("abc")), ids="".join)
 def test_cold_starts_in_every_order_on_journals_of_different_age_do_nothing_again(deaths: tuple[str, ...]) -> None:
     """They die one after the other; what one did not hear of, the next ones do. Each message comes again to each."""

@@ -34,6 +34,7 @@ def test_others_help_a_saturated_owner(seed: int) -> None:
     run(busy)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(1, 9)))
 def test_nothing_doubles_while_tasks_are_delegated_and_replicas_die_or_sleep(seed: int) -> None:
     mix = only((0.4, 1.5), Mix(down_s=(0.0, 1.0), pause_s=(0.3, 2.4)), **{Crash.__name__: 2, Pause.__name__: 2})

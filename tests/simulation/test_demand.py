@@ -104,6 +104,7 @@ def alone(limit: int, per: float, one_way_s: tuple[float, float], since: float, 
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("limit", "per", "share"), [(60, 10.0, 0.95), (20, 2.0, 0.92), (20, 1.0, 0.88)])
 def test_concentrated_demand_gets_the_limit(limit: int, per: float, share: float) -> None:
     """95 percent and more where a window is much longer than a call; and everywhere, but for the margin for clocks (2.5
@@ -133,6 +134,7 @@ def test_no_process_may_use_a_right_earlier_than_a_window_after_the_response() -
     assert len(safe) / (20 * 60) == pytest.approx(1.0 / 1.1, abs=0.02)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limit", "per", "one_way_s", "share"),
     [
@@ -168,6 +170,7 @@ def test_moving_demand_gets_most_of_it(limit: int, per: float, one_way_s: tuple[
     assert got >= 0.9 * bound
 
 
+@pytest.mark.slow
 def test_who_hoards_gives_and_nobody_waits_longer_than_two_windows() -> None:
     async def scenario() -> None:
         lab, resource = await lab_of(30, 5.0)
@@ -190,6 +193,7 @@ def test_who_hoards_gives_and_nobody_waits_longer_than_two_windows() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_side_keeps_what_it_holds_and_that_is_its_part_at_rest() -> None:
     async def scenario() -> None:
         lab, resource = await lab_of(30, 2.0)
@@ -235,6 +239,7 @@ def test_a_witness_leaves_all_rights_to_those_that_run_handlers(witness: str) ->
     run(scenario)
 
 
+@pytest.mark.slow
 def test_transfers_do_not_grow_with_tasks() -> None:
     """Twenty times the limit, the calls and the callers: no more transfers than time allows."""
 

@@ -275,6 +275,7 @@ STORIES: tuple[Story, ...] = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.__name__)
 def test_a_story_ends_well(story: Story) -> None:
     assert run(story).failures == []

@@ -154,6 +154,7 @@ def most_ends(seed: int) -> int:
     return max(ends.values())
 
 
+@pytest.mark.slow
 def test_the_other_side_says_what_it_waits_for() -> None:
     async def look() -> list[tuple[str, str]]:
         cut = Run(1, SIDES.scenario, agent_maker(can_lookup=True), SIDES.plan)

@@ -115,6 +115,7 @@ def test_nobody_waits_for_followers() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_what_only_a_dead_member_had_comes_back_by_a_follower() -> None:
     async def scenario() -> None:
         flock = Flock(3, 4)
@@ -159,6 +160,7 @@ def test_a_follower_takes_nothing_in_and_says_who_does() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_what_followers_cost_a_member_does_not_depend_on_their_number() -> None:
     async def scenario(count: int) -> int:
         flock = Flock(5, count, members=("a",))
@@ -255,6 +257,7 @@ def test_texts_reach_followers_also_those_that_were_away() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_what_members_forget_followers_forget_and_nobody_brings_it_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """One follower is away meanwhile with all of it on its disk, one with nothing; links are lossy."""
     monkeypatch.setattr(actonce.mesh.compaction.Compactor, "pass_min", 20)

@@ -139,6 +139,7 @@ def test_a_late_task_runs_when_a_person_says_so() -> None:
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_the_log_of_a_replica_that_is_gone_is_looked_after() -> None:
     async def scenario() -> None:
         mesh = Mesh(3, "abc", settings=SOON)
@@ -180,6 +181,7 @@ def test_replicas_that_are_restarted_each_day_look_after_the_log_of_one_that_is_
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_log_that_grows_fast_is_shortened_as_fast(monkeypatch: Patch) -> None:
     """More comes in a turn than `FRONT`: a pass that took no more in a turn would end with a log that has grown."""
     monkeypatch.setattr(compactor, "FRONT", 2)
@@ -199,6 +201,7 @@ def test_a_log_that_grows_fast_is_shortened_as_fast(monkeypatch: Patch) -> None:
     assert entries < 960
 
 
+@pytest.mark.slow
 def test_all_is_forgotten_wherever_passes_begin_and_end(monkeypatch: Patch) -> None:
     """The entries of a task, its effect among them, go in several turns, and some were written again in between."""
     monkeypatch.setattr(compactor, "FRONT", 5)

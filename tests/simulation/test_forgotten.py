@@ -104,6 +104,7 @@ def test_who_was_removed_as_too_slow_gives_it_up_and_goes_on() -> None:
     simulate(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", ["refuse", "unknown", "accept"])
 def test_what_a_sink_says_of_it_is_nobody_s_business_any_more(body: str) -> None:
     async def scenario() -> None:
@@ -115,6 +116,7 @@ def test_what_a_sink_says_of_it_is_nobody_s_business_any_more(body: str) -> None
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_slot_that_was_forgotten_while_its_replica_slept_is_over() -> None:
     async def scenario() -> None:
         cluster = Clockwork(1, "ab", "*/10 * * * * *", overlap="skip", work_s=3.0, settings=SOON)

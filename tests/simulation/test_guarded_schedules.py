@@ -14,6 +14,8 @@ from actonce.model.agent import Agent, GuardName
 from .mesh import run
 from .test_schedules import Clockwork
 
+pytestmark = pytest.mark.slow
+
 KIND = "cron:tick"
 
 

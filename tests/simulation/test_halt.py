@@ -24,6 +24,7 @@ from .planted import Patch
 from .planted_control import POSTS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1))
 def test_an_emergency_stop_is_acknowledged_by_all_and_nothing_leaves(seed: int) -> None:
     async def scenario() -> None:
@@ -183,6 +184,7 @@ async def away_and_back(away: str) -> tuple[Office, list[str]]:
     return cluster, [str(e.facts[1]) for e in cluster.history.of("publish") if e.pid == pid and e.at >= back]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("away", ["crash", "pause", "suspend", "wipe", "cut", "new"])
 def test_a_replica_that_was_away_reads_the_order_before_its_first_effect(away: str) -> None:
     async def scenario() -> None:

@@ -32,6 +32,7 @@ def test_the_last_slot_stands_for_those_that_were_missed_before_it(overlap: Over
     assert run(back_after_the_last, "once", overlap) == ["22:50"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("overlap", ["skip", "queue", "allow"])
 def test_the_last_slot_runs_behind_all_that_were_missed_before_it(overlap: Overlap) -> None:
     assert run(back_after_the_last, "all", overlap) == ["22:20", "22:30", "22:40", "22:50"]

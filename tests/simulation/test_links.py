@@ -42,6 +42,7 @@ async def breaking(seed: int) -> None:
     assert set(mesh.lost()) <= {f"reply/{key}" for key in aside}, mesh.story()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(10)))
 def test_links_that_break(seed: int) -> None:
     run(breaking, seed)

@@ -168,6 +168,7 @@ async def _failing(error: BaseException) -> list[Any]:
     return seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [ConnectionError("no route to the room"), SystemExit("no room")], ids=repr)
 def test_a_listener_that_raises_is_named_and_starts_again(error: BaseException) -> None:
     named, others, later, posts, pauses = run(_failing, error)

@@ -88,6 +88,7 @@ def test_what_one_side_of_a_cut_has_done_the_other_does_not_do_when_it_hears_of_
     run(scenario)
 
 
+@pytest.mark.slow
 def test_what_the_other_side_has_done_does_not_take_the_turns_of_what_is_free() -> None:
     async def scenario() -> None:
         cluster = Guarded("ab", "fenced")

@@ -173,12 +173,14 @@ def found_without_a_fault(hunt: Hunt, seed: int) -> tuple[str, ...]:
     return tuple(found(hunt, seed))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(1, 9)))
 @pytest.mark.parametrize("hunt", [SIDES, ANYTHING, ROSTERS], ids=["sides", "anything", "rosters"])
 def test_once_and_all_done(hunt: Hunt, seed: int) -> None:
     assert found_without_a_fault(hunt, seed) == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(1, 13)))
 @pytest.mark.parametrize("hunt", [RESTLESS, RESTLESS_ROSTERS], ids=["restless", "rosters"])
 def test_once_whoever_claims(hunt: Hunt, seed: int) -> None:

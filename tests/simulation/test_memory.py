@@ -120,6 +120,7 @@ CRASHES = Scenario(
 SPLITS = Scenario(replicas=(5, 5), seconds=15.0, tasks=60, mix=only((0.5, 4.0), Partition=3, Crash=1), work=WORK)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(1, 5)))
 @pytest.mark.parametrize("scenario", [CRASHES, SPLITS], ids=["crashes", "splits"])
 def test_no_write_disappears_and_none_counts_twice(scenario: Scenario, seed: int) -> None:

@@ -125,11 +125,13 @@ def test_a_replica_is_stopped_just_after_its_handler_returned() -> None:
     killed_after_return(how="stop")
 
 
+@pytest.mark.slow
 @SETTINGS
 def test_both_sides_of_a_long_partition_run_the_same_tasks(settings: Settings) -> None:
     long_partition(settings)
 
 
+@pytest.mark.slow
 @SETTINGS
 def test_a_third_outcome_takes_the_place_of_the_winner(settings: Settings) -> None:
     async def scenario() -> None:
@@ -238,6 +240,7 @@ def returning_replica(away: str = "archived") -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("away", ["archived", "recent"])
 def test_a_returning_replica_brings_nothing_deleted_back(away: str) -> None:
     returning_replica(away)

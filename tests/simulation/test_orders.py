@@ -114,6 +114,7 @@ async def poisoned(seed: int, names: str, after_s: float, innocents: int) -> Off
     return cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", ["a", "ab", "abc", "abcde"])
 @pytest.mark.parametrize("after_s", [0.0, 0.0005, 0.5])
 @pytest.mark.parametrize("seed", first_is_quick(range(3)))
@@ -126,6 +127,7 @@ def test_a_task_that_kills_its_process_is_set_aside(seed: int, after_s: float, n
     assert broken(cluster) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", [False, True])
 def test_processes_that_leave_in_good_order_are_no_deaths(killed: bool) -> None:
     """Nor those that are killed while they leave: `docker stop` waits for 10 s."""
@@ -229,6 +231,7 @@ def make_agent(world: SimWorld, feed: Feed) -> Agent:
     return Office._agent(Office.__new__(Office), world, feed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(1, 9)))
 def test_cancellations_and_children_on_bad_days(seed: int) -> None:
     outcome = run_seed(seed, MIXED, make_agent)
@@ -292,6 +295,7 @@ def test_the_highest_priority_goes_first() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slots", [1, 2, 32])
 @pytest.mark.parametrize("names", ["a", "abc"])
 def test_parents_that_wait_leave_their_slots_to_their_children(names: str, slots: int) -> None:
@@ -392,6 +396,7 @@ def test_a_cancelled_effect_that_leaves_is_found(monkeypatch: pytest.MonkeyPatch
 CRASHES = Scenario(seconds=6.0, tasks=10, mix=only((0.1, 0.4), Mix(down_s=(0.0, 0.3)), Crash=1), work=MIXED.work)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(1, 5)))
 def test_crashes_of_others_do_not_set_tasks_aside_for_ever(seed: int) -> None:
     """Many crashes may give up a long task; whatever happens, every task has an outcome."""

@@ -191,6 +191,7 @@ def what_happens(sort: Sort, rule: OnDoubt, point: str, answer: str = "") -> str
 SHOWN = [name for name in SORTS if name != "both" or "OUTBOX_ALL" in os.environ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sort", SHOWN)
 @pytest.mark.parametrize("rule", RULES)
 def test_what_happens_is_what_is_documented(sort: str, rule: OnDoubt) -> None:

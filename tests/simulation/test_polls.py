@@ -56,6 +56,7 @@ def test_after_a_partition_one_cursor_counts_and_no_item_is_lost(seed: int) -> N
     assert all(count <= 2 for count in cluster.handled().values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("remembered_s", "times"), [(60.0, 1), (0.5, 2)])
 def test_what_the_other_side_read_is_known_while_it_is_remembered(remembered_s: float, times: int) -> None:
     """The cursor of the side that saw less of the outside counts after the cut. The limit that `polls` states."""
@@ -87,6 +88,7 @@ def test_what_the_other_side_read_is_known_while_it_is_remembered(remembered_s: 
     assert others == [times] * 8
 
 
+@pytest.mark.slow
 def test_with_a_majority_only_one_side_polls() -> None:
     cluster = run(away, 2, "cut", "majority")
     assert [text for text in cluster.wrong if "handled" not in text] == []
@@ -112,6 +114,7 @@ async def leaving() -> Polling:
     return cluster
 
 
+@pytest.mark.slow
 def test_a_poller_that_leaves_hands_over_at_once() -> None:
     cluster = run(leaving)
     assert cluster.wrong == []
@@ -158,6 +161,7 @@ async def ordered() -> list[tuple[str, set[str]]]:
     return found
 
 
+@pytest.mark.slow
 def test_orders_are_obeyed_by_polls() -> None:
     assert run(ordered) == [
         ("pause replica", {"another"}),
@@ -221,6 +225,7 @@ async def refused(bad: Any) -> tuple[list[str], list[str], list[Cursor], int]:
     return named, left, [before, after], cluster.handled().total()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("bad", "sentence"), BAD_ANSWERS, ids=lambda value: str(value)[:30])
 def test_a_bad_answer_changes_nothing_and_is_named(bad: Any, sentence: str) -> None:
     named, left, (before, after), handled = run(refused, bad)

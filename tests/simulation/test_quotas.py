@@ -231,6 +231,7 @@ def test_what_a_replica_gives_away_as_it_ends_is_not_taken_there() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_task_that_waits_while_its_replica_leaves_is_done_by_another() -> None:
     work = quick(1, 60.0)
 

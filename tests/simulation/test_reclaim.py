@@ -49,6 +49,7 @@ async def lab_of(names: str = "abc") -> Lab:
     return lab
 
 
+@pytest.mark.slow
 def test_the_rights_of_a_dead_replica_come_back_after_its_lease() -> None:
     async def scenario() -> None:
         lab = await lab_of()
@@ -103,6 +104,7 @@ def test_those_who_ever_held_rights_are_counted_together(monkeypatch: pytest.Mon
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_minority_uses_its_rights_for_the_lease_and_no_longer() -> None:
     async def scenario() -> None:
         lab = await lab_of()
@@ -164,6 +166,7 @@ def test_what_a_dead_replica_had_only_announced_is_left_to_it() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_rights_that_were_taken_long_ago_do_not_lock_their_replica_out() -> None:
     async def scenario() -> None:
         lab = Lab(leased_agent(), "abc", replace(limited.SETTINGS, retention_s=3.0, forget_after_s=6.0))
@@ -280,10 +283,12 @@ def split_and_healed() -> list[str]:
     return run(scenario)
 
 
+@pytest.mark.slow
 def test_a_split_and_its_end() -> None:
     assert split_and_healed() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_fault_is_found(fault: Callable[[Patch], None], monkeypatch: Patch) -> None:
     fault(monkeypatch)

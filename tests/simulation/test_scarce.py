@@ -72,6 +72,7 @@ DEADLOCKS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(DEADLOCKS))
 def test_rights_that_were_taken_come_back_to_who_returns(seed: int, monkeypatch: Patch) -> None:
     limited.short_days(monkeypatch, scarce.DAY_S, scarce.SKEW_S)
@@ -101,6 +102,7 @@ def test_a_use_beyond_a_clock_s_error_counts_for_its_own_day() -> None:
     assert list(over_periods([*full, (9.95, 9)], 8, days, lambda at: 0.1)) == ["9 instead of 8 in period 1"]
 
 
+@pytest.mark.slow
 def test_taking_rights_is_never_set_aside(monkeypatch: Patch) -> None:
     """Processes die with it as with anything that runs when they do: it has done nothing to them."""
     limited.short_days(monkeypatch, scarce.DAY_S, scarce.SKEW_S)

@@ -117,6 +117,7 @@ def expected(upto: int = SECONDS) -> list[str]:
     return [slot_text(int(EPOCH_S) + second) for second in range(3, upto)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", ["ab", "abc", "abcde"])
 @pytest.mark.parametrize(("seed", "skew_s"), [(1, 0.0), (2, 3600.0), (3, -3600.0)])
 def test_each_slot_once_over_a_crash_and_a_rolling_restart(seed: int, skew_s: float, names: str) -> None:
@@ -152,6 +153,7 @@ async def keeper_falls_silent(seed: int) -> Clockwork:
     return cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(3)))
 def test_no_slot_is_lost_while_nobody_knows_that_its_keeper_is_dead(seed: int) -> None:
     cluster = run(keeper_falls_silent, seed)
@@ -159,6 +161,7 @@ def test_no_slot_is_lost_while_nobody_knows_that_its_keeper_is_dead(seed: int) -
     assert set(cluster.slots().values()) == {1}
 
 
+@pytest.mark.slow
 def test_a_replica_that_was_away_begins_no_slot_again() -> None:
     async def scenario() -> None:
         cluster = Clockwork(1, "abc")
@@ -175,6 +178,7 @@ def test_a_replica_that_was_away_begins_no_slot_again() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("missed", "made_up"), [("skip", 0), ("once", 1), ("all", 4)])
 def test_missed_slots(missed: Missed, made_up: int) -> None:
     """The mesh is down from 10:05 to 10:47, or so, of a schedule every ten minutes."""
@@ -206,6 +210,7 @@ def test_missed_slots(missed: Missed, made_up: int) -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_line_that_is_changed_has_missed_nothing() -> None:
     async def scenario() -> None:
         cluster = Clockwork(1, "a", "20,30 22 * * *")
@@ -240,6 +245,7 @@ def test_all_missed_slots_run_whatever_the_rule_for_overlaps(overlap: Overlap, a
     run(scenario)
 
 
+@pytest.mark.slow
 def test_making_up_is_bounded() -> None:
     async def scenario() -> None:
         cluster = Clockwork(1, "a", missed="all")
@@ -258,6 +264,7 @@ def test_making_up_is_bounded() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("overlap", "most", "done"), [("skip", 1, (8, 20)), ("queue", 1, (8, 20)), ("allow", 4, (24, 30))]
 )
@@ -280,6 +287,7 @@ def test_slots_that_overlap(overlap: Overlap, most: int, done: tuple[int, int]) 
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_slot_that_runs_on_costs_no_more_with_each_that_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     looks, is_over = Counter[int](), Scheduler._is_over
 
@@ -297,6 +305,7 @@ def test_a_slot_that_runs_on_costs_no_more_with_each_that_is_skipped(monkeypatch
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("start", "expected_utc"),
     [
@@ -375,6 +384,7 @@ async def unsettled_below_the_mark() -> list[str]:
     return found
 
 
+@pytest.mark.slow
 def test_the_mark_is_never_ahead_of_what_is_settled(monkeypatch: pytest.MonkeyPatch) -> None:
     assert run(unsettled_below_the_mark) == []
     mark_ahead(monkeypatch)

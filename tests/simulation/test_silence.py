@@ -102,6 +102,7 @@ def test_a_pause_shorter_than_the_grace_changes_nothing(seed: int) -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(12)))
 @pytest.mark.parametrize("sides", [("a", "bc"), ("ab", "cd"), ("a", "b")], ids=str)
 def test_a_cut_shorter_than_the_grace_doubles_nothing(sides: tuple[str, str], seed: int) -> None:
@@ -122,6 +123,7 @@ def test_a_cut_shorter_than_the_grace_doubles_nothing(sides: tuple[str, str], se
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(6)))
 @pytest.mark.parametrize("sides", [("a", "bc"), ("a", "b"), ("ab", "cd")], ids=str)
 def test_a_longer_partition_acts_once_per_side_and_converges(sides: tuple[str, str], seed: int) -> None:

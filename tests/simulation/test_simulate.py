@@ -174,6 +174,7 @@ def test_a_kind_of_which_every_task_fails_is_an_error(call: str, error: str, tmp
     assert error in found["errors"]["reply"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("defined", ["async def", "def"])
 def test_a_handler_that_sleeps_in_real_time_does_not_hold_up_all(defined: str, tmp_path: Path) -> None:
     """As clients of language models do between their attempts, none of which can succeed here."""

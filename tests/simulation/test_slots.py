@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from actonce.engine.status import health, reporting
 from actonce.lab.sim.world import EPOCH_S
 from actonce.model.schedule import slot_text
@@ -11,6 +13,7 @@ from .mesh import run
 from .test_schedules import Clockwork
 
 
+@pytest.mark.slow
 def test_a_slot_that_runs_is_done_though_the_other_side_of_a_cut_skipped_it() -> None:
     """That side had taken the slot before over, and was still at it."""
 
@@ -46,6 +49,7 @@ def test_a_slot_that_was_called_off_is_over_though_the_other_side_of_a_cut_skipp
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_schedule_that_began_by_a_clock_that_was_ahead_says_when_it_goes_on() -> None:
     """The first replica was alone for a moment, and had settled all slots up to its own time."""
 

@@ -40,6 +40,7 @@ async def both(lab: Lab) -> None:
     await anyio.sleep(20.0)
 
 
+@pytest.mark.slow
 def test_who_restarts_in_the_middle_of_a_day_gets_what_others_have_left(monkeypatch: pytest.MonkeyPatch) -> None:
     long_days(monkeypatch)
 
@@ -54,6 +55,7 @@ def test_who_restarts_in_the_middle_of_a_day_gets_what_others_have_left(monkeypa
     run(scenario)
 
 
+@pytest.mark.slow
 def test_what_is_spent_counts_once_however_many_replicas_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     long_days(monkeypatch)
 
@@ -71,6 +73,7 @@ def test_what_is_spent_counts_once_however_many_replicas_restart(monkeypatch: py
     run(scenario)
 
 
+@pytest.mark.slow
 def test_who_was_away_at_midnight_has_a_whole_budget_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """Also of rights that another one had used, and left to it, the day before."""
     long_days(monkeypatch)
@@ -89,6 +92,7 @@ def test_who_was_away_at_midnight_has_a_whole_budget_again(monkeypatch: pytest.M
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_new_day_opens_no_more_of_a_budget_than_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """Also where a call waits for another limit at midnight: a crash costs all that is open."""
     long_days(monkeypatch)
@@ -107,6 +111,7 @@ def test_a_new_day_opens_no_more_of_a_budget_than_is_waited_for(monkeypatch: pyt
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", ["a", "ab"])
 def test_a_replica_that_is_ended_as_it_should_be_costs_nothing_of_a_budget(
     names: str, monkeypatch: pytest.MonkeyPatch
@@ -127,6 +132,7 @@ def test_a_replica_that_is_ended_as_it_should_be_costs_nothing_of_a_budget(
     run(scenario)
 
 
+@pytest.mark.slow
 def test_what_calls_wait_for_while_their_replica_ends_is_not_spent(monkeypatch: pytest.MonkeyPatch) -> None:
     """The provider asked for a pause that is longer than a replica waits for its handlers."""
     long_days(monkeypatch)
@@ -178,6 +184,7 @@ def test_a_call_that_was_refused_spends_nothing_of_a_budget() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_the_last_of_a_budget_is_not_divided_among_those_for_whom_it_is_too_little(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -204,6 +211,7 @@ def test_the_last_of_a_budget_is_not_divided_among_those_for_whom_it_is_too_litt
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_task_waits_for_the_next_day_whatever_its_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     long_days(monkeypatch)
     work = Work(cents=(10, "day"))
@@ -235,6 +243,7 @@ async def nothing(ctx: Context, payload: Any) -> None:
     pass
 
 
+@pytest.mark.slow
 def test_tasks_that_wait_for_the_next_day_leave_room_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
     long_days(monkeypatch)
     work = Work(cents=(10, "day"))

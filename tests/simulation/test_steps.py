@@ -122,6 +122,7 @@ CRASHES = Scenario(
 MIXED = Scenario(replicas=(3, 5), seconds=15.0, tasks=40, work=CRASHES.work)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(1, 7)))
 @pytest.mark.parametrize("scenario", [CRASHES, MIXED], ids=["crashes", "mixed"])
 def test_steps_on_bad_days(scenario: Scenario, seed: int) -> None:

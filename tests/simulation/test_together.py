@@ -121,11 +121,13 @@ def test_a_guarded_task_that_failed_is_tried_again_by_another(guard: GuardName) 
     assert run(tried_again_by_another, guard, 10.0)
 
 
+@pytest.mark.slow
 def test_without_its_word_the_first_holder_keeps_a_reopened_task(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Majority, "_release_void", lambda self, task: None)
     assert not run(tried_again_by_another, "majority", 30.0)
 
 
+@pytest.mark.slow
 def test_without_its_epoch_the_service_calls_a_reopened_task_done(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("actonce.guards.task_locks._is_void", lambda record, hold: False)
     assert not run(tried_again_by_another, "fenced", 30.0)
@@ -225,18 +227,21 @@ async def run_again(seed: int, plan: Plan | None) -> list[str]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(1, 7)))
 def test_under_majority_a_finished_step_is_never_run_again(seed: int) -> None:
     """Also not on the other side of a long partition: what was finished, whoever is granted the task has read."""
     assert run(run_again, seed, None) == []
 
 
+@pytest.mark.slow
 def test_steps_that_a_majority_need_not_keep_run_again(monkeypatch: pytest.MonkeyPatch) -> None:
     assert run(run_again, 1, CUT) == []
     monkeypatch.setattr(Majority, "kept", lambda self, run, clock, others: True)
     assert any(" again at " in text for text in run(run_again, 1, CUT))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_is_quick(range(1, 4)))
 def test_steps_of_fenced_tasks(seed: int) -> None:
     async def steps() -> list[str]:

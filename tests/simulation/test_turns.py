@@ -13,6 +13,7 @@ from actonce.engine.context import Context
 from .quota_work import quick
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("names", "amount", "within_s"),
     [("ab", 10, 35.0), ("ab", 6, 35.0), ("abc", 7, 35.0), ("abc", 10, 35.0), ("abc", 4, 25.0)],
@@ -59,6 +60,7 @@ def test_a_single_right_goes_round() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", ["ab", "abc"])
 def test_of_calls_that_began_at_one_moment_one_goes_first(names: str) -> None:
     """What another replica says of its wait comes a moment late: each would hold its own for the longest."""

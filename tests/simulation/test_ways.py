@@ -11,6 +11,8 @@ from actonce.lab.sim.run import Outcome, Scenario, run_seed
 
 from .planted import make_agent, scenario
 
+pytestmark = pytest.mark.slow
+
 WAIT_S = 3.0
 FOR_S = 10.0
 REPLICAS = (3, 4, 5)

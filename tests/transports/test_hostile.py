@@ -74,6 +74,7 @@ async def send(transport: WebsocketTransport, data: bytes) -> bytes:
     return answer
 
 
+@pytest.mark.slow
 async def test_noise() -> None:
     seed = random.randrange(1 << 32)
     rng = random.Random(seed)
@@ -95,6 +96,7 @@ async def test_noise() -> None:
 HELLO = Handshake(Identity("x"), dialed=True, secret=SECRET, nonce=bytes(NONCE_BYTES)).messages_to_send()[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "frames",
     [

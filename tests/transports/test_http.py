@@ -211,6 +211,7 @@ async def test_a_body_that_never_comes_is_cut_off() -> None:
         assert await talk(transport, b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nhalf") == b""
 
 
+@pytest.mark.slow
 async def test_those_who_wait_leave_a_place_for_others() -> None:
     waiting = 0
 

@@ -301,6 +301,7 @@ async def test_the_first_redial_is_immediate_and_the_next_ones_are_not() -> None
     assert pauses == [2, 3, 4]
 
 
+@pytest.mark.slow
 async def test_a_pinged_peer_answers_and_a_flood_is_cut() -> None:
     async with Stage(WebsocketMesh()) as stage:
         a, b, at_a, _ = await stage.pair()

@@ -230,6 +230,7 @@ async def test_a_dead_connection_is_replaced_once_if_no_body_left() -> None:
     assert len(server.asked) == 1
 
 
+@pytest.mark.slow
 async def test_no_more_than_a_few_requests_are_under_way() -> None:
     """The others wait before the gate, and off the clock."""
     gates: list[int] = []

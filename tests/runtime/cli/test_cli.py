@@ -153,6 +153,7 @@ async def test_submit_once_and_wait(asked: Asked) -> None:
     assert again == {"task": "echo/k", "new": False, "ok": True, "result": {"n": [1, "é"]}}
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.parametrize(
     ("arguments", "sentence"),
@@ -177,6 +178,7 @@ async def test_a_refusal_is_one_sentence(asked: Asked, arguments: tuple[str, ...
     assert sentence in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.parametrize(
     ("size", "sentence"),
@@ -231,6 +233,7 @@ async def test_doubts(asked: Asked) -> None:
     assert (await asked("dead", "retry")).exit_code == 2
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_orders(asked: Asked) -> None:
     first = await asked.json("submit", "fail", "1", "--key", "k", "--after", "echo/one", "--priority", "3")
@@ -263,6 +266,7 @@ async def test_orders(asked: Asked) -> None:
         await later.result(WAIT_S)
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_more_dead_tasks_than_one_list_has(asked: Asked, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("actonce.cli.dead.ROWS_MAX", 2)
@@ -274,6 +278,7 @@ async def test_more_dead_tasks_than_one_list_has(asked: Asked, monkeypatch: pyte
     assert (await asked("dead", "drop", "--all")).stderr == ""
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_orders_for_more_than_a_task(asked: Asked) -> None:
     assert (await asked("pause", "--kind", "echo", "--reason", "wrong prompt")).stdout == "kind echo is paused\n"
@@ -329,6 +334,7 @@ async def test_what_a_replica_shows_of_its_quotas(asked: Asked) -> None:
     assert "llm/cents: 80 % of the budget of this day is used" in (await asked("status")).stdout
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_memory(asked: Asked) -> None:
     assert (await asked("memory", "set", "mood", '"good"')).stdout == "mood is remembered\n"

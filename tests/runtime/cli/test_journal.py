@@ -81,6 +81,7 @@ def test_a_whole_journal(tmp_path: Path) -> None:
     assert tree(tmp_path) == before
 
 
+@pytest.mark.slow
 def test_a_damaged_journal_is_named_then_repaired_for_a_rejoin(tmp_path: Path) -> None:
     killed(tmp_path / "a", 9)
     log = tmp_path / "a" / "journal.db-wal"
@@ -308,6 +309,7 @@ def ran(folder: Path) -> list[str]:
     return sorted((folder / "ran").read_text().split())
 
 
+@pytest.mark.slow
 def test_a_damaged_replica_rejoins_and_a_mesh_is_made_anew_from_a_file(folder: Path) -> None:
     """b is killed, the end of its log is cut off: it names that, and refetches what it lost. Then all is exported, all
     disks are wiped, one imports it: equal digests, and nothing runs twice."""

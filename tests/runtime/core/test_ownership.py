@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -63,6 +64,7 @@ def test_who_lingers_for_another_is_in_play_for_me() -> None:
     assert in_play(A, view(A, B), {B: view(A, B, lingering=(C,))}) == {A, B, C}
 
 
+@pytest.mark.slow
 @given(views, st.dictionaries(members, views))
 def test_the_closure_is_closed_and_grows_with_the_views(mine: View, announced: dict[Member, View]) -> None:
     must, playing = required(A, mine, announced), in_play(A, mine, announced)

@@ -124,6 +124,7 @@ def over(lab: Lab, task: str) -> bool:
     return bool(lab.failures) or lab.state(task).done is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("share", range(4))
 def test_whatever_makes_no_sense_is_refused_to_the_handler(share: int) -> None:
     refused: list[str] = []

@@ -82,6 +82,7 @@ def test_the_line_for_the_calendar_works_as_it_stands_in_the_file(tmp_path: Path
     assert json.loads((tmp_path / "calendar.jsonl").read_text())["text"] == "Hello, feed."
 
 
+@pytest.mark.slow
 async def test_the_feed_bot_posts_each_entry_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     now, file, posts = datetime.now(UTC), tmp_path / "calendar.jsonl", Posts()
     monkeypatch.setenv("CALENDAR", str(file))

@@ -354,6 +354,7 @@ def test_who_was_removed_from_the_roster_can_be_switched_off_at_once(voters: str
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["a voter dies", "another one is added"])
 def test_who_was_granted_a_task_by_a_split_vote_does_not_need_the_same_voters_for_ever(then: str) -> None:
     async def scenario() -> None:

@@ -74,6 +74,7 @@ def decisions(seed: int) -> set[Version]:
     return found
 
 
+@pytest.mark.slow
 def test_one_roster_is_decided() -> None:
     found = [decisions(seed) for seed in SEEDS]
     assert all(len(versions) <= 1 for versions in found)

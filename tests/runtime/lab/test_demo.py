@@ -182,6 +182,7 @@ async def test_the_wire_gives_up_in_time() -> None:
     server.close()
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_a_child_that_ends_on_its_own_is_reported_with_its_last_words(tmp_path: Path) -> None:
     child = Child("replica x", tmp_path / "log", ENVIRONMENT)
@@ -201,6 +202,7 @@ async def test_a_child_that_ends_on_its_own_is_reported_with_its_last_words(tmp_
     child.check()
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_a_child_has_no_secret_of_another_mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ACTONCE_SECRET_FILE", "agent.secret")
@@ -210,6 +212,7 @@ async def test_a_child_has_no_secret_of_another_mesh(tmp_path: Path, monkeypatch
     assert child.log.read_text().startswith("actonce: nobody answers at 127.0.0.1:1")
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_a_child_takes_no_file_of_the_user_for_a_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "random.py").write_text("raise SystemExit('a game of dice')")
@@ -277,6 +280,7 @@ def test_no_process_outlives_the_demo(how: signal.Signals, tmp_path: Path) -> No
     assert process.returncode == (130 if how is signal.SIGINT else -how)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "status", "sentence"),
     [

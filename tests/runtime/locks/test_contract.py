@@ -61,6 +61,7 @@ class TestEtcd(LockContract):
             yield server
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [nats_server, pytest.param(etcd_server, marks=pytest.mark.slow)])
 def test_a_silent_host_does_not_stand_in_the_way_of_the_next(make: Callable[[Path], Server], tmp_path: Path) -> None:
     folders = tmp_path / "one", tmp_path / "two"

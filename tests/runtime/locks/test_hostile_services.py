@@ -214,16 +214,19 @@ def soon(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> N
         monkeypatch.setattr(module, "REQUEST_S", 1.0)
 
 
+@pytest.mark.slow
 def test_a_nats_server_that_talks_nonsense() -> None:
     places = [(word, at, close) for word in WORDS for at in ("INFO", "PONG", "answer") for close in (False, True)]
     places = [place for place in places if place[2] or place[1] == "answer"]
     all_end([("nats", nats_says(word, at, then_close=close)) for word, at, close in places])
 
 
+@pytest.mark.slow
 def test_answers_of_nats_that_are_no_answers() -> None:
     all_end([("nats", nats_answers(body, bucket=bucket)) for body in BODIES for bucket in (False, True)])
 
 
+@pytest.mark.slow
 def test_a_permission_that_is_missing_at_nats_is_told() -> None:
     refusal = b"-ERR 'Permissions Violation for Publish to \"$JS.API\"'\r\n"
     for answer in asyncio.run(ask("nats", nats_says(refusal, "request", then_close=False))):
@@ -238,6 +241,7 @@ def test_whoever_comes_second_at_nats_is_told_so(code: int) -> None:
     assert isinstance(put, LockConflict)
 
 
+@pytest.mark.slow
 def test_answers_of_etcd_that_are_no_answers() -> None:
     said = [over_http(body, status) for body in BODIES for status in (b"200 OK", b"503 No", b"999 \xff")]
     cut = [b"", b"\xff", b"HTTP/1.1", b"HTTP/1.1 200 OK\r\n\xff: x\r\n\r\n", over_http(b"{}")[:-1]]

@@ -20,6 +20,7 @@ from actonce_transports.connection import Connection
 pytestmark = pytest.mark.anyio
 
 
+@pytest.mark.slow
 async def test_a_connection_that_fell_silent_is_made_anew(tmp_path: Path) -> None:
     """As when a laptop changes its network: nothing tells either end that the other one is out of reach."""
     quick = dataclasses.replace(SOON, contact_window_s=0.4, suspicion_s=0.3, grace_s=0.2)
@@ -41,6 +42,7 @@ async def test_a_connection_that_fell_silent_is_made_anew(tmp_path: Path) -> Non
             await sees(each, lambda engine: any(line.link not in silent for line in engine.gossip.sessions.values()))
 
 
+@pytest.mark.slow
 async def test_who_listens_on_all_addresses_is_found_by_those_who_joined_another(tmp_path: Path) -> None:
     """As in containers. Else they would lose each other with the replica that all of them joined."""
     rng, work = random.Random(str(tmp_path)), Work()

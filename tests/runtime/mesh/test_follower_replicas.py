@@ -113,6 +113,7 @@ async def test_an_address_that_is_none_is_refused_at_once(tmp_path: Path) -> Non
                 pass
 
 
+@pytest.mark.slow
 async def test_a_neighbour_that_names_what_cannot_be_dialed_harms_nobody(tmp_path: Path) -> None:
     async with (
         replica(tmp_path, "a", new=True) as member,

@@ -290,6 +290,7 @@ def test_addresses_that_others_know_are_dialed_and_the_newest_ones_count() -> No
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_replica_that_comes_back_elsewhere_is_not_looked_for_where_it_was() -> None:
     async def scenario() -> None:
         lab = await lab_of("ab")
@@ -336,6 +337,7 @@ def test_two_that_joined_a_dead_one_find_each_other_after_they_were_restarted(at
     run(scenario)
 
 
+@pytest.mark.slow
 def test_replicas_with_a_new_secret_wait_until_all_have_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever refuses them lives. They must not act beside it, however long that takes."""
     secrets, accept = dict.fromkeys("abc", "old"), LinkRouter.accept

@@ -123,6 +123,7 @@ def test_arbitrary_bytes_raise_nothing_else(data: bytes) -> None:
     _decodes_or_refuses(data)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 8) | st.integers(48, 56) | st.integers(64, 65), st.lists(anything, max_size=7))
 def test_arbitrary_arrays_raise_nothing_else(tag: int, rest: list[object]) -> None:
     _decodes_or_refuses(msgpack.packb([tag, *rest]))
@@ -240,6 +241,7 @@ def test_what_no_entry_and_no_message_could_repeat_is_refused(change: dict[str, 
         PeerMetadata.decode(replace(ABOUT, **change).encode())
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=40) | anything.map(msgpack.packb))
 def test_strangers_say_other_things_of_themselves(data: bytes) -> None:
     with pytest.raises(MessageInvalid):

@@ -157,6 +157,7 @@ def test_a_slow_peer_does_not_keep_a_fast_one_waiting() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_links_slower_than_patience_bring_it_all_the_same() -> None:
     async def scenario() -> None:
         lab, wire = await full_lab("ab")
@@ -384,6 +385,7 @@ def test_a_peer_that_offers_and_hardly_sends_keeps_nobody_from_asking_others(dri
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_over_real_sockets(tmp_path: Path) -> None:
     """A third replica joins two that remember some megabytes: one of them sends it all, and its journal keeps it."""

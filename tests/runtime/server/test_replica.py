@@ -219,6 +219,7 @@ async def test_its_own_event_loop_is_asyncios(tmp_path: Path, monkeypatch: pytes
         assert await first.inspect(lambda engine: type(asyncio.get_running_loop())) is asyncio.SelectorEventLoop
 
 
+@pytest.mark.slow
 async def test_a_restart_remembers(tmp_path: Path) -> None:
     async with replica(Work(), tmp_path) as first:
         handle = await first.submit("reply", "hi", key="k")
@@ -231,6 +232,7 @@ async def test_a_restart_remembers(tmp_path: Path) -> None:
     assert work.posts == []
 
 
+@pytest.mark.slow
 async def test_what_the_journal_held_is_let_go_once_it_is_read(tmp_path: Path) -> None:
     async with replica(Work(), tmp_path) as first:
         await (await first.submit("reply", "hi")).result(WAIT_S)
@@ -241,6 +243,7 @@ async def test_what_the_journal_held_is_let_go_once_it_is_read(tmp_path: Path) -
         assert not any(one.updates for one in found)
 
 
+@pytest.mark.slow
 async def test_a_handler_that_blocks_its_loop_stops_no_heartbeat(tmp_path: Path) -> None:
     """For longer than suspicion and grace together; seen from the engines' own threads."""
     work, seen = Work(), list[bool]()
@@ -283,6 +286,7 @@ async def test_retries_and_timeouts(tmp_path: Path) -> None:
             await (await first.submit("odd", None)).result(WAIT_S)
 
 
+@pytest.mark.slow
 async def test_a_plain_handler_that_timed_out_posts_no_more(tmp_path: Path) -> None:
     """Its thread cannot be stopped, and goes on when the next attempt is done."""
     agent, posts, go, ended = Agent("kevin"), list[int](), threading.Event(), threading.Event()

@@ -141,6 +141,7 @@ async def _sent() -> list[tuple[int, Any]]:
     return answers
 
 
+@pytest.mark.slow
 def test_an_event_becomes_a_task_once() -> None:
     first, again, plain, unknown, get, large, nan, result, stranger = run(_sent)
     assert first == (202, {"task": "order//shop|A-1", "new": True})

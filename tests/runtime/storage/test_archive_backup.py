@@ -86,6 +86,7 @@ def test_a_backup_is_of_one_moment_while_rows_and_blobs_go(tmp_path, monkeypatch
     assert list(stored_rows(tmp_path / "a")) == [task_row(99).key]
 
 
+@pytest.mark.slow
 def test_memory_use_does_not_grow_with_the_archive(tmp_path, monkeypatch):
     monkeypatch.setattr(archive_builder, "BATCH_BYTES", 200_000)
     archived(tmp_path / "a", more_rows=[task_row(number, bytes(50_000)) for number in range(100, 300)])

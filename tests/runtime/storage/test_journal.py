@@ -237,6 +237,7 @@ def test_a_flipped_bit_in_the_log_costs_at_most_its_last_commit(engine: Engine, 
     assert refused > 80, f"seed {seed}"
 
 
+@pytest.mark.slow
 def test_a_shortened_log_is_a_torn_tail(tmp_path: Path) -> None:
     crashed(tmp_path, rows=10)
     log = (tmp_path / "journal.db-wal").read_bytes()
@@ -248,6 +249,7 @@ def test_a_shortened_log_is_a_torn_tail(tmp_path: Path) -> None:
     assert wal_is_damaged(garbage)
 
 
+@pytest.mark.slow
 def test_a_log_that_is_gone_is_damage_and_no_refusal_changes_a_file(engine: Engine, tmp_path: Path) -> None:
     crashed(tmp_path, rows=3)
     log = (tmp_path / "journal.db-wal").read_bytes()
@@ -264,6 +266,7 @@ def test_a_log_that_is_gone_is_damage_and_no_refusal_changes_a_file(engine: Engi
     assert len(engine.open(tmp_path)[1].updates) == 3
 
 
+@pytest.mark.slow
 def test_a_database_that_is_gone_while_its_log_is_there_is_damage(engine: Engine, tmp_path: Path) -> None:
     crashed(tmp_path, rows=3)
     (tmp_path / "journal.db").unlink()
@@ -314,6 +317,7 @@ def test_a_journal_of_a_later_format_is_refused(engine: Engine, tmp_path: Path) 
         engine.open(tmp_path)
 
 
+@pytest.mark.slow
 def test_one_process_at_a_time(engine: Engine, tmp_path: Path) -> None:
     with writer("hold", tmp_path) as process:
         assert process.stdout is not None
@@ -341,6 +345,7 @@ def test_what_is_no_journal_is_refused(engine: Engine, tmp_path: Path) -> None:
         assert str(tmp_path) in str(caught.value)
 
 
+@pytest.mark.slow
 def test_a_full_disk_is_told_once_and_what_was_durable_stays(engine: Engine, tmp_path: Path) -> None:
     with writer("full", tmp_path) as process:
         output, _ = process.communicate(timeout=WAIT_S)

@@ -36,6 +36,7 @@ class Opened:
         journal.close()
 
 
+@pytest.mark.slow
 def test_without_others_a_damaged_journal_is_refused_and_stays_as_it_is(tmp_path: Path) -> None:
     killed(tmp_path, 5)
     with sqlite3.connect(tmp_path / "journal.db") as db:
@@ -50,6 +51,7 @@ def test_without_others_a_damaged_journal_is_refused_and_stays_as_it_is(tmp_path
     assert not (tmp_path / "damaged-1").exists()
 
 
+@pytest.mark.slow
 def test_a_full_disk_is_no_damage(tmp_path: Path) -> None:
     """To read a log takes a new file beside it. Nothing may be set aside for want of that."""
     durable = killed(tmp_path, 5)
@@ -152,6 +154,7 @@ def test_a_disk_that_was_set_back_counts_on_from_now(tmp_path: Path, monkeypatch
     assert opened("snapshot", 1001.0) > before
 
 
+@pytest.mark.slow
 def test_a_tail_that_was_cut_off_is_missed(tmp_path: Path) -> None:
     """SQLite alone says nothing: a log that ends early is what a crash leaves."""
     killed(tmp_path, 20)
@@ -253,6 +256,7 @@ def calls(monkeypatch: pytest.MonkeyPatch, kill_at: int) -> Callable[[], int]:
     return lambda: count
 
 
+@pytest.mark.slow
 def test_a_crash_at_any_step_of_setting_aside_loses_nothing_in_silence(tmp_path: Path) -> None:
     folder = tmp_path / "whole"
     durable = killed(folder, 6)
@@ -279,6 +283,7 @@ def test_a_crash_at_any_step_of_setting_aside_loses_nothing_in_silence(tmp_path:
     assert step > 10
 
 
+@pytest.mark.slow
 def test_setting_aside_that_does_not_come_to_its_end_leaves_no_copies(tmp_path: Path) -> None:
     """They would be the most that is on a full disk, and at the ninth one the replica would blame the disk."""
     killed(tmp_path, 6)
@@ -296,6 +301,7 @@ def test_setting_aside_that_does_not_come_to_its_end_leaves_no_copies(tmp_path: 
     assert Opened(tmp_path).recovered.damage
 
 
+@pytest.mark.slow
 def test_copies_of_processes_that_were_killed_do_not_add_up(tmp_path: Path) -> None:
     killed(tmp_path, 6)
     (tmp_path / "mark").write_bytes(b"?")

@@ -46,6 +46,7 @@ threading.Event().wait()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "version", "rows"),
     [("create_tables", 1, 0), ("write_batch", 1, 0), ("write_head", 1, 0), ("append", 2, 50)],

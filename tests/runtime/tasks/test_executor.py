@@ -251,6 +251,7 @@ def owned(engine: Engine, kind: str) -> str:
     return next(key for key in keys if owner(f"{kind}/{key}", engine.membership.in_play(), bool) == engine.me)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("guard", ["available", "majority"])
 @pytest.mark.parametrize("fails_first", [True, False])
 def test_another_attempt_does_not_wait_for_who_leaves(fails_first: bool, guard: GuardName) -> None:

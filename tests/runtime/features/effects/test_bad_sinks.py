@@ -79,6 +79,7 @@ async def happened(folder: Path) -> dict[str, tuple[str, str]]:
     return {what: (states[name], ends[name]) for name, what in names.items()}
 
 
+@pytest.mark.slow
 def test_a_sink_that_misbehaves(tmp_path: Path) -> None:
     expected = {what.replace("`", ""): told for what, told in documented().items()}
     found = asyncio.run(happened(tmp_path))

@@ -87,6 +87,7 @@ def test_items_follow_those_of_a_writer_whose_clock_is_far_ahead() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["handler", "operator"])
 @pytest.mark.parametrize("shape", FILL)
 def test_every_type_is_deleted_and_its_name_takes_another(shape: str, by: str) -> None:
@@ -205,6 +206,7 @@ def test_names_and_collections_come_in_pages(monkeypatch: pytest.MonkeyPatch) ->
     run(scenario)
 
 
+@pytest.mark.slow
 def test_expired_values_free_their_space_and_uncover_nothing() -> None:
     async def scenario() -> None:
         lab = MemoryLab("ab")

@@ -347,6 +347,7 @@ def test_what_expires_is_forgotten() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_what_has_expired_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("actonce.features.memory.service.MEMORY_BYTES_MAX", 1_000)
     monkeypatch.setattr("actonce.mesh.compaction.EXPIRED_BYTES_MIN", 500)

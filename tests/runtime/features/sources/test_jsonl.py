@@ -191,6 +191,7 @@ def test_a_new_file_that_begins_as_the_old_one_is_no_old_state_of_it(tmp_path: P
     assert reader.read() == [3]
 
 
+@pytest.mark.slow
 def test_what_is_no_line_is_left_out_and_said(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path = tmp_path / "orders.jsonl"
     deep = b"[" * 100_000
@@ -210,6 +211,7 @@ def test_a_line_longer_than_a_chunk_is_read(tmp_path: Path) -> None:
     assert Reader(path).read() == [1, "x" * (2 * CHUNK_BYTES), 2]
 
 
+@pytest.mark.slow
 def test_a_line_without_end_takes_no_memory(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path = tmp_path / "orders.jsonl"
     path.write_bytes(b"1\n" + b"x" * (LINE_BYTES_MAX + CHUNK_BYTES + 5))
