@@ -215,6 +215,8 @@ async def an_expired_key_runs_again_although_its_owner_still_has_the_row():
     await mesh.archive("a", keys(8), "first")
     await mesh.sure(lambda: not any(mesh.has_row("a", f"reply/{key}") for key in keys(8)), "the expiry on a")
     assert all(mesh.has_row("b", f"reply/{key}") for key in keys(8))
+    for name in "ab":  # no pass comes, which would separate the two runs as well
+        mesh.engine(name).compactor._next_pass = lambda now, acting: None
     await mesh.work("a", keys(8), "second")
     for name in "ab":
         await asyncio.sleep(0.1)
