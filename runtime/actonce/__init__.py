@@ -122,7 +122,7 @@ _LAZY = {
 
 _PUBLIC_MODULES = ("errors", "locks", "matrix", "sinks")
 
-__version__ = "0.1.0"
+__version__ = "0.3.0.dev0"
 
 __all__ = [
     "LAN",
