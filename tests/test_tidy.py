@@ -49,6 +49,8 @@ RUNTIME_ORDER = (
     "actonce",
     "integrations",
     "lab",
+    "testing",
+    "pytest_plugin",
     "cli",
     "__main__",
 )
@@ -62,7 +64,7 @@ IMPORT_NAMES = {
 }
 
 # Folders whose tests sleep in virtual time.
-VIRTUAL_TIME = ("tests/simulation",)
+VIRTUAL_TIME = ("tests/simulation", "tests/runtime/testing")
 
 # Folders whose faults last in real time, and that look again and again whether something has come.
 REAL_FAULTS = ("tests/lab", "tests/matrix")

@@ -26,12 +26,16 @@ async def call_handler(services: HandlerServices, run: Run, context: Context, pa
     """
     handler = run.spec.handler
     inside.set("")
-    with handling(context):
-        if not run.spec.is_async:
-            runner = services.world.runner
-            return await runner.plain(lambda run_async: handler(SyncContext(context, run_async), payload))
-        value = handler(context, payload)
-        return await value if inspect.isawaitable(value) else value  # a decorator may have an answer of its own
+    try:
+        with handling(context):
+            if not run.spec.is_async:
+                runner = services.world.runner
+                return await runner.plain(lambda run_async: handler(SyncContext(context, run_async), payload))
+            value = handler(context, payload)
+            return await value if inspect.isawaitable(value) else value  # a decorator may have an answer of its own
+    except BaseException as error:
+        services.on_error(run, error)
+        raise
 
 
 def trace(error: BaseException) -> str:

@@ -8,6 +8,7 @@ from typing import Any
 
 from actonce.core.settings import Settings
 from actonce.core.thread_bridge import ThreadBridge
+from actonce.core.world import nothing
 from actonce.features.conversations.api import MessageServices
 from actonce.features.conversations.service import Conversations
 from actonce.features.effects.api import EffectServices
@@ -23,7 +24,7 @@ from actonce.features.streams.service import Streams
 from actonce.features.telemetry.service import Telemetry
 from actonce.features.waits.api import WaitServices
 from actonce.model.agent import Agent
-from actonce.model.run import Gate
+from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import Children
 from actonce.tasks.executor import Executor
@@ -62,6 +63,8 @@ class HandlerServices(ThreadBridge):
     for_waits: WaitServices
     for_quotas: QuotaServices
     for_sources: SourceServices
+    on_error: Callable[[Run, BaseException], None] = nothing
+    """Called on the handler loop with whatever a handler raises, its cancellation included."""
     call_in_process: Callable[[Any, bytes], Awaitable[Any]] | None = None
     """Takes the `Context` and the packed payload, if this run's handler belongs in a worker process. The simulator has
     none, and calls every handler itself."""

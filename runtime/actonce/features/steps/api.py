@@ -53,6 +53,8 @@ class StepServices(ThreadBridge):
     watch: Callable[[str, Run, str], None] = nothing
     """Called on the handler loop with "step begun", "step rerun" (after a recorded error), "step ran" or "step
     finished", the run and the step's label; and with "effect called" or "effect may repeat" and an effect's key."""
+    on_call: Callable[[Run, Call], None] = nothing
+    """Called on the handler loop with a step that has no recorded outcome, just before it runs."""
 
 
 class StepRunner:
@@ -307,7 +309,10 @@ class StepRunner:
             if rebuilt.is_catchable:
                 self.if_uncaught(rebuilt.error, partial(self.services.steps.release, self.run, step.label))
                 raise rebuilt.error
-        return await self._obey(plan)
+        known = await self._obey(plan)
+        if known is None:
+            self.services.on_call(self.run, step)
+        return known
 
     @property
     def home(self) -> str:

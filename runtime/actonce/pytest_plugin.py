@@ -1,0 +1,26 @@
+"""The pytest plugin. pytest loads it in every project beside Actonce, so the runtime is imported only on first use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from actonce.model.agent import Agent
+    from actonce.testing import Harness
+
+
+@pytest.fixture
+def run_agent() -> Iterator[Callable[..., Harness]]:
+    """`run_agent(agent, **options)` starts an `actonce.testing.Harness`, which is closed when the test ends."""
+    from actonce.testing import Harness
+
+    with ExitStack() as harnesses:
+
+        def run(agent: Agent, **options: Any) -> Harness:
+            return harnesses.enter_context(Harness(agent, **options))
+
+        yield run

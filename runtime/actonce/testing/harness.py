@@ -1,0 +1,272 @@
+"""`Harness`: what a test does with an agent."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+from types import TracebackType
+from typing import Any
+
+from actonce.core.durations import Duration
+from actonce.core.errors import ConfigError, PayloadInvalid
+from actonce.core.naming import Key, as_seconds, key_text, parse_duration_s
+from actonce.core.payloads import pack_payload
+from actonce.core.placement import SPREAD, Way
+from actonce.core.settings import LAN, Settings
+from actonce.core.sink import Sink
+from actonce.core.times import read_time_s
+from actonce.engine.queries import Queries
+from actonce.engine.status.blobs import Placeholder
+from actonce.engine.status.steps import finish
+from actonce.features.memory.scopes import scope_of
+from actonce.features.memory.service import NAME_BYTES_MAX, check_text
+from actonce.model.agent import Agent, TaskSpec
+from actonce.model.conversations import conversation_id
+from actonce.model.reclaim import RECLAIM
+from actonce.server.sink_lifecycle import close_sinks, open_sinks
+from actonce.tasks.readiness import make_terms
+from actonce.testing.replica import HarnessReplica
+from actonce.testing.sinks import Post, RecordingSink
+from actonce.testing.tasks import Task, read_value
+
+
+class Harness:
+    """One replica of an agent in this process, with its disk in RAM and a virtual clock. Use it in a `with` block.
+
+    The agent runs only during a call, and each call returns when it has come to *rest*: every task has ended, or waits
+    for a later time, a signal, a message or an operator. The calls block, also in an async test.
+    """
+
+    def __init__(
+        self,
+        agent: Agent,
+        *,
+        sinks: Mapping[str, Sink] | None = None,
+        schedules: bool = False,
+        start: datetime | str | None = None,
+        settings: Settings = LAN,
+        seed: int = 0,
+        timeout: Duration | None = 30,
+    ) -> None:
+        """Start the replica. The agent's own sinks are never called, and its sources do not run.
+
+        Args:
+            sinks: sinks to call, by name, for a test that needs receipts or refusals. Any other sink accepts every
+                post, with the receipt `{"id": key}`.
+            schedules: run the agent's `cron` and `every` schedules.
+            start: the first time on the virtual clock, with its zone. By default it is the real time.
+            seed: for `ctx.random`, `ctx.uuid` and the jitter of retries.
+            timeout: the real time that handlers may work without coming to rest.
+
+        Raises:
+            ConfigError: an option is invalid, or the agent's declarations are inconsistent.
+        """
+        try:
+            start_s = time.time() if start is None else read_time_s(start)
+        except ValueError as error:
+            raise ConfigError(f"start={start!r}: {error}") from None
+        self._sinks = dict(sinks or {})
+        self._schedules = schedules
+        self._sent: list[Post] = []
+        self._replica = HarnessReplica(
+            self._adapt(agent),
+            settings=settings,
+            start_s=start_s,
+            seed=seed,
+            timeout_s=as_seconds(timeout, name="timeout"),
+        )
+        open_sinks(self._sinks)
+
+    def _adapt(self, agent: Agent) -> Agent:
+        if not isinstance(agent, Agent):
+            raise ConfigError(f"{agent!r} is no Agent")
+        adapted = replace(
+            agent,
+            tasks={kind: _on_one_replica(spec) for kind, spec in agent.tasks.items() if spec.poll is None},
+            sinks=dict(agent.sinks),
+            schedules=agent.schedules if self._schedules else {},
+            sources={},
+            polls={},
+            locks=None,
+        )
+        for name, sink in self._sinks.items():
+            adapted.sink(name, sink)
+        for name, sink in adapted.sinks.items():
+            adapted.sinks[name] = RecordingSink(
+                name, sink, is_called=name in self._sinks, sent=self._sent, wall=lambda: self._replica.wall()
+            )
+        adapted.check()
+        return adapted
+
+    def __enter__(self) -> Harness:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Stop the replica, and close the given sinks.
+
+        Raises:
+            AssertionError: a point of `crash` or `deploy` was never reached.
+        """
+        __tracebackhide__ = True
+        if not self._replica.loop.is_closed():
+            self._replica.close(lambda: close_sinks(self._sinks))
+            if error is None:
+                self._replica.points.check_all_reached()
+
+    # Tasks
+
+    def submit(
+        self,
+        kind: str,
+        payload: object = None,
+        *,
+        key: Key | None = None,
+        priority: int = 0,
+        delay: Duration | None = None,
+        not_before: datetime | str | float | None = None,
+        after: Iterable[str | Task] = (),
+        conversation: Key | None = None,
+        run: bool = True,
+    ) -> Task:
+        """Submit a task, with the arguments and errors of `Replica.submit`.
+
+        Args:
+            run: False only stores it. It starts with the next call that runs the agent, as in a burst of messages.
+        """
+        __tracebackhide__ = True
+        replica = self._replica
+        packed = pack_payload("the payload", payload, fits=replica.agent.payload_type(kind))
+        text = None if key is None else key_text(key)
+        if isinstance(after, str | Task):
+            raise PayloadInvalid(f"after={after!r}: use a list of tasks or their ids, as [{after!r}]")
+        ids = [one.id if isinstance(one, Task) else one for one in after]
+        terms = make_terms(replica.wall(), priority=priority, delay=delay, not_before=not_before, after=ids)
+        terms = Queries(replica.engine).with_conversation(terms, kind, packed, conversation)
+        submitted = replica.command(
+            lambda commands, reply: commands.submit(reply, kind=kind, payload=packed, key=text, terms=terms)
+        )
+        if run:
+            replica.run()
+        return Task(replica, submitted.task, new=submitted.new)
+
+    def task(self, task: str) -> Task:
+        """The task with this id, such as "refund/7"."""
+        return Task(self._replica, task)
+
+    def tasks(self, kind: str | None = None) -> list[Task]:
+        """All tasks, or those of one kind, oldest first. Children and occurrences of schedules are among them."""
+        return [self.task(task) for task, its in self._replica.submitted.items() if kind in (None, its)]
+
+    # Time
+
+    @property
+    def now(self) -> datetime:
+        """The virtual time, as `ctx.now` reads it."""
+        return datetime.fromtimestamp(self._replica.wall(), UTC)
+
+    def skip(self, duration: Duration) -> None:
+        """Let this much virtual time pass. Each sleep, timeout, delay and schedule in it comes due at its own time."""
+        __tracebackhide__ = True
+        self._replica.run(parse_duration_s(duration, allow_zero=True))
+
+    # What the agent did
+
+    @property
+    def sent(self) -> list[Post]:
+        """The posts that the sinks have performed, in order. One that was sent twice is there twice."""
+        return list(self._sent)
+
+    def posts(self, sink: str | None = None) -> list[Any]:
+        """The bodies of `sent`, or of the posts to one sink.
+
+        Raises:
+            ConfigError: there is no such sink.
+        """
+        known = {*self._replica.agent.sinks, *(post.sink for post in self._sent)}
+        if sink is not None and sink not in known:
+            raise ConfigError(f"the agent has no sink {sink!r}; it has: {', '.join(sorted(known)) or 'none'}")
+        return [post.body for post in self._sent if sink in (None, post.sink)]
+
+    def memory(self, name: str, *, conversation: tuple[str, Key] | None = None) -> Any:
+        """The value under a name in `ctx.memory`, as plain data; None if there is none. A set is a sorted list.
+
+        Args:
+            conversation: the kind and key of a conversation, to read its `ctx.conversation`.
+        """
+        name = check_text("the name", name, NAME_BYTES_MAX)
+        scope = "" if conversation is None else scope_of(conversation_id(*conversation))
+        queries = Queries(self._replica.engine)
+        page = finish(queries.recall(scope + name))
+        if page is None:
+            return None
+        value = page["value"]
+        while page is not None and "next" in page:
+            page = finish(queries.recall(scope + name, after=page["next"]))
+            if page is not None:
+                value = value | page["value"] if isinstance(value, dict) else value + page["value"]
+        return self._with_blobs(value)
+
+    def _with_blobs(self, value: Any) -> Any:
+        match value:
+            case Placeholder():
+                return read_value(self._replica, value.ref.encode())
+            case dict():
+                return {key: self._with_blobs(item) for key, item in value.items()}
+            case list():
+                return [self._with_blobs(item) for item in value]
+            case _:
+                return value
+
+    # Crashes and deploys
+
+    @property
+    def points(self) -> list[str]:
+        """The crash points that the handlers have passed, in order. Each is an argument for `crash` in a new run."""
+        return list(self._replica.points.passed)
+
+    def crash(self, at: str | None = None) -> None:
+        """Kill the replica, and start it again on its disk.
+
+        Args:
+            at: do it when a handler next comes to this point, such as "after step draft" or "during post room#2".
+                By default it happens now.
+
+        Raises:
+            ConfigError: `at` is no crash point.
+        """
+        __tracebackhide__ = True
+        self._restart(None, at)
+
+    def deploy(self, agent: Agent, at: str | None = None) -> None:
+        """As `crash`, but the replica starts again with this agent.
+
+        Raises:
+            ConfigError: `at` is no crash point, or the agent has another name.
+        """
+        __tracebackhide__ = True
+        adapted = self._adapt(agent)
+        if adapted.name != self._replica.agent.name:
+            raise ConfigError(f"the data belongs to agent {self._replica.agent.name!r}, not to {agent.name!r}")
+        self._restart(adapted, at)
+
+    def _restart(self, agent: Agent | None, at: str | None) -> None:
+        __tracebackhide__ = True
+        replica = self._replica
+        if at is not None:
+            replica.points.add_trap(at, agent)
+            return
+        replica.agent = agent or replica.agent
+        replica.restart()
+        replica.run()
+
+
+def _on_one_replica(spec: TaskSpec) -> TaskSpec:
+    """Guards and preferred replicas decide between replicas. With one, they would only need a lock service or wait."""
+    if spec.kind == RECLAIM:
+        return spec
+    placement = spec.placement if spec.placement.way is Way.LOCAL else SPREAD
+    return replace(spec, guard="available", placement=placement, stand_in_after_s=0.0)

@@ -1,0 +1,175 @@
+"""Crash points: the moments before, during and after each operation of a handler, such as "after post room".
+
+Steps are seen on the handler's side, and all else by the entries that the engine writes. A replay writes none and
+calls no function, so it passes no point.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from actonce.core.errors import ConfigError
+from actonce.features.conversations.messages import MESSAGE
+from actonce.features.effects.function_sink import SINK_PREFIX
+from actonce.features.steps.calls import Call
+from actonce.features.telemetry.api import BUILT_IN
+from actonce.features.waits.signals import SIGNAL
+from actonce.lab.sim.process import Crash
+from actonce.model.agent import Agent
+from actonce.model.run import Run
+from actonce.storage.ledger import Ledger
+from actonce.testing.world import HarnessWorld
+from actonce_crdt import Done, Intent, Receipt, Record, Task, Waiting
+
+MOMENTS = {
+    "step": ("before", "during", "after"),
+    "effect": ("before", "during", "after"),
+    "post": ("before", "during", "after"),
+    "spawn": ("before", "after"),
+    "sleep": ("before", "during", "after"),
+    "wait_for": ("before", "during", "after"),
+    "next_message": ("before", "during", "after"),
+    "return": ("before",),
+}
+POINT = re.compile(r"(?P<moment>\w+) (?P<operation>\w+)(?: (?P<name>.+?))?(?:#(?P<count>[1-9]\d*))?")
+WAIT_STEP = re.compile(
+    r"ctx\.(?P<wait>(?:sleep|wait_for|next_message).*?)(?: in a branch)?(?:#\d+)?(?::[^:]*?)??(?P<ended> ended)?"
+)
+"""The names of the steps behind a wait."""
+WAITS = {SIGNAL: "wait_for", MESSAGE: "next_message"}
+
+
+@dataclass(slots=True)
+class _Trap:
+    """A crash that is still to come."""
+
+    text: str
+    prefix: str
+    is_named: bool
+    left: int
+    agent: Agent | None
+
+    def matches(self, point: str) -> bool:
+        return point == self.prefix or (not self.is_named and point.startswith(f"{self.prefix} "))
+
+
+class Points:
+    """The points that were passed, and those at which the replica is to crash."""
+
+    def __init__(self) -> None:
+        self.passed: list[str] = []
+        self.deployed: Agent | None = None
+        """The agent of the latest trap that has sprung with one."""
+        self._counts = Counter[str]()
+        self._traps: list[_Trap] = []
+
+    def add_trap(self, text: str, agent: Agent | None) -> None:
+        """
+        Raises:
+            ConfigError: the text names no point.
+        """
+        found = POINT.fullmatch(str(text))
+        if found is None or found["moment"] not in MOMENTS.get(found["operation"], ()):
+            forms = ", ".join(f"{'|'.join(moments)} {operation}" for operation, moments in MOMENTS.items())
+            raise ConfigError(f"{text!r} is no crash point, such as 'after post room#2'. They begin with: {forms}")
+        prefix = " ".join(filter(None, found.group("moment", "operation", "name")))
+        self._traps.append(_Trap(text, prefix, bool(found["name"]), int(found["count"] or 1), agent))
+
+    def reach(self, point: str) -> bool:
+        """Record the point. Returns whether the replica crashes here."""
+        self._counts[point] += 1
+        count = self._counts[point]
+        self.passed.append(point if count == 1 else f"{point}#{count}")
+        for trap in self._traps:
+            trap.left -= trap.matches(point)
+        sprung = [trap for trap in self._traps if not trap.left]
+        self._traps = [trap for trap in self._traps if trap.left]
+        for trap in sprung:
+            self.deployed = trap.agent or self.deployed
+        return bool(sprung)
+
+    def check_all_reached(self) -> None:
+        """A test whose crash never came has not tested what it claims to."""
+        if self._traps:
+            missed = ", ".join(repr(trap.text) for trap in self._traps)
+            passed = "".join(f"\n  {point}" for point in self.passed[-40:]) or " none"
+            raise AssertionError(f"the replica never came to {missed}. The last points that it passed:{passed}")
+
+
+class Watcher:
+    """Finds the points in one process, and kills it at those that are asked for."""
+
+    def __init__(self, world: HarnessWorld, ledger: Ledger, reach: Callable[[str], bool]) -> None:
+        self._world = world
+        self._ledger = ledger
+        self._reach = reach
+        self._steps: dict[tuple[Run, str], dict[str, str]] = {}
+        """For each running step, the points that its further events stand for."""
+        self._waits: set[tuple[str, str, str, int, int]] = set()
+        self._after_turn: list[str] = []
+        world.after_turn = self._turn_ended
+        ledger.written.subscribe(self._written)
+
+    # On the handler's side
+
+    def step_called(self, run: Run, step: Call) -> None:
+        """For `StepServices.on_call`."""
+        name = step.options.name
+        if (wait := WAIT_STEP.fullmatch(name)) is not None:
+            if wait["ended"] or step.options.key == "ended":
+                self._steps[run, step.label] = {"step finished": f"after {wait['wait']}"}
+            elif step.options.key is None:
+                self._stop_handler_at(f"before {name.removeprefix(BUILT_IN).removesuffix(' in a branch')}")
+        elif not step.is_effect:
+            self._steps[run, step.label] = {"step ran": f"during step {name}", "step finished": f"after step {name}"}
+            self._stop_handler_at(f"before step {name}")
+
+    def step_event(self, event: str, run: Run, label: str) -> None:
+        """For `StepServices.watch`."""
+        if point := self._steps.get((run, label), {}).pop(event, None):
+            self._stop_handler_at(point)
+
+    def _stop_handler_at(self, point: str) -> None:
+        if self._world.dead or self._reach(point):
+            self._world.kill()
+            raise asyncio.CancelledError
+
+    # On the engine
+
+    def _written(self, record: Record) -> None:
+        match record:
+            case Intent():
+                self._lose_turn_at(f"before {_operation_of(record)}")
+            case Receipt() if (intent := self._ledger.state.effects[record.key].intent) is not None:
+                self._lose_turn_at(f"during {_operation_of(intent)}")
+                self._after_turn.append(f"after {_operation_of(intent)}")
+            case Task() if record.parent:
+                self._lose_turn_at(f"before spawn {record.kind}")
+                self._after_turn.append(f"after spawn {record.kind}")
+            case Waiting():
+                for one in record.waits:
+                    if (wait := (record.task, one.source, one.name, one.mark, one.since_ms)) not in self._waits:
+                        self._waits.add(wait)
+                        self._after_turn.append(f"during {WAITS.get(one.source, one.source)} {one.name}".rstrip())
+            case Done() if record.ok and (state := self._ledger.task(record.key)).task and state.claim is not None:
+                self._lose_turn_at(f"before return {state.task.kind}")
+
+    def _lose_turn_at(self, point: str) -> None:
+        if self._reach(point):
+            raise Crash
+
+    def _turn_ended(self) -> None:
+        """Each turn reaches the journal at once, so a crash loses at most the turn in which it happens."""
+        self._ledger.flush()
+        while self._after_turn:
+            if self._reach(self._after_turn.pop(0)):
+                raise Crash
+
+
+def _operation_of(intent: Intent) -> str:
+    name = intent.sink.removeprefix(SINK_PREFIX)
+    return f"post {name}" if name == intent.sink else f"effect {name}"

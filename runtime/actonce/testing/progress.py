@@ -1,0 +1,98 @@
+"""What the open tasks of the test replica do: whether they rest, when one is due, and where one is stuck. Read-only."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import sys
+import traceback
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from types import FrameType
+
+import anyio
+
+import actonce
+from actonce.engine.engine import Engine
+from actonce.engine.status import reporting
+from actonce.testing.loop import awaited_frames
+
+DUE_MARGIN_S = 0.0005
+"""Keeps rounding from leaving the clock just short of a deadline."""
+LIBRARIES = tuple(str(Path(module.__file__ or "").parent) for module in (actonce, anyio))
+
+
+def is_at_rest(engine: Engine) -> bool:
+    """Whether only a later time, a signal, a message or an operator can let any task continue."""
+    is_durable = engine.ledger.durable_clock == engine.ledger.next_clock
+    return is_durable and all(_waits(engine, task) for task in [*engine.executor.running, *engine.claims.open])
+
+
+def _waits(engine: Engine, task: str) -> bool:
+    state = engine.ledger.task(task)
+    if (run := engine.executor.running.get(task)) is not None:
+        return not run.revoked and bool(engine.executor.idle_waits(run) or engine.doubts.of(task))
+    if state.task is None or state.task.kind not in engine.agent.tasks:
+        return True
+    return reporting.task_state(engine, task, state) == "held"
+
+
+def has_branches(engine: Engine) -> bool:
+    """Whether a handler has started asyncio tasks or threads that may work while it waits."""
+    runs = engine.executor.running.values()
+    return any(run.branches or any(getattr(wait, "in_branch", False) for wait in run.open_waits) for run in runs)
+
+
+def next_due_s(engine: Engine) -> float:
+    """The unix time of the next deadline, delayed task or occurrence of a schedule."""
+    now = engine.world.wall()
+    return min((due for due in _due_times(engine) if due > now), default=math.inf) + DUE_MARGIN_S
+
+
+def _due_times(engine: Engine) -> Iterator[float]:
+    for task in engine.claims.open:
+        state = engine.ledger.task(task)
+        if state.task is not None:
+            yield state.task.not_before_ms / 1000
+        if state.current_wait is not None:
+            yield from (condition.until_ms / 1000 for condition in state.current_wait.waits)
+    for schedule in engine.agent.schedules.values():
+        yield next(schedule.rhythm.slots(int(engine.world.wall())))
+
+
+def wait_reason(engine: Engine, task: str) -> str:
+    """Why an open task does not end, with the same for the tasks that it gathers."""
+    return "\n".join(_wait_reasons(engine, task, seen=set()))
+
+
+def _wait_reasons(engine: Engine, task: str, *, seen: set[str]) -> Iterator[str]:
+    seen.add(task)
+    found = reporting.explain(engine, task)
+    if found is None:
+        yield f"{task}: was never submitted"
+        return
+    run = engine.executor.running.get(task)
+    gathered = [one for one in (run.gathered if run is not None else ()) if engine.ledger.task(one).done is None]
+    awaited = f"waits for {', '.join(gathered)}" if gathered else None
+    yield f"{task}: {found['held'] or found['waits'] or awaited or found['state']}"
+    for other in gathered:
+        if other not in seen:
+            yield from _wait_reasons(engine, other, seen=seen)
+
+
+def stuck(engine: Engine, limit: str) -> AssertionError:
+    """The error for handlers that do not come to rest, with the lines at which they stand."""
+    busy = [task for task in engine.claims.open if not _waits(engine, task)]
+    stacks = [list(awaited_frames(task)) for task in asyncio.all_tasks(engine.world.runner.loop)]
+    stacks += [[frame for frame, _ in traceback.walk_stack(top)][::-1] for top in sys._current_frames().values()]
+    lines = [f"the agent is still working after {limit}", *(wait_reason(engine, task) for task in busy[:10])]
+    handlers = {getattr(spec.handler, "__code__", None) for spec in engine.agent.tasks.values()}
+    for stack in stacks:
+        if any(frame.f_code in handlers or frame.f_code.co_name == "as_worker" for frame in stack):
+            lines += ["It stands at:", _format(stack)]
+    return AssertionError("\n".join(lines))
+
+
+def _format(frames: Iterable[FrameType]) -> str:
+    own = ((frame, frame.f_lineno) for frame in frames if not frame.f_code.co_filename.startswith(LIBRARIES))
+    return "".join(traceback.StackSummary.extract(own).format()).rstrip()

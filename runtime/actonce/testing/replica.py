@@ -1,0 +1,246 @@
+"""The replica of a test: one process after another on one simulated disk, and the passing of its time."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+import time
+from collections.abc import Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from actonce.core.errors import ActonceError, ReplicaFailed, raise_if_error
+from actonce.core.settings import Settings
+from actonce.core.world import Cancel
+from actonce.engine.commands import Commands
+from actonce.engine.engine import Engine
+from actonce.engine.job import run_handler
+from actonce.engine.services import HandlerServices
+from actonce.lab.sim.blobs import BlobDisk
+from actonce.lab.sim.disk import Disk
+from actonce.model.agent import Agent
+from actonce.model.run import Run
+from actonce.testing import progress
+from actonce.testing.loop import ManualLoop
+from actonce.testing.points import Points, Watcher
+from actonce.testing.world import NAME, HarnessRunner, HarnessWorld
+from actonce_crdt import Done, Record, Task
+
+STRIDE_SHARE = 0.25
+"""The clock jumps by this share of the time since the last entry, so what only a tick notices is that late at most."""
+STRIDE_S_MAX = 3600.0
+REAL_WAIT_S = 0.002
+BRANCH_QUIET_S = 1.0
+"""How long a waiting handler's other branches must do nothing before it counts as waiting."""
+WORK_S_MAX = 40 * 86_400.0
+"""Virtual time in which the handlers must come to rest. One may wait for a monthly budget."""
+ROUND_S_MAX = 1.0
+"""The most real time that one round counts for, so that a breakpoint uses up no timeout."""
+CANCELS_MAX = 10
+
+
+class HarnessReplica:
+    """Runs only during a call. It starts again by itself after a crash."""
+
+    engine: Engine
+    world: HarnessWorld
+
+    def __init__(self, agent: Agent, *, settings: Settings, start_s: float, seed: int, timeout_s: float | None) -> None:
+        self.agent = agent
+        self.points = Points()
+        self.errors: dict[str, BaseException] = {}
+        """By task, the error that ended its latest run."""
+        self.submitted: dict[str, str] = {}
+        """The kind of each task, oldest first."""
+        self.ended: dict[str, Done] = {}
+        """The latest outcome of each task. A test may read it after the engine has forgotten the task."""
+        self.loop = ManualLoop()
+        self._settings = settings
+        self._start_s = start_s
+        self._timeout_s = math.inf if timeout_s is None else timeout_s
+        self._rng = random.Random(seed)
+        self._disk = Disk(self._rng, sync_s=(0.0, 0.0), blobs=BlobDisk(pinned=True))
+        self._processes = 0
+        self._written_at = 0.0
+        self._helper = ThreadPoolExecutor(1, thread_name_prefix="actonce-harness")
+        self._start()
+
+    def wall(self) -> float:
+        """The virtual time in unix seconds."""
+        return self._start_s + self.loop.time()
+
+    # Processes
+
+    def _start(self) -> None:
+        self.agent = self.points.deployed or self.agent
+        self.points.deployed = None
+        self._processes += 1
+        building = self.loop.create_task(self._build())
+        self._run_ready()
+        building.result()
+        self._pass_until(lambda: self.engine.membership.settled_durably)
+
+    async def _build(self) -> None:
+        settings = self._settings
+        world = HarnessWorld(
+            disk=self._disk, pid=self._processes, rng=self._rng, start_s=self._start_s, tick_s=settings.tick_s
+        )
+
+        def perform(services: HandlerServices, run: Run) -> Cancel:
+            self.errors.pop(run.task, None)
+            steps = replace(services.for_steps, watch=watcher.step_event, on_call=watcher.step_called)
+            return world.runner.start(partial(run_handler, replace(services, for_steps=steps, on_error=raised), run))
+
+        def raised(run: Run, error: BaseException) -> None:
+            if not run.revoked:
+                self.errors[run.task] = error
+
+        def failed(error: ActonceError) -> None:
+            world.error = world.error or error
+
+        def revoke_all() -> None:
+            for run in engine.executor.running.values():
+                run.revoked = True
+
+        recovered = self._disk.open(NAME)
+        engine = Engine(
+            world, self.agent, NAME, recovered, settings, new=True, address="", perform=perform, on_failed=failed
+        )
+        watcher = Watcher(world, engine.ledger, self.points.reach)
+        engine.ledger.written.subscribe(self._note_entry)
+        world.on_kill.append(revoke_all)
+        self.world = world
+        self.engine = engine
+        self._written_at = self.loop.time()
+        world.transport.begin(engine.routes.me, engine.link_router)
+        world.guard(engine.start)
+
+    def _note_entry(self, record: Record) -> None:
+        self._written_at = self.loop.time()
+        if isinstance(record, Task):
+            self.submitted[record.key] = record.kind
+        elif isinstance(record, Done):
+            self.ended[record.key] = record
+
+    def restart(self) -> None:
+        """Kill the process, if it lives, and start the next one."""
+        self.stop()
+        self._start()
+
+    def stop(self) -> None:
+        """Kill the process. A handler's cleanup code may call the dead engine, so it is cancelled again."""
+        self._check_usable()
+        self.world.kill()
+        for _ in range(CANCELS_MAX):
+            self._run_ready()
+            tasks = asyncio.all_tasks(self.loop)
+            if not tasks:
+                break
+            for task in tasks:
+                task.cancel()
+
+    def close(self, last_job: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Kill the process, run a job that has a time limit, and release the loop."""
+        self.stop()
+        job = self.loop.create_task(last_job())
+        self._run_ready()
+        while not job.done():
+            self.loop.wait_in_real_time(REAL_WAIT_S)
+            self._run_ready()
+        self.loop.close()
+        self._helper.shutdown()
+
+    # Calls
+
+    def command(self, send: Callable[[Commands, Callable[[Any], None]], object]) -> Any:
+        """Give a command, and return or raise its reply. Handlers are held, so that no crash loses the reply."""
+        replies: list[Any] = []
+
+        def on_engine() -> None:
+            try:
+                send(Commands(self.engine), replies.append)
+            except ActonceError as error:
+                replies.append(error)
+
+        self._check_usable()
+        self.world.call_soon(on_engine)
+        self._pass_until(lambda: bool(replies))
+        return raise_if_error(replies[0])
+
+    def _check_usable(self) -> None:
+        if self.loop.is_closed():
+            raise ReplicaFailed("this harness is closed")
+        if self.loop.is_running():
+            raise ReplicaFailed("a handler, a sink or another thread cannot drive the harness while it runs")
+
+    def _run_ready(self) -> float:
+        """A thread can run only one loop at a time, so an async test lends ours another thread."""
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            pass  # not run here, or it would be the context of every error that a handler raises
+        else:
+            return self._helper.submit(copy_context().run, self.loop.run_ready).result()
+        return self.loop.run_ready()
+
+    # Time
+
+    def run(self, for_s: float = 0.0, *, until: Callable[[], bool] = lambda: False) -> None:
+        """Run the handlers for this long or until the condition holds, and then until they come to rest."""
+        end_s = self.loop.time() + for_s
+        self._pass_until(lambda: until() or self.loop.time() >= end_s, end_s=end_s, handlers=True)
+        self._pass_until(self._is_at_rest, handlers=True)
+
+    def _is_at_rest(self) -> bool:
+        if progress.has_branches(self.engine) and self.loop.time() < self._written_at + BRANCH_QUIET_S:
+            return False
+        return progress.is_at_rest(self.engine)
+
+    def _pass_until(self, is_done: Callable[[], bool], *, end_s: float = math.inf, handlers: bool = False) -> None:
+        __tracebackhide__ = True
+        self._check_usable()
+        rested_at = self.loop.time()
+        spent_s = 0.0
+        while True:
+            began = time.perf_counter()
+            if handlers:
+                self.world.runner.release()
+            else:
+                self.world.runner.hold()
+            next_timer_s = self._run_ready()
+            if self.world.error is not None:
+                raise ReplicaFailed(f"the engine failed: {self.world.error!r}") from self.world.error
+            if self.world.dead:
+                self.restart()
+            elif is_done():
+                return
+            else:
+                self._move_clock(next_timer_s, end_s)
+            spent_s += min(ROUND_S_MAX, time.perf_counter() - began)
+            if end_s < math.inf and progress.is_at_rest(self.engine):
+                rested_at = self.loop.time()
+                spent_s = 0.0
+            elif spent_s > self._timeout_s:
+                raise progress.stuck(self.engine, f"{self._timeout_s:g} s of real time")
+            elif self.loop.time() - rested_at > WORK_S_MAX and end_s == math.inf:
+                raise progress.stuck(self.engine, f"{WORK_S_MAX / 86_400:g} days of virtual time")
+
+    def _move_clock(self, next_timer_s: float, end_s: float) -> None:
+        now = self.loop.time()
+        due_s = progress.next_due_s(self.engine) - self._start_s
+        stride_s = min(STRIDE_S_MAX, max(self._settings.tick_s, (now - self._written_at) * STRIDE_SHARE))
+        target_s = min(now + min(stride_s, next_timer_s or REAL_WAIT_S), end_s, due_s)
+        if self._awaits_outside():
+            self.loop.wait_in_real_time(min(REAL_WAIT_S, target_s - now))
+        else:
+            self.loop.virtual_s = target_s
+        self.world.tick(early=self.loop.time() >= min(end_s, due_s))
+
+    def _awaits_outside(self) -> bool:
+        if not self.engine.executor.running or self._is_at_rest():
+            return False
+        return self.world.runner.has_working_threads or self.loop.awaits_outside(tracked=HarnessRunner.plain)

@@ -1,0 +1,116 @@
+"""A task as a test sees it."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from actonce.core.durations import Duration
+from actonce.core.errors import ConfigError, NoSuchTask, TaskFailed, WrongState
+from actonce.core.naming import Key, parse_duration_s
+from actonce.core.payloads import pack_payload
+from actonce.engine.status.reporting import task_state
+from actonce.engine.status.states import effect_state, outcome_state
+from actonce.testing import progress
+from actonce.testing.replica import HarnessReplica
+from actonce_crdt import Done, parse_ref, unpack_value
+
+
+class Task:
+    """A task of a `Harness`. It stays valid across crashes and deploys.
+
+    Its commands take the arguments of `Handle` and raise its errors. They return when the agent has come to rest.
+    """
+
+    def __init__(self, replica: HarnessReplica, task: str, *, new: bool = False) -> None:
+        self._replica = replica
+        self.id = task
+        self.new = new
+        """Whether the `submit` that returned it has created it."""
+
+    def __repr__(self) -> str:
+        return f"Task({self.id!r})"
+
+    def _outcome(self) -> Done | None:
+        state = self._replica.engine.ledger.task(self.id)
+        if state.task is not None:
+            return state.done
+        if self.id not in self._replica.ended:
+            known = ", ".join(list(self._replica.submitted)[-10:]) or "none"
+            raise NoSuchTask(f"there is no task {self.id!r}; the latest are: {known}")
+        return self._replica.ended[self.id]
+
+    @property
+    def state(self) -> str:
+        """As `actonce tasks` shows it: "held" while it sleeps or waits, then "done", "failed" or "cancelled"."""
+        engine = self._replica.engine
+        done = self._outcome()
+        return task_state(engine, self.id, engine.ledger.task(self.id)) if done is None else outcome_state(done)
+
+    def result(self, *, within: Duration = 0) -> Any:
+        """The handler's result, as the type of its annotation.
+
+        Args:
+            within: skip up to this much time, until the task has ended.
+
+        Raises:
+            TaskFailed: it has failed. The handler's exception, with its traceback, is the `__cause__`.
+            AssertionError: it has not ended; the message says what it waits for.
+        """
+        __tracebackhide__ = True
+        replica = self._replica
+        replica.run(parse_duration_s(within, allow_zero=True), until=lambda: self._outcome() is not None)
+        done = self._outcome()
+        if done is None:
+            reason = progress.wait_reason(replica.engine, self.id)
+            raise AssertionError(f"task {self.id!r} has not ended. Signal it, or skip time.\n{reason}")
+        value = read_value(replica, done.result)
+        if not done.ok:
+            raise TaskFailed(f"task {self.id!r} failed: {value!s}") from replica.errors.get(self.id)
+        return replica.agent.restore_result(self.id, value)
+
+    def signal(self, name: str, value: object = None, *, key: Key | None = None) -> bool:
+        """Send a value to its `ctx.wait_for(name)`. Returns False for a repeat of an earlier signal."""
+        __tracebackhide__ = True
+        packed = pack_payload("the value", value)
+        is_new: bool = self._replica.command(
+            lambda commands, reply: commands.signal(reply, task=self.id, name=name, value=packed, key=key)
+        )
+        self._replica.run()
+        return is_new
+
+    def cancel(self) -> None:
+        """Cancel it, unless it has ended."""
+        __tracebackhide__ = True
+        self._replica.command(lambda commands, reply: commands.cancel(self.id, reply))
+        self._replica.run()
+
+    def retry(self) -> None:
+        """Run a failed or cancelled task again, as `actonce dead retry` does."""
+        __tracebackhide__ = True
+        self._replica.command(lambda commands, reply: commands.retry(self.id, reply))
+        self._replica.run()
+
+    def resolve(self, answer: Literal["posted", "resend", "skip"]) -> None:
+        """Resolve its first post or effect that is in doubt or was skipped, as `actonce doubts resolve` does.
+
+        Raises:
+            WrongState: it has none.
+        """
+        __tracebackhide__ = True
+        if answer not in ("posted", "resend", "skip"):
+            raise ConfigError(f"answer={answer!r}: use 'posted', 'resend' or 'skip'")
+        view = self._replica.engine.ledger.view_of(self.id)
+        states = {key: effect_state(view.effects[key]) for key in view.effects_of(self.id)}
+        keys = [key for wanted in ("in doubt", "skipped") for key, state in states.items() if state == wanted]
+        if not keys:
+            raise WrongState(f"task {self.id!r} has no effect that is in doubt or was skipped")
+        self._replica.command(lambda commands, reply: commands.resolve_doubt(keys[0], answer, reply))
+        self._replica.run()
+
+
+def read_value(replica: HarnessReplica, stored: bytes) -> Any:
+    """The value that an entry holds or refers to."""
+    ref = parse_ref(stored)
+    if ref is not None:
+        stored = replica.command(lambda commands, reply: commands.load_blob(ref, reply, fetch=False))
+    return unpack_value(stored)

@@ -1,0 +1,163 @@
+"""The `World` of one process of the test replica: the simulator's disk and network, and the real handler runner."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import threading
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from actonce.core.world import Cancel, RunAsync, nothing
+from actonce.features.waits.api import HandlerStopped
+from actonce.lab.sim.disk import Disk
+from actonce.lab.sim.locks import LockStore
+from actonce.lab.sim.network import Network
+from actonce.lab.sim.world import SimWorld
+from actonce.server.thread_runner import ThreadRunner
+
+NAME = "test"
+
+
+class HarnessRunner(ThreadRunner):
+    """Runs handlers as a real replica does, but on the engine's own loop. It knows when their threads work."""
+
+    def __init__(self, world: HarnessWorld) -> None:
+        super().__init__()
+        self.attach(self.loop)
+        self._world = world
+        self._held: list[Callable[[], None]] | None = []
+        self._local = threading.local()
+        self._workers: set[object] = set()
+        self._blocked: set[object] = set()
+
+    @property
+    def has_working_threads(self) -> bool:
+        """Whether a thread of `plain` does anything but wait for the loop."""
+        return not self._workers <= self._blocked
+
+    def hold(self) -> None:
+        """Deliver nothing to handlers until `release`, as if their loop were blocked."""
+        self._held = self._held or []
+
+    def release(self) -> None:
+        """Deliver what was held."""
+        held = self._held or []
+        self._held = None
+        for call in held:
+            self.post(call)
+
+    def post(self, call: Callable[[], None]) -> None:
+        if self._held is None:
+            super().post(partial(self._world.guard, call))
+        else:
+            self._held.append(call)
+
+    def engine(self, call: Callable[[], None]) -> None:
+        super().engine(partial(self._world.guard, call))
+
+    def engine_lazily(self, call: Callable[[], None]) -> None:
+        super().engine_lazily(partial(self._world.guard, call))
+
+    def after_handlers(self, call: Callable[[], None]) -> None:
+        self.engine(call)  # it only gathers entries into batches, and here every turn is flushed
+
+    async def plain(self, work: Callable[[RunAsync], Any]) -> Any:
+        worker = object()
+
+        def as_worker(run_async: RunAsync) -> Any:
+            self._local.worker = worker
+            return work(run_async)
+
+        self._workers.add(worker)
+        try:
+            return await super().plain(as_worker)
+        finally:
+            self._workers.discard(worker)
+
+    def from_thread(self, function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+        worker = getattr(self._local, "worker", None)
+
+        async def blocking() -> Any:
+            self._check_alive()
+            self._blocked.add(worker)
+            try:
+                return await function()
+            finally:
+                self._blocked.discard(worker)
+
+        try:
+            self._check_alive()
+            return super().from_thread(blocking)
+        finally:
+            self._check_alive()
+
+    def _check_alive(self) -> None:
+        if self._world.dead:
+            raise HandlerStopped("the replica has crashed")
+
+
+@dataclass(slots=True)
+class _Poll:
+    """A timer that is due after one tick."""
+
+    due_s: float
+    call: Callable[[], None]
+
+    def cancel(self) -> None:
+        self.call = nothing
+
+
+class HarnessWorld(SimWorld):
+    """Create it in the running loop."""
+
+    runner: HarnessRunner  # type: ignore[assignment]
+
+    def __init__(self, *, disk: Disk, pid: int, rng: random.Random, start_s: float, tick_s: float) -> None:
+        super().__init__(Network(rng), disk, NAME, rng, pid, lambda process: process.pid < pid, LockStore(rng))
+        self.runner = HarnessRunner(self)
+        self.after_turn: Callable[[], None] = nothing
+        self.error: Exception | None = None
+        """What the engine raised. A real replica would have stopped."""
+        self._start_s = start_s
+        self._tick_s = tick_s
+        self._polls: list[_Poll] = []
+
+    def wall(self) -> float:
+        return self._start_s + self.loop.time()
+
+    def guard(self, call: Callable[[], None]) -> None:
+        try:
+            super().guard(call)
+            super().guard(self.after_turn)
+        except Exception as error:
+            self.error = self.error or error
+
+    def call_later(self, delay_s: float, call: Callable[[], None]) -> Cancel:  # type: ignore[override]
+        """Ticks are no timers of the loop, so that the clock can jump over many of them."""
+        if delay_s != self._tick_s:
+            return super().call_later(delay_s, call)
+        poll = _Poll(self.loop.time() + delay_s, call)
+        self._polls.append(poll)
+        return poll
+
+    def tick(self, *, early: bool) -> None:
+        """Schedule the ticks that are due, or with `early` all."""
+        polls = self._polls
+        self._polls = []
+        for poll in polls:
+            if early or poll.due_s <= self.loop.time():
+                self.call_soon(lambda poll=poll: poll.call())  # type: ignore[misc]
+            else:
+                self._polls.append(poll)
+
+    def kill(self) -> None:
+        """All that reached the journal survives. Handlers are cancelled, which frees the locks that they hold."""
+        if not self.dead:
+            super().kill()
+            self._disk.sync_to(len(self._disk.rows))
+            self._disk.crash()
+            for task in asyncio.all_tasks(self.loop):
+                task.cancel()

@@ -1,0 +1,171 @@
+"""`actonce.testing` crashes and redeploys at the point that a test names."""
+
+import asyncio
+from collections import Counter
+
+import pytest
+
+from actonce import Agent, CallableSink, ConfigError, Effect, TaskFailed
+from actonce.testing import Harness
+
+POINTS = [
+    *(f"{moment} step draft" for moment in ("before", "during", "after")),
+    *(f"{moment} post room" for moment in ("before", "during", "after")),
+    *(f"{moment} wait_for approval" for moment in ("before", "during", "after")),
+    *(f"{moment} effect charge" for moment in ("before", "during", "after")),
+    "before spawn ship",
+    "after spawn ship",
+    *(f"{moment} sleep" for moment in ("before", "during", "after")),
+    *(f"{moment} post room#2" for moment in ("before", "during", "after")),
+    "before return order",
+]
+
+
+def shop(calls, style="async", *, version=1, can_lookup=True, **options):
+    agent = Agent("shop")
+    agent.sink("room", CallableSink(lambda body, key: None, lookup=(lambda key: None) if can_lookup else None))
+    charge = Effect("charge", lookup=lambda key: "charged" if calls["charge"] else None)
+
+    def call(name):
+        calls[name] += 1
+        return f"{name} {version}"
+
+    async def in_loop(ctx, _):
+        call("handler")
+        await ctx.post("room", await ctx.step("draft", call, "draft"))
+        await ctx.wait_for("approval")
+        await ctx.effect(charge, call, "charge")
+        await ctx.spawn("ship", None, delay="1h")
+        await ctx.sleep("1d")
+        await ctx.post("room", f"done {version}")
+        ctx.memory.counter("orders").add(1)
+
+    def in_thread(ctx, _):
+        call("handler")
+        ctx.post("room", ctx.step("draft", call, "draft"))
+        ctx.wait_for("approval")
+        ctx.effect(charge, call, "charge")
+        ctx.spawn("ship", None, delay="1h")
+        ctx.sleep("1d")
+        ctx.post("room", f"done {version}")
+        ctx.memory.counter("orders").add(1)
+
+    agent.task("order", **options)(in_loop if style == "async" else in_thread)
+    agent.task("ship")(lambda ctx, _: call("ship"))
+    return agent
+
+
+def order(bot):
+    task = bot.submit("order")
+    task.signal("approval")
+    return task.result(within="2d")
+
+
+@pytest.mark.parametrize("style", ["async", "sync"])
+def test_a_run_lists_its_points(style):
+    with Harness(shop(Counter(), style)) as bot:
+        order(bot)
+    assert [point for point in bot.points if point != "before return ship"] == POINTS
+
+
+@pytest.mark.parametrize("style", ["async", "sync"])
+@pytest.mark.parametrize("point", POINTS)
+def test_a_deploy_at_each_point_repeats_only_an_unrecorded_step(style, point):
+    old, new = Counter(), Counter()
+    with Harness(shop(old, style)) as bot:
+        agent = shop(new, style, version=2)
+        if POINTS.index(point) > POINTS.index("before effect charge"):
+            new["charge"] += 1  # the lookup finds the charge of the old code
+        bot.deploy(agent, at=point)
+        order(bot)
+        assert (bot.memory("orders"), len(bot.tasks("ship"))) == (1, 1)
+    index = POINTS.index(point)
+    assert bot.posts() == [
+        "draft 2" if index <= POINTS.index("during step draft") else "draft 1",
+        "done 2" if index <= POINTS.index("before post room#2") else "done 1",
+    ]
+    assert (old["draft"], new["draft"]) == (index > 0, index < 2)
+    assert (old["charge"], new["charge"]) == (index > POINTS.index("before effect charge"), 1)
+    assert new["handler"] > 0
+
+
+def test_a_post_in_doubt_is_not_sent_again_until_an_operator_says_so():
+    with Harness(shop(Counter(), can_lookup=False, on_doubt="ask")) as bot:
+        bot.crash(at="during post room")
+        task = bot.submit("order")
+        with pytest.raises(AssertionError, match="an effect is in doubt"):
+            task.result()
+        assert bot.posts() == ["draft 1"]
+        task.resolve("resend")
+        assert bot.posts() == ["draft 1", "draft 1"]
+
+
+def test_changed_steps_fail_a_waiting_task_after_a_deploy():
+    changed = Agent("shop")
+
+    @changed.task("order")
+    async def reordered(ctx, _):
+        await ctx.step("other", lambda: 1)
+
+    with Harness(shop(Counter())) as bot:
+        task = bot.submit("order")
+        bot.deploy(changed)
+        with pytest.raises(TaskFailed, match="draft"):
+            task.result()
+
+
+def test_nothing_of_a_crashed_handler_acts_and_its_locks_are_free():
+    agent = Agent("bot")
+    agent.sink("room", CallableSink(lambda body, key: None))
+    lock = asyncio.Lock()
+    calls = Counter()
+
+    @agent.task("work")
+    async def work(ctx, _):
+        calls["runs"] += 1
+        run = calls["runs"]
+        async with lock:
+            try:
+                await ctx.step("one", lambda: 1)
+            except Exception:
+                calls["caught"] += 1
+            finally:
+                await ctx.post("room", run, key=run)
+
+    with Harness(agent) as bot:
+        bot.crash(at="after step")
+        bot.submit("work").result()
+    assert (bot.posts(), calls) == ([2], {"runs": 2})
+
+
+def test_waits_in_branches_and_for_messages_have_points():
+    agent = Agent("bot")
+
+    @agent.task("chat", conversation=lambda text: "ada")
+    async def chat(ctx, _):
+        await asyncio.gather(ctx.wait_for("ok: 1"), ctx.sleep(60, name="nap"))
+        for _ in range(2):
+            await ctx.next_message()
+
+    with Harness(agent) as bot:
+        bot.submit("chat").signal("ok: 1")
+        bot.skip("2m")
+        bot.submit("chat")
+        bot.submit("chat")
+    waits = ("wait_for ok: 1", "sleep nap", "next_message", "next_message#2")
+    expected = [f"{moment} {wait}" for wait in waits for moment in ("before", "during", "after")]
+    assert sorted(bot.points) == sorted([*expected, "before return chat"])
+
+
+def test_a_point_that_never_comes_fails_the_test():
+    bot = Harness(shop(Counter()))
+    bot.crash(at="after step darft")
+    bot.submit("order")
+    with pytest.raises(AssertionError, match=r"(?s)never came to 'after step darft'.*after step draft"), bot:
+        pass
+
+
+@pytest.mark.parametrize("point", ["step draft", "during spawn ship", "after child", 3])
+def test_an_invalid_point_is_refused(point):
+    with Harness(shop(Counter())) as bot, pytest.raises(ConfigError, match="no crash point"):
+        bot.crash(at=point)
