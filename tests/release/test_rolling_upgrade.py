@@ -65,8 +65,8 @@ def stop(rig, name):
     assert process.wait(WAIT_S) == 0
 
 
-def wait_for_version_2(rig):
-    rig.until("version 2", lambda: all(rig.get(name, "/upgrade")["mesh_version"] == 2 for name in rig.processes))
+def wait_for_newest_version(rig):
+    rig.until("version 3", lambda: all(rig.get(name, "/upgrade")["mesh_version"] == 3 for name in rig.processes))
 
 
 def test_three_replicas_are_replaced_under_load(rig):
@@ -82,7 +82,7 @@ def test_three_replicas_are_replaced_under_load(rig):
             stop(rig, name)
             rig.start(name, *FLAGS, "--roster=a,b,c", join=NAMES)
             rig.wait_for_route("/readyz")
-        wait_for_version_2(rig)
+        wait_for_newest_version(rig)
         load.wait_for_more()
     assert all(rig.outcome(task)["ok"] for task in load.acknowledged)
     posts = Counter(line.split()[1].removesuffix("/#1") for line in rig.trace() if line.startswith("post "))
@@ -109,15 +109,15 @@ def test_a_retired_replica_is_refused_and_rejoins_once_it_is_upgraded(rig):
     rig.until("b to leave the view", lambda: rig.get("a", "/status")["view"]["members"] == ["a"])
     assert json.loads(rig.cli("upgrade", "--json", at))["held_back_by"] == ["b"]
     assert json.loads(rig.cli("upgrade", "--without-absent", "--json", at))["held_back_by"] == []
-    wait_for_version_2(rig)
+    wait_for_newest_version(rig)
 
     rig.start("b", *FLAGS, join=["a"], program=old_release())
     assert rig.processes.pop("b").wait(WAIT_S) == 1
     assert rig.get("a", "/upgrade")["refused"] == ["b"]
-    assert "'b' needs a newer Actonce: this mesh is at version 2" in (rig.folder / "b.log").read_text()
+    assert "'b' needs a newer Actonce: this mesh is at version 3" in (rig.folder / "b.log").read_text()
     rig.start("b", *FLAGS, join=["a"])
     rig.wait_for_route("/readyz")
-    wait_for_version_2(rig)
+    wait_for_newest_version(rig)
     assert not rig.submit("reply/before", at="b")["new"]
 
     rig.kill()
@@ -140,7 +140,7 @@ def test_the_release_reads_every_value_that_an_upgraded_peer_writes(rig):
     stop(rig, "a")
     rig.start("a", *FLAGS, join=NAMES[:2])
     rig.wait_for_route("/readyz")
-    wait_for_version_2(rig)
+    wait_for_newest_version(rig)
     assert not rig.submit("reply/0", unsorted, at="a")["new"]
     rig.outcome(rig.submit("reply/after", [unsorted, 10**30], at="a")["task"])
     assert json.dumps(rig.get("b", "/explain/reply/after")["payload"]) == json.dumps([unsorted, 10**30])

@@ -25,7 +25,7 @@ def agrees_at_once(patch):
 
     def hasty(self, *, in_contact):
         if self.target > 1 and in_contact and not self._has_agreed(self._me.name):
-            self._ledger.migrate_journal()
+            self._ledger.migrate_journal(self.target)
             self._write(self._me.name, Stance.AGREED, self._me.incarnation)
         tick(self, in_contact=in_contact)
 
@@ -33,7 +33,7 @@ def agrees_at_once(patch):
 
 
 def journal_left_open(patch):
-    patch.setattr(Ledger, "migrate_journal", lambda self: None)
+    patch.setattr(Ledger, "migrate_journal", lambda self, version: None)
 
 
 def stance_never_voided(patch):

@@ -8,7 +8,9 @@ import pytest
 from actonce.core.errors import JournalTooNew
 from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.run import Run, Scenario, run_seed
+from actonce_crdt import VERSION
 
+from . import upgrading
 from .forgetting import NEAR, WORK
 from .mesh import SETTLE_S, run
 from .planted import make_agent
@@ -20,10 +22,34 @@ def named(function):
     return function.__name__
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (2, 3))])
+@pytest.mark.parametrize(
+    ("old", "seed"), [(1, 1), *(pytest.param(*one, marks=pytest.mark.slow) for one in ((1, 2), (1, 3), (2, 1)))]
+)
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=named)
-def test_scenario(scenario, seed):
+def test_scenario(scenario, old, seed, monkeypatch):
+    monkeypatch.setattr(upgrading, "OLD", old)
     run(scenario, seed)
+
+
+def test_a_mesh_of_three_releases_rises_by_one_version_at_a_time():
+    async def scenario():
+        mesh = OldMesh(1, "abcd")
+        await mesh.form()
+        mesh.ask("k", "d")
+        assert await mesh.quiet()
+        mesh.kill("d")
+        for name, version in (("a", 3), ("b", 2), ("c", 3)):
+            await mesh.replace(name, version=version)
+        await mesh.stays("abc", held_back_by="d")
+        mesh.engine("a").versions.retire(["d"])
+        await mesh.rises("abc")
+        await asyncio.sleep(SETTLE_S)
+        assert mesh.engine("a").versions.holdouts() == ["b"]
+        assert mesh.warns("a", "still at version 2 of 3")
+        await mesh.replace("b", version=3)
+        assert await mesh.until(lambda: mesh.mesh_versions("abc") == {3}, SETTLE_S), mesh.story()
+
+    run(scenario)
 
 
 @pytest.mark.slow
@@ -51,7 +77,7 @@ class Upgrading(Run):
     async def _form(self):
         formed = await super()._form()
         for node in self.cluster.nodes.values():
-            node.version = 2
+            node.version = VERSION
         self._spawn(self._restart_the_rest())
         return formed
 
@@ -67,10 +93,10 @@ class Upgrading(Run):
 @pytest.mark.parametrize("seed", range(10))
 def test_an_upgrade_under_mixed_faults(seed):
     async def scenario():
-        upgrading = Upgrading(seed, Scenario(seconds=20.0, work=WORK, version=1), make_agent, None)
-        assert (await upgrading.outcome()).violations == []
-        cluster = upgrading.cluster
-        assert await cluster.until(lambda: {engine.ledger.mesh_version for engine in cluster.live()} == {2}, SETTLE_S)
+        faulty = Upgrading(seed, Scenario(seconds=20.0, work=WORK, version=1), make_agent, None)
+        assert (await faulty.outcome()).violations == []
+        cluster = faulty.cluster
+        assert await cluster.until(lambda: all(one.ledger.mesh_version == VERSION for one in cluster.live()), SETTLE_S)
 
     simulate(scenario)
 

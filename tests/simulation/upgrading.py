@@ -1,4 +1,4 @@
-"""Meshes of release 0.1.0 that are upgraded: one scenario for each way to lock out or mislead a replica.
+"""Meshes of an earlier release that are upgraded: one scenario for each way to lock out or mislead a replica.
 
 A scenario fails with an AssertionError. `planted_versions.py` holds a bug for each rule that they guard.
 """
@@ -11,23 +11,25 @@ import pytest
 from actonce.core.errors import JournalTooNew, NeedsUpgrade, NoSuchTarget, WrongState
 from actonce.core.settings import LAN
 from actonce.engine.queries import Queries
-from actonce_crdt import Document, MeshVersion, decode, parse_update
+from actonce_crdt import VERSION, Document, MeshVersion, decode, parse_update
 from actonce_crdt.packing import pack
 
 from .mesh import GIVEN_UP_S, SETTLE_S, Mesh, Plan
 
+OLD = 1
+"""The version at which a mesh begins. Its replicas are upgraded to the next one. Tests also set it to 2."""
 SETTINGS = replace(LAN, start_alone_after_s=4.0)
 LONG_S = SETTINGS.start_alone_after_s + 2.0
 """Long enough for a replica to start alone, and for any raise that is possible."""
 
 
 class OldMesh(Mesh):
-    """All nodes begin at version 1."""
+    """All nodes begin at version `OLD`."""
 
     def __init__(self, seed, names, plan=None):
         super().__init__(seed, names, plan, SETTINGS)
         for node in self.nodes.values():
-            node.version = 1
+            node.version = OLD
 
     async def replace(self, name, *, version):
         """Stop the replica if it runs, and start it on its journal with other code."""
@@ -38,18 +40,18 @@ class OldMesh(Mesh):
 
     async def upgrade(self, names):
         for name in names:
-            engine = await self.replace(name, version=2)
+            engine = await self.replace(name, version=OLD + 1)
             assert await self.until(lambda engine=engine: Queries(engine).is_ready(), 2 * LONG_S), self.story()
 
     def mesh_versions(self, names):
         return {self.engine(name).ledger.state.mesh_version for name in names}
 
     async def rises(self, names):
-        assert await self.until(lambda: self.mesh_versions(names) == {2}, SETTLE_S), self.story()
+        assert await self.until(lambda: self.mesh_versions(names) == {OLD + 1}, SETTLE_S), self.story()
 
     async def stays(self, names, *, held_back_by):
         await asyncio.sleep(LONG_S)
-        assert self.mesh_versions(names) == {1}, self.story()
+        assert self.mesh_versions(names) == {OLD}, self.story()
         for name in names:
             assert self.engine(name).versions.holdouts() == list(held_back_by), self.story()
 
@@ -78,8 +80,9 @@ async def rolling_upgrade(seed):
     await mesh.upgrade("ab")
     await mesh.stays("ab", held_back_by="c")
     assert mesh.warns("a", "Upgrade c.")
-    with pytest.raises(NeedsUpgrade, match="a photo needs mesh version 2, and the mesh is at 1, held back by c"):
-        mesh.engine("a").ledger.require_version(2, "a photo")
+    refusal = f"a photo needs mesh version {OLD + 1}, and the mesh is at {OLD}, held back by c"
+    with pytest.raises(NeedsUpgrade, match=refusal):
+        mesh.engine("a").ledger.require_version(OLD + 1, "a photo")
     await mesh.upgrade("c")
     await mesh.rises("abc")
     await asyncio.sleep(1.0)
@@ -131,7 +134,7 @@ async def rollback_before_the_agreement(seed):
     await mesh.upgrade("ab")
     await mesh.stays("ab", held_back_by="c")
     mesh.network.cut({"a", "c"}, {"b"})
-    await mesh.replace("b", version=1)
+    await mesh.replace("b", version=OLD)
     await asyncio.sleep(2 * GIVEN_UP_S)
     await mesh.upgrade("c")
     await mesh.stays("ac", held_back_by="b")
@@ -143,7 +146,7 @@ async def only_a_has_agreed(mesh):
     """Upgrade a and b, and hold b between the two phases. Returns the function that lets it go on."""
     await mesh.form("ab")
     await mesh.upgrade("a")
-    versions = (await mesh.replace("b", version=2)).versions
+    versions = (await mesh.replace("b", version=OLD + 1)).versions
     tick = versions.tick
     versions.tick = lambda *, in_contact: tick(in_contact=False)
 
@@ -152,7 +155,7 @@ async def only_a_has_agreed(mesh):
         return entry is not None and entry.stance == "agreed"
 
     assert await mesh.until(has_agreed, SETTLE_S), mesh.story()
-    assert mesh.mesh_versions("ab") == {1}
+    assert mesh.mesh_versions("ab") == {OLD}
     return lambda: setattr(versions, "tick", tick)
 
 
@@ -160,7 +163,7 @@ async def rollback_after_the_agreement(seed):
     mesh = OldMesh(seed, "ab")
     await only_a_has_agreed(mesh)
     try:
-        await mesh.replace("a", version=1)
+        await mesh.replace("a", version=OLD)
     except JournalTooNew:
         return
     raise AssertionError("the release opened the journal of a replica that had agreed")
@@ -172,7 +175,7 @@ async def rollback_on_an_empty_disk(seed):
     go_on = await only_a_has_agreed(mesh)
     await mesh.leave("a")
     mesh.wipe("a")
-    await mesh.replace("a", version=1)
+    await mesh.replace("a", version=OLD)
     assert await mesh.formed(), mesh.story()
     mesh.network.cut({"a"}, {"b"})
     go_on()
@@ -186,7 +189,7 @@ async def old_newcomer_meets_a_replica_that_has_agreed(seed):
     mesh.start("d")
     await asyncio.sleep(1.0)
     assert mesh.engine("d").membership.settled is None, mesh.story()
-    assert "this mesh is moving to version 2" in mesh.failures[0]
+    assert f"this mesh is moving to version {OLD + 1}" in mesh.failures[0]
     go_on()
     await mesh.rises("ab")
 
@@ -231,7 +234,7 @@ async def retired_replica_restarts(seed):
     mesh.ask("only-c", "c")
     await asyncio.sleep(LONG_S)
     assert old.membership.settled is None, mesh.story()
-    assert mesh.warns("c", "needs a newer Actonce: this mesh is at version 2")
+    assert mesh.warns("c", f"needs a newer Actonce: this mesh is at version {OLD + 1}")
     assert mesh.warns("a", "refused replicas with an older release: c")
     assert not mesh.warns("a", "refuses us")
     mesh.kill("c")
@@ -283,7 +286,7 @@ async def old_follower(seed):
     mesh.kill("f")
     await mesh.upgrade("f")
     await mesh.rises("af")
-    assert mesh.engine("a").dissemination.lines["f"].metadata.version == 2
+    assert mesh.engine("a").dissemination.lines["f"].metadata.version == OLD + 1
 
 
 async def relayed_links(seed):
@@ -291,7 +294,7 @@ async def relayed_links(seed):
     mesh = OldMesh(seed, "abc")
     await mesh.form()
     await mesh.upgrade("ab")
-    for far, version in (("b", 2), ("c", 1)):
+    for far, version in (("b", OLD + 1), ("c", OLD)):
         assert await mesh.formed()
         mesh.network.cut({"a"}, {far})
         await asyncio.sleep(2 * GIVEN_UP_S)
@@ -307,7 +310,7 @@ async def each_chain_starts_with_the_version(seed):
     mesh = Mesh(seed, "ab")
     await mesh.form()
     ledger = mesh.engine("b").ledger
-    assert (ledger.mesh_version, ledger.uses_version, ledger.next_clock) == (2, 2, 0)
+    assert (ledger.mesh_version, ledger.uses_version, ledger.next_clock) == (VERSION, VERSION, 0)
     expected_clock = ledger.clock_after_write
     mesh.ask("k", "b")
     assert ledger.next_clock == expected_clock
@@ -319,7 +322,7 @@ async def each_chain_starts_with_the_version(seed):
 async def unreadable_entry(seed):
     """The task does not start, and one that is running stops before it posts. Other tasks are not affected."""
     mesh = OldMesh(seed, "a", Plan(work_s=(1.0, 1.0)))
-    mesh.nodes["a"].version = 2
+    mesh.nodes["a"].version = OLD + 1
     await mesh.form()
     mesh.ask("running")
     await asyncio.sleep(0.5)

@@ -6,7 +6,7 @@ from actonce_crdt.facts import Count, Fact, Number, Stance
 
 FIRST_VERSION: Final = 1
 """The version of a document without a `MeshVersion` entry."""
-VERSION: Final = 2
+VERSION: Final = 3
 """The highest version that this package reads and writes."""
 VERSION_KEY: Final = "version"
 

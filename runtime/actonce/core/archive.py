@@ -79,6 +79,8 @@ class ArchiveBatch:
     deletes: tuple[str, ...]
     head: bytes
     """The archive's totals and cursors after these changes. It is read back as `Recovered.archive_head`."""
+    journal_format: int = ARCHIVE_VERSION
+    """The journal has at least this format afterwards. A format has the number of its mesh version."""
 
 
 class ArchiveReader(Protocol):

@@ -24,6 +24,7 @@ from actonce.mesh.membership import Membership
 from actonce.mesh.versions import Versions
 from actonce.storage.ledger import Ledger
 from actonce.tasks.inbox import Inbox
+from actonce_crdt import FIRST_VERSION
 
 
 class DeathUnproved(WrongState):
@@ -160,7 +161,7 @@ class Retirement:
     def _take_permits(self, holder: str, result: Retired) -> None:
         """Release 0.1.0 would not notice an overdraft, so nothing is taken while it may be a member."""
         quotas = self._quotas
-        is_upgraded = self._ledger.mesh_version >= self._versions.target
+        is_upgraded = self._ledger.mesh_version > FIRST_VERSION
         for key, slot in sorted(quotas.slots.items()):
             count = slot.account.state().held(holder)
             if count <= 0:

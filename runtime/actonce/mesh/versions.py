@@ -68,12 +68,15 @@ class Versions:
         self._membership = membership
         self._note = note
         self._me = membership.me
-        self.target = ledger.highest_version
-        """The version that this replica wants the mesh to reach."""
         self.failed: Event[[ActonceError]] = Event()
         self._refused_at: dict[str, float] = {}
         self._viewed = _names(membership.view)
         """Names in the view that the journal held, and in every view since."""
+
+    @property
+    def target(self) -> int:
+        """The version to reach next. The mesh rises by one at a time, so that the releases between can take part."""
+        return min(self._ledger.mesh_version + 1, self._ledger.highest_version)
 
     # Links
 
@@ -115,17 +118,18 @@ class Versions:
         if self._ledger.mesh_version >= self.target:
             return
         if self._membership.settled is Settled.NEW:
-            self._ledger.raise_version(self.target)
+            self._ledger.raise_version(self._ledger.highest_version)
         else:
             self._viewed |= _names(view)
             self._record_pending()
 
     def raised(self, version: int) -> None:
         """Stop if the document's version, just raised or read from the journal, is beyond this release."""
-        if self.target == FIRST_VERSION:
+        highest = self._ledger.highest_version
+        if highest == FIRST_VERSION:
             return  # release 0.1.0 does not read these entries
-        if version > self.target:
-            reason = f"the mesh is at version {version}, and this release reads up to {self.target}: upgrade Actonce"
+        if version > highest:
+            reason = f"the mesh is at version {version}, and this release reads up to {highest}: upgrade Actonce"
             self.failed.emit(ReplicaFailed(reason))
 
     def tick(self, *, in_contact: bool) -> None:
@@ -134,16 +138,16 @@ class Versions:
             return
         self._record_pending()
         if self._has_agreed(self._me.name):
-            self._ledger.migrate_journal()  # the agreement may come from a journal that this one replaced
+            self._ledger.migrate_journal(self.target)  # the agreement may come from a journal that this one replaced
         if not in_contact or self.holdouts():
             return
         if not self._has_agreed(self._me.name):
-            self._ledger.migrate_journal()
+            self._ledger.migrate_journal(self.target)
             self._write(self._me.name, Stance.AGREED, self._me.incarnation)
             self._note(f"agreed to mesh version {self.target}")
         if UpgradeState.READY not in self.states().values():
             self._ledger.raise_version(self.target)
-            self._note(f"raised the mesh to version {self.target}")
+            self._note(f"raised the mesh to version {self._ledger.mesh_version}")
 
     def _record_pending(self) -> None:
         """Write down the replicas that only this process knows of, and void what an old process has outdated."""
@@ -160,14 +164,16 @@ class Versions:
     def _write(self, name: str, stance: Stance, incarnation: int) -> int:
         """Write an entry that replaces the present one for `name`. Returns the clock that must be durable."""
         stamp = self._ledger.stamp()
+        version = self._ledger.highest_version if stance is Stance.RETIRED else self.target  # retired for all raises
         if (previous := self._entry(name)) is not None:
             stamp = max(stamp, previous.stamp + 1)
             incarnation = max(incarnation, previous.incarnation)
+            version = max(version, previous.version)
         entry = Upgrade(
             key=name,
             stamp=stamp,
             author=self._me.name,
-            version=self.target,
+            version=version,
             incarnation=incarnation,
             stance=stance.value,
         )

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
-from actonce.core.archive import LIVE, ArchiveBatch, ArchiveRow, Position, RowChange, RowFlag, RowWrite
+from actonce.core.archive import ARCHIVE_VERSION, LIVE, ArchiveBatch, ArchiveRow, Position, RowChange, RowFlag, RowWrite
 from actonce.core.errors import ActonceError
 from actonce.core.events import Event
 from actonce.core.world import World
@@ -48,6 +48,8 @@ class Archive:
         self._first_number = incarnation << NUMBER_BITS
         self.exists = bool(head)
         """Whether a batch was ever handed to the journal."""
+        self.journal_format = ARCHIVE_VERSION
+        """The format that batches ask of the journal, which may have a later one already."""
         self._on_disk = bool(head)
         self._uncommitted: dict[str, _Uncommitted] = {}
         self._batch: dict[str, _Uncommitted] = {}
@@ -73,9 +75,10 @@ class Archive:
         """Whether any row is on its way to the disk."""
         return bool(self._uncommitted)
 
-    def create(self) -> None:
-        """Make sure that a batch is written: the first one moves the journal to the format that has an archive."""
-        if not self.exists:
+    def create(self, journal_format: int = ARCHIVE_VERSION) -> None:
+        """Make sure that a batch is written which moves the journal to this format, and so gives it an archive."""
+        if not self.exists or self.journal_format < journal_format:
+            self.journal_format = max(self.journal_format, journal_format)
             self.exists = self._head_changed = True
 
     def recover(self) -> None:
@@ -276,6 +279,7 @@ class Archive:
             writes=tuple(RowWrite(one.number, one.row, one.blobs) for one in taken.values() if one.row is not None),
             deletes=tuple(key for key, one in taken.items() if one.row is None),
             head=self.head.encode(),
+            journal_format=self.journal_format,
         )
 
         def committed() -> None:

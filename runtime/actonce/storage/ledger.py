@@ -325,10 +325,10 @@ class Ledger:
         self._add(entry, encode(entry))
         self.version_raised.emit(version)
 
-    def migrate_journal(self) -> None:
-        """Move the journal to the format of version 2, ahead of every later write. Release 0.1.0 cannot open that."""
-        if not self.archive.exists:
-            self.archive.create()
+    def migrate_journal(self, version: int) -> None:
+        """Move the journal to the format of `version`, ahead of every later write. Older releases cannot open that."""
+        if not self.archive.exists or self.archive.journal_format < version:
+            self.archive.create(version)
             self.archive.commit()
 
     def _declare_version(self) -> None:

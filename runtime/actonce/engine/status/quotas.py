@@ -12,6 +12,7 @@ from actonce.engine.status.results import LimitRow, PoolStatus, QuotaReport
 from actonce.features.quotas.leases import takeable
 from actonce.features.quotas.resource_state import ResourceState
 from actonce.model.quotas import ALARMS
+from actonce_crdt import FIRST_VERSION
 
 
 def quotas(engine: Engine) -> QuotaReport:
@@ -129,7 +130,7 @@ def _stranded_action(engine: Engine, resource_state: ResourceState, holder: str)
     """The action for permits whose holder is not among the members."""
     name, _, journal = holder.partition("/")
     spec = resource_state.pool.spec
-    is_upgraded = engine.ledger.mesh_version >= engine.versions.target
+    is_upgraded = engine.ledger.mesh_version > FIRST_VERSION
     lease_s = engine.quotas.lease_s(spec.name)
     if engine.membership.settled is None or engine.electorate.hears((name, journal)):
         return "Wait until the replicas that are starting or leaving have finished."

@@ -11,6 +11,11 @@ from actonce.storage.ledger import Ledger
 from actonce.storage.unreadable import describe
 
 NAMED_MAX = 5
+UNTIL_RAISED = {
+    1: "history stays in RAM and the old size limits apply",
+    2: "typed values lose their unset and excluded fields, and are validated again when they are read",
+}
+"""What a mesh lacks at each earlier version."""
 
 
 def upgrade(ledger: Ledger, versions: Versions) -> UpgradeStatus:
@@ -19,7 +24,7 @@ def upgrade(ledger: Ledger, versions: Versions) -> UpgradeStatus:
     states = versions.states() if under_way else {}
     return UpgradeStatus(
         mesh_version=ledger.mesh_version,
-        highest_version=versions.target,
+        highest_version=ledger.highest_version,
         replicas=[UpgradeRow(name=name, state=state.value) for name, state in states.items()],
         held_back_by=versions.holdouts(),
         refused=versions.refused(),
@@ -55,8 +60,8 @@ def _held_back(ledger: Ledger, versions: Versions) -> str:
         command = " ".join(["actonce upgrade", *(f"--without {name}" for name in absent[:NAMED_MAX])])
         actions.append(f"Start {_some(absent)}, or retire what is gone for good: `{command}`.")
     return (
-        f"the mesh is still at version {ledger.mesh_version} of {versions.target}. Until it rises, history stays in "
-        f"RAM and the old size limits apply. {' '.join(actions)}"
+        f"the mesh is still at version {ledger.mesh_version} of {ledger.highest_version}. Until it rises, "
+        f"{UNTIL_RAISED[ledger.mesh_version]}. {' '.join(actions)}"
     )
 
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from actonce.core.archive import LIVE, ArchiveBatch, ArchiveRow, Position, RowChange, RowWrite
 from actonce.storage.archive_head import ArchiveHead
+from actonce_crdt import FIRST_VERSION
 
 
 class SimArchive:
@@ -17,6 +18,7 @@ class SimArchive:
         self.stored: dict[str, RowWrite] = {}
         """By key, in the order of the change feed."""
         self.head = b""
+        self.journal_format = FIRST_VERSION
 
     def commit(self, batch: ArchiveBatch) -> None:
         """The batch has reached the disk."""
@@ -26,11 +28,13 @@ class SimArchive:
             self.stored.pop(write.row.key, None)
             self.stored[write.row.key] = write
         self.head = batch.head
+        self.journal_format = max(self.journal_format, batch.journal_format)
 
     def clear(self) -> None:
         """Lose every row."""
         self.stored.clear()
         self.head = b""
+        self.journal_format = FIRST_VERSION
 
     def salvage(self, rng: random.Random) -> None:
         """As the salvage of a damaged journal: some rows are lost, and the head says that it is incomplete."""

@@ -39,7 +39,7 @@ from actonce.model.run import Run
 from actonce.tasks.inbox import Submitted
 from actonce.tasks.readiness import make_terms, waits
 from actonce.tasks.turn_terms import with_conversation
-from actonce_crdt import FIRST_VERSION, VERSION, Json, pack_value, sorted_form
+from actonce_crdt import VERSION, Json, pack_value, sorted_form
 
 Result = TypeVar("Result")
 
@@ -130,8 +130,8 @@ class Cluster:
         """A new process for this replica, on its own disk."""
         node = self.nodes[name]
         assert node.world is None or node.world.dead, f"{name} runs already"
-        if node.version == FIRST_VERSION and node.disk.archive.head:
-            raise JournalTooNew(f"the journal of {name} has an archive, which release 0.1.0 cannot open")
+        if node.version < node.disk.archive.journal_format:
+            raise JournalTooNew(f"the journal of {name} has a format that version {node.version} cannot open")
         self._pids += 1
         rng = self._rng(f"world/{name}/{self._pids}")
         world = SimWorld(

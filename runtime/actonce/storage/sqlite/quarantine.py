@@ -40,9 +40,9 @@ from actonce.storage.sqlite.store import (
     FILE_NAME,
     FORMAT,
     SCHEMA,
-    add_archive,
     connect,
     log_of,
+    migrate,
     write_head,
 )
 from actonce_crdt import Document, MeshVersion
@@ -202,7 +202,7 @@ def write_draft(
         )
         write_head(db, len(rows), CLOSED)
         if archive is not None:
-            add_archive(db)
+            migrate(db, ARCHIVE_FORMAT)
         db.execute("COMMIT")
         head = build(db, archive) if archive is not None else ArchiveHead()
         db.execute("PRAGMA wal_checkpoint(TRUNCATE)")

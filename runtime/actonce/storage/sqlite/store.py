@@ -41,6 +41,8 @@ FORMAT = 1
 """The format of a new journal, which release 0.1.0 can open."""
 ARCHIVE_FORMAT = 2
 """The format after the first archive batch: the same tables, and those of `archive.py`."""
+NEWEST_FORMAT = 3
+"""The tables of format 2. The number keeps release 0.2.0 out once the replica has agreed to mesh version 3."""
 FILE_NAME = "journal.db"
 FILE_HEADER_BYTES = 100
 MAGIC = b"SQLite format 3\x00"
@@ -76,7 +78,7 @@ class Store:
         self._seq = seq
         self._mark = HighWaterMark(path.parent, journal_id)
         self._db = connect(path)
-        self._has_archive = read_format(self._db) >= ARCHIVE_FORMAT
+        self._format = read_format(self._db)
         self._consistent = True
 
     def append(self, rows: Sequence[Row], state: str = OPEN, batches: Sequence[ArchiveBatch] = ()) -> None:
@@ -84,10 +86,10 @@ class Store:
         self._consistent = False
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
-            if batches and not self._has_archive:
-                add_archive(self._db)
-                self._has_archive = True
             for batch in batches:
+                if self._format < batch.journal_format:
+                    migrate(self._db, batch.journal_format)
+                    self._format = batch.journal_format
                 archive.write_batch(self._db, batch)
             # A row for each commit, so that the high-water mark shows when such a commit is lost.
             self._insert(rows or ([Row(ARCHIVED, b"")] if batches else []), state)
@@ -167,12 +169,13 @@ def read_format(db: sqlite3.Connection) -> int:
     return written
 
 
-def add_archive(db: sqlite3.Connection) -> None:
-    """Migrate a journal from format 1 to format 2, inside the caller's transaction."""
+def migrate(db: sqlite3.Connection, later_format: int) -> None:
+    """Move a journal to a later format, inside the caller's transaction."""
     identity = json.loads(db.execute("SELECT data FROM rows WHERE seq = 1").fetchone()[0])
-    data = json.dumps(identity | {"format": ARCHIVE_FORMAT}, sort_keys=True).encode()
+    data = json.dumps(identity | {"format": later_format}, sort_keys=True).encode()
     db.execute("UPDATE rows SET data = ?, sum = ? WHERE seq = 1", (data, checksum(1, "journal", data)))
-    archive.create_tables(db)
+    if identity["format"] < ARCHIVE_FORMAT:
+        archive.create_tables(db)
 
 
 def log_of(path: Path) -> Path:
@@ -352,9 +355,9 @@ def _check_structure(path: Path, db: sqlite3.Connection, scope: str) -> None:
 def check_format(path: Path, kind: str, data: bytes) -> None:
     """Row 1, as soon as it is read: later formats may differ in all the rest."""
     written = json.loads(data)["format"] if kind == "journal" else 0
-    if written > ARCHIVE_FORMAT:
+    if written > NEWEST_FORMAT:
         raise JournalTooNew(
-            f"the journal {path} has format {written}, this version of Actonce reads up to {ARCHIVE_FORMAT}: upgrade it"
+            f"the journal {path} has format {written}, this version of Actonce reads up to {NEWEST_FORMAT}: upgrade it"
         )
     if kind != "journal":
         raise damaged(path, "row 1 does not say what it is")
