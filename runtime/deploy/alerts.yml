@@ -77,6 +77,15 @@ groups:
           summary: Replicas are up but do not see each other. Unguarded tasks may run twice.
           runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actoncemeshsplit"
 
+      - alert: ActonceUnderReplicated
+        expr: max by (job) (actonce_mesh_under_replicated) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Some data has fewer copies than there are replicas. Do not remove a replica.
+          runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actonceunderreplicated"
+
   - name: actonce-replica
     rules:
       - alert: ActonceReplicaDown

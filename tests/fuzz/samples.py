@@ -25,5 +25,6 @@ MESSAGES = (
     blob_messages.BlobPart(DIGEST, 4, 0, b"data"),
     blob_messages.BlobAbsent(DIGEST, 0),
     blob_messages.BlobSuspect(DIGEST),
+    *recorded.COPY_MESSAGES,
 )
 ENTRIES = (*(record for record, _ in EXAMPLES), *recorded.ENTRIES)

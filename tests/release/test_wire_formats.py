@@ -17,6 +17,7 @@ from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.wire import anti_entropy_messages, messages, overlay_messages, stream_messages, transfer_messages
 from actonce.mesh.wire.bootstrap_messages import Candidacy, Proposal
 from actonce.mesh.wire.compatibility import VERSION_1_FIELDS, encode_for_version_1
+from actonce.mesh.wire.copy_messages import CopyAsk, CopyKept, CopyState
 
 DIGEST = bytes(range(16))
 CONTACT = overlay_messages.Contact("b", "host:1", True)
@@ -55,6 +56,7 @@ STREAM_MESSAGES = (
     stream_messages.StreamPage(("f",), 1, "1.2", 2, 3, (b"e",), 4, False),
     stream_messages.StreamFlush(1, True),
 )
+COPY_MESSAGES = (CopyState(1, 2, 3, True, False), CopyAsk(DIGEST), CopyKept())
 ENTRIES = (
     actonce_crdt.MeshVersion("version", 1, "a", 2),
     actonce_crdt.Upgrade("b", 1, "a", 2, 3, "agreed"),
@@ -95,8 +97,8 @@ def test_a_stall_report_keeps_its_bytes_and_is_withheld_from_version_1():
     assert encode_for_version_1(report) is None
 
 
-@pytest.mark.parametrize("message", STREAM_MESSAGES, ids=name_of)
-def test_a_stream_message_keeps_its_bytes_and_is_withheld_from_version_1(message):
+@pytest.mark.parametrize("message", [*STREAM_MESSAGES, *COPY_MESSAGES], ids=name_of)
+def test_a_later_message_keeps_its_bytes_and_is_withheld_from_version_1(message):
     assert messages.encode(message) == recorded(2, name_of(message))
     assert messages.decode(recorded(2, name_of(message))) == message
     assert encode_for_version_1(message) is None

@@ -16,9 +16,10 @@ from actonce.cli.show import print_json, print_lines
 def healthcheck(at: str, secret_file: Path | None, as_json: bool) -> None:
     """Exit with status 0 if a replica is ready, 1 if not.
 
-    A replica is not ready while it starts, leaves, or has lost contact with a replica that it considers live. A
-    paused or stopped replica is still ready: it accepts tasks, and a restart would not help. If the mesh has a
-    secret, the reasons are shown only with --secret-file; otherwise "degraded" is null. It takes one address.
+    A replica is not ready while it starts, copies the mesh's data, leaves, or has lost contact with a replica that it
+    considers live. A paused or stopped replica is still ready: it accepts tasks, and a restart would not help. If the
+    mesh has a secret, the reasons are shown only with --secret-file; otherwise "degraded" is null. It takes one
+    address.
     """
     ready, degraded = Client(one_address(at, "healthcheck"), secret_file).ready()
     if as_json:

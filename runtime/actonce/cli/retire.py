@@ -17,22 +17,24 @@ from actonce.cli.show import print_json, print_lines
 @click.command(epilog="Example: actonce retire old-host")
 @click.argument("name")
 @click.option("--yes", is_flag=True, help="Confirm that the replica is stopped, and not just unreachable.")
+@click.option("--lose-data", is_flag=True, help="Retire it even if it may hold the last copy of some data.")
 @client_options
-def retire(name: str, yes: bool, at: str, secret_file: Path | None, as_json: bool) -> None:
+def retire(name: str, yes: bool, lose_data: bool, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Give up a replica that is gone for good.
 
     NAME loses its vote and its quota permits, and upgrades and compaction stop waiting for it. A running replica is
     refused; if NAME runs on a new data folder, only its earlier folders are retired. A retired replica that returns
-    joins as a member without vote or permits.
+    joins as a member without vote or permits. A replica that may hold the last copy of some data is refused.
     """
     client = Client(at, secret_file)
+    request = {"name": name, "lose_data": lose_data}
     try:
-        result = client.post("/retire", {"name": name, "stopped": yes})
+        result = client.post("/retire", {**request, "stopped": yes})
     except Refused as refusal:
         if not refusal.answer.get("needs_confirmation"):
             raise
         confirm(risk=[f"{refusal}."], question="Is it stopped?")
-        result = client.post("/retire", {"name": name, "stopped": True})
+        result = client.post("/retire", {**request, "stopped": True})
     if as_json:
         print_json(result)
     else:

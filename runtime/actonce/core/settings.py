@@ -85,7 +85,7 @@ class Settings:
     """How long `submit` waits for the disk and one live peer before it reports that the task is not safely stored."""
 
     drain_s: float = 30.0
-    """How long a leaving replica waits for its running handlers."""
+    """How long a leaving replica waits for its running handlers, and for a peer to hold all its data."""
 
     retry_wait_s: float = 0.2
     """Base of the exponential backoff between attempts of a task or an effect, with full jitter."""
@@ -107,7 +107,8 @@ class Settings:
     archive_after_s: float = 1.0
     """How long a compaction waits before it removes entries, so that tasks in progress can finish first."""
     compact_absent_after_s: float = 600.0
-    """How long a replica may be away before another one moves the finished tasks in its log to the archive."""
+    """How long a replica may be away before another one moves the finished tasks in its log to the archive, and
+    before a starting replica stops waiting for large values that only it may hold."""
     silent_sender_wait_s: float = 15.0
     """How long after a takeover an in-doubt effect waits for its silent sender before it is skipped. A sender that only
     stalled comes back and says whether the effect left; if it did not, it is sent once.

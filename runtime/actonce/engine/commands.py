@@ -181,9 +181,11 @@ class Commands:
         engine.note(f"an operator recovered the roster without {', '.join(lost) or 'a predecessor'}")
         engine.inbox.when_kept(engine.ledger.next_clock, lambda: reply(None))
 
-    def retire_replica(self, name: str, reply: Callable[[Retired | ActonceError], None], *, stopped: bool) -> None:
+    def retire_replica(
+        self, name: str, reply: Callable[[Retired | ActonceError], None], *, stopped: bool, lose_data: bool = False
+    ) -> None:
         """Take the vote and the permits of a replica that is gone for good."""
-        self._engine.retirement.retire(name, reply, stopped=stopped)
+        self._engine.retirement.retire(name, reply, stopped=stopped, lose_data=lose_data)
 
     def retire(self, names: Sequence[str], reply: Callable[[None], None]) -> None:
         """Let the mesh version rise without these replicas."""

@@ -121,7 +121,8 @@ class Engine(Parts):
         self.ledger.when_durable(lambda: self.gossip.tell(Bye()))
 
     def drain(self, idle: Callable[[], None]) -> None:
-        """Take no new work, and call `idle` when what runs here has ended. Others take over what waits."""
+        """Take no new work, and call `idle` when what runs here has ended and a peer holds our data. Others take over
+        what waits."""
         self.claims.enabled = False
         self.executor.leave()
         self.fenced.leave()
@@ -136,7 +137,7 @@ class Engine(Parts):
 
     def _when_idle(self, idle: Callable[[], None]) -> None:
         is_idle = self.executor.idle and self.streams.idle and self.fenced.idle
-        if is_idle and self.quotas.leave() and self.autopilot.may_exit():
+        if is_idle and self.quotas.leave() and self.autopilot.may_exit() and self.copies.may_exit():
             self.listeners.stop()  # not earlier: handlers may post by the client that a listener holds open
             self.ledger.when_durable(idle)
         else:
@@ -181,6 +182,7 @@ class Engine(Parts):
             self.close_outdated_links()
         self.archive_sync.tick()
         self.blobs.tick(caught_up=self.dissemination.in_touch if self.follow else self.membership.settled is not None)
+        self.copies.tick()
         self.quotas.tick()
         self.stalls.tick()
         self.outbox.tick()
@@ -215,6 +217,7 @@ class Engine(Parts):
             if not self.membership.vouches:
                 self.membership.vouches = True
                 self.gossip.announce()
+            self.copies.joined()
             self.scheduler.scan()
             self.services.polls.scan()
             self.merges.scan()

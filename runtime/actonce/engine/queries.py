@@ -16,6 +16,7 @@ from actonce.engine.status import (
     blobs,
     control,
     conversations,
+    copies,
     counts,
     elections,
     health,
@@ -140,8 +141,13 @@ class Queries:
         return not self._engine.gate.shut
 
     def is_ready(self) -> bool:
-        """Whether the replica is acting, and neither its tasks nor a rollout must wait for the roster."""
-        return self.is_acting() and elections.is_ready(self._engine)
+        """Whether the replica is acting, holds all data, and neither its tasks nor a rollout wait for the roster."""
+        engine = self._engine
+        return self.is_acting() and (engine.follow or engine.copies.is_complete) and elections.is_ready(engine)
+
+    def last_copy_warning(self) -> str | None:
+        """For a leaving replica: why its data folder must be kept, if no peer has confirmed a complete copy."""
+        return copies.last_copy_warning(self._engine)
 
     def is_acting(self) -> bool:
         """Whether the replica may act, or is a follower in contact with a member, and is not leaving."""
@@ -189,6 +195,8 @@ class Queries:
             document_bytes=ledger.document_bytes,
             journal_pending_entries=ledger.next_clock - ledger.durable_clock,
             blobs=blobs.status(engine),
+            blobs_lacking=engine.copies.own_state().blobs_lacking,
+            mesh_under_replicated=bool(engine.copies.lacking()),
             mesh_version=ledger.mesh_version,
             mesh_doubts=sum(doubt.waits == "person" for doubt in engine.doubts.open()),
             mesh_skipped_posts=counts.skipped(ledger),

@@ -20,6 +20,7 @@ from actonce.guards import departures, roster
 from actonce.guards.departures import Cause
 from actonce.guards.electorate import Electorate
 from actonce.guards.roster import Voter
+from actonce.mesh.copies import Copies
 from actonce.mesh.membership import Membership
 from actonce.mesh.versions import Versions
 from actonce.storage.ledger import Ledger
@@ -65,6 +66,7 @@ class Retirement:
         versions: Versions,
         electorate: Electorate,
         quotas: Quotas,
+        copies: Copies,
         inbox: Inbox,
         note: Callable[[str], None],
     ) -> None:
@@ -74,15 +76,19 @@ class Retirement:
         self._versions = versions
         self._electorate = electorate
         self._quotas = quotas
+        self._copies = copies
         self._inbox = inbox
         self._note = note
         self._requests: list[_Request] = []
 
-    def retire(self, name: str, reply: Callable[[Retired | ActonceError], None], *, stopped: bool) -> None:
+    def retire(
+        self, name: str, reply: Callable[[Retired | ActonceError], None], *, stopped: bool, lose_data: bool = False
+    ) -> None:
         """Retire the replica of this name. Without a reply within `submit_timeout_s`, the request is dropped.
 
         Args:
             stopped: the operator confirms that it is stopped, and not just unreachable.
+            lose_data: the operator gives up data of which it may hold the last copy.
 
         Raises:
             NotSettled, NoSuchTarget, WrongState, DeathUnproved, RosterRefused: nothing was changed.
@@ -100,6 +106,12 @@ class Retirement:
             raise RosterRefused(
                 f"no majority of the voters is in reach, and {name} may be working with the others. Ask a replica on "
                 "their side. If they are lost for good, run `actonce roster recover` first"
+            )
+        if not lose_data and not self._is_running(name) and self._copies.may_be_last_on(name):
+            raise WrongState(
+                f"{name} may hold the last copy of some data: no replica in reach has a complete copy. Start {name} "
+                "on its data folder until `actonce status` shows nothing lacking. If that folder is lost, repeat "
+                'the command with --lose-data ("lose_data": true)'
             )
         if not stopped and not all(map(self._has_ended, journals)):
             doubt = f"{name} may only be cut off"

@@ -62,6 +62,7 @@ from actonce.mesh.blobs.service import Blobs
 from actonce.mesh.bootstrap import Bootstrap
 from actonce.mesh.catch_up import Settled
 from actonce.mesh.compaction import Compactor
+from actonce.mesh.copies import Copies
 from actonce.mesh.departed import DepartedPeers
 from actonce.mesh.followers.dissemination import Dissemination
 from actonce.mesh.followers.link_router import LinkRouter
@@ -241,6 +242,17 @@ class Parts:
             followers=self.dissemination.lines,
             note=self.note,
         )
+        self.copies = Copies(
+            world=self.world,
+            ledger=self.ledger,
+            membership=self.membership,
+            versions=self.versions,
+            sessions=self.gossip.sessions,
+            blobs=self.blobs,
+            archive_sync=self.archive_sync,
+            text_sync=self.gossip.text_sync,
+            note=self.note,
+        )
         self.link_router = LinkRouter(
             world=self.world,
             mesh=self.routes,
@@ -288,7 +300,11 @@ class Parts:
             note=self.note,
         )
         self.autopilot = Autopilot(
-            world=self.world, ledger=self.ledger, membership=self.membership, electorate=self.electorate
+            world=self.world,
+            ledger=self.ledger,
+            membership=self.membership,
+            electorate=self.electorate,
+            is_copying=self.copies.is_copying,
         )
         self.voting = Voting(
             world=self.world,
@@ -469,6 +485,7 @@ class Parts:
             versions=self.versions,
             electorate=self.electorate,
             quotas=self.quotas,
+            copies=self.copies,
             inbox=self.inbox,
             note=self.note,
         )
@@ -702,6 +719,8 @@ class Parts:
         self.gossip.want_received.subscribe(self.quotas.needs.heard)
         self.gossip.stall_reported.subscribe(self.engine_stalls.heard)
         self.gossip.blob_message.subscribe(self.blobs.take)
+        self.gossip.copy_message.subscribe(self.copies.take)
+        self.gossip.linked.subscribe(self.blobs.repair.peer_appeared)
         self.gossip.stream_message.subscribe(self.stream_router.take)
         self.gossip.failed.subscribe(fail)
         self.dissemination.denied.subscribe(self.views.denied)

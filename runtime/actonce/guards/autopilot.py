@@ -8,6 +8,7 @@ know when a newcomer may report that it is ready, and when a leaving replica may
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from actonce.core.world import World
@@ -37,7 +38,20 @@ class Change:
 class Autopilot:
     """One replica's part in keeping the roster equal to the membership."""
 
-    def __init__(self, *, world: World, ledger: Ledger, membership: Membership, electorate: Electorate) -> None:
+    def __init__(
+        self,
+        *,
+        world: World,
+        ledger: Ledger,
+        membership: Membership,
+        electorate: Electorate,
+        is_copying: Callable[[str], bool],
+    ) -> None:
+        """
+        Args:
+            is_copying: whether the replica of this name still makes its first copy of the data.
+        """
+        self._is_copying = is_copying
         self._world = world
         self._ledger = ledger
         self._membership = membership
@@ -113,17 +127,19 @@ class Autopilot:
         change = self._next
         is_due = change is not None and change.due_at <= now
         if is_in_contact and electorate.is_stable and not is_due:
-            is_ours = change is not None and self._is_candidate(electorate.me)
+            is_ours = (change is not None or self._is_held_back(electorate.me)) and self._is_candidate(electorate.me)
             self._has_joined = self._has_joined or not is_ours
         if change is None or not is_due:
             electorate.withdraw()
-        elif is_in_contact and self._is_proposer and self._keeps_majority(change):
+        elif is_in_contact and self._proposes(change) and self._keeps_majority(change):
             electorate.steer(change.voter)
 
-    @property
-    def _is_proposer(self) -> bool:
+    def _proposes(self, change: Change) -> bool:
+        """A single voter that hands over proposes its own removal, because only it knows of the handover."""
         electorate = self._electorate
-        return electorate.is_stable and electorate.votes and min(electorate.in_reach()) == electorate.me
+        if not electorate.is_stable or not electorate.votes:
+            return False
+        return min(electorate.in_reach()) == electorate.me or (self._hands_over and change.voter == electorate.me)
 
     def _keeps_majority(self, change: Change) -> bool:
         """While a voter is leaving, a majority of the next roster must have answered since it began to.
@@ -145,6 +161,7 @@ class Autopilot:
         assert version is not None
         self._observe(version)
         candidates = sorted(filter(self._is_candidate, self._present), key=lambda voter: (self._present[voter], voter))
+        candidates = [candidate for candidate in candidates if not self._is_held_back(candidate)]
         changes = [*self._removals(version, candidates), *self._promotions(version, candidates)]
         now = self._world.now()
         self._next = min(changes, key=lambda change: max(now, change.due_at), default=None)
@@ -185,6 +202,10 @@ class Autopilot:
             # Only old roster versions show this removal, and compaction forgets those.
             departures.record(self._ledger, voter, cause=Cause.REMOVED, version=version.number)
         return cause in (None, Cause.EVICTED)
+
+    def _is_held_back(self, candidate: Voter) -> bool:
+        """A member gets its vote when it has the data, unless the majority needs it sooner."""
+        return self._is_copying(candidate[0]) and not self._absent and not self._leaving
 
     def _stable_at(self, candidate: Voter) -> float:
         return self._present[candidate] + max(self._settings.voter_stable_after_s, self._electorate.lease_s)

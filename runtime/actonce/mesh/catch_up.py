@@ -49,7 +49,7 @@ def try_settle(
     """How the replica `me`, whose last view on disk is `last`, has caught up; None if it has not yet.
 
     `new` is the user's assertion that no mesh exists yet; it counts only on an empty journal. A peer is synced when it
-    is linked, has answered a heartbeat sent after `since`, and we have read everything it had read.
+    is linked, has answered a heartbeat sent after `since`, and we have read everything it had read, and its texts.
 
     A caught-up peer counts only if it *vouches*. One that caught up from a third replica but has not been admitted by
     it does not know what that replica did meanwhile, and two such peers could catch up from each other. A peer without
@@ -59,7 +59,7 @@ def try_settle(
     synced = {
         peer.member.name: peer
         for peer in peers
-        if peer.linked and peer.view and peer.contact >= since and peer.speaks_for(known)
+        if peer.linked and peer.view and peer.contact >= since and not peer.texts_pending and peer.speaks_for(known)
     }
     if any(peer.vouches for peer in synced.values()):
         return Settled.PEER

@@ -24,6 +24,13 @@ def retired_names(ledger: Ledger) -> set[str]:
     return {key.partition("/")[0] for key, entry in ledger.state.departures.items() if entry.cause == "retired"}
 
 
+def is_retired(ledger: Ledger, peer: Peer) -> bool:
+    """Whether the journal of this peer was retired."""
+    journal = peer.metadata.journal if peer.metadata is not None else ""
+    entry = ledger.state.departures.get(f"{peer.member.name}/{journal}")
+    return entry is not None and entry.cause == "retired"
+
+
 class DepartedPeers:
     """Decides when the record of a peer is dropped."""
 
@@ -70,22 +77,17 @@ class DepartedPeers:
         for name in sorted(gone, key=lambda name: (-self._gone_since[name], name)):
             peer = gone[name]
             gone_s = now - self._gone_since[name]
-            is_retired = self._is_retired(peer)
+            was_retired = is_retired(self._ledger, peer)
             is_missed = is_outnumbered or membership.only_silent(peer.member)
-            if missing > 0 and is_missed and not peer.leaving and not is_retired:
+            if missing > 0 and is_missed and not peer.leaving and not was_retired:
                 missing -= 1
                 continue
             replaced += 1
-            if gone_s >= self._lease_s(peer) and (is_retired or replaced > REPLACED_MAX or gone_s >= self._kept_s):
-                self._forget(peer, is_retired=is_retired)
-                if is_retired and missing > 0:
+            if gone_s >= self._lease_s(peer) and (was_retired or replaced > REPLACED_MAX or gone_s >= self._kept_s):
+                self._forget(peer, is_retired=was_retired)
+                if was_retired and missing > 0:
                     missing -= 1
                     self._views.most -= 1
-
-    def _is_retired(self, peer: Peer) -> bool:
-        journal = peer.metadata.journal if peer.metadata is not None else ""
-        entry = self._ledger.state.departures.get(f"{peer.member.name}/{journal}")
-        return entry is not None and entry.cause == "retired"
 
     def _lease_s(self, peer: Peer) -> float:
         """Voters measure a peer's lease by its record, so that outlives any lease."""

@@ -33,6 +33,7 @@ from actonce.mesh.wire.anti_entropy_messages import Rows, Sums
 from actonce.mesh.wire.archive_messages import ArchiveNews, ArchiveRows, Changes, FetchRows, ListChanges
 from actonce.mesh.wire.blob_messages import BlobMessage
 from actonce.mesh.wire.bootstrap_messages import Candidacy
+from actonce.mesh.wire.copy_messages import CopyMessage
 from actonce.mesh.wire.messages import (
     BEAT_DIGEST_BYTES,
     Ack,
@@ -53,7 +54,7 @@ from actonce.mesh.wire.messages import (
 from actonce.mesh.wire.stream_messages import StreamMessage
 from actonce.mesh.wire.transfer_messages import Offer, Part, Take
 from actonce.storage.ledger import Ledger
-from actonce_crdt import DocumentPoisoned, UpdateGap, UpdateInvalid, UpdateSkips
+from actonce_crdt import EMPTY_UPDATE, DocumentPoisoned, UpdateGap, UpdateInvalid, UpdateSkips
 from actonce_transports import End, Identity, Link, Reach
 
 
@@ -130,6 +131,10 @@ class Gossip:
         """The named peer reported that a task may have held its GIL."""
         self.blob_message: Event[[PeerSession, BlobMessage]] = Event()
         """A peer sent a message about blobs."""
+        self.copy_message: Event[[PeerSession, CopyMessage]] = Event()
+        """A peer sent a message about its copy of the data, or ours."""
+        self.linked: Event[[str]] = Event()
+        """A link to the named peer came up."""
         self.stream_message: Event[[PeerSession, StreamMessage]] = Event()
         """A peer sent a message about the stream of a task."""
         self.candidacy_received: Event[[PeerSession, Candidacy]] = Event()
@@ -203,6 +208,7 @@ class Gossip:
         self._send_heartbeat(session)
         self.ask(link.peer.name)
         self.text_sync.link_up(session)
+        self.linked.emit(link.peer.name)
 
     def _is_live(self, session: PeerSession) -> bool:
         return self.sessions.get(session.name) is session
@@ -269,6 +275,7 @@ class Gossip:
                     session.missed = True
                     session.asked_at = -math.inf  # at once: nobody may act meanwhile
                     self.ask(name)
+                peer.texts_pending = self.text_sync.lacks(session)
                 membership.heartbeat(name, message, self._ledger.reach, now)
                 if peer.echoed > answered:
                     session.unanswered = 0
@@ -321,6 +328,9 @@ class Gossip:
             case _ if isinstance(message, BlobMessage):
                 membership.hear(name)
                 self.blob_message.emit(session, message)
+            case _ if isinstance(message, CopyMessage):
+                membership.hear(name)
+                self.copy_message.emit(session, message)
             case _ if isinstance(message, StreamMessage):
                 membership.hear(name)
                 self.stream_message.emit(session, message)
@@ -378,6 +388,8 @@ class Gossip:
         try:
             if text:
                 self.text_sync.texts.integrate(update, text)
+                if update == EMPTY_UPDATE:
+                    self.text_sync.answered(session)
             else:
                 self._ledger.integrate(update, may_skip=archive_read or not self.archive_sync.has_archive(session))
         except UpdateSkips:

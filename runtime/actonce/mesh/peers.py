@@ -86,6 +86,8 @@ class Peer:
     behind_since: float = math.inf
     summary_pending: bool = False
     """Its statement of what it has read is outstanding (see `anti_entropy`), so we may be behind unknowingly."""
+    texts_pending: bool = False
+    """At its last heartbeat we had not read its texts: see `TextSync.lacks`."""
     digest: bytes = b""
     kept: int = 0
     """Our entries below this clock are on its disk."""

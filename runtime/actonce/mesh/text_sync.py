@@ -28,6 +28,8 @@ class _Peer:
     """Its own, as it said; empty if it has no texts."""
     differs_since: float = math.inf
     asked_at: float = -math.inf
+    is_read: bool = False
+    """We have had all its edits at some time on this link."""
 
 
 class TextSync:
@@ -76,6 +78,7 @@ class TextSync:
         if not document.is_empty and peer.told != document.digest and session.send(TextDigest(document.digest)):
             peer.told = document.digest
         if peer.digest in (b"", document.digest):
+            peer.is_read = peer.is_read or bool(peer.digest)
             peer.differs_since = math.inf
             return
         peer.differs_since = min(peer.differs_since, self._world.now())
@@ -84,8 +87,26 @@ class TextSync:
             self.ask(session)
 
     def digest(self, session: PeerSession, theirs: bytes) -> None:
-        """Record a peer's digest."""
-        self._peer(session).digest = theirs
+        """Record a peer's digest. A replica without texts asks at once, because it may not act before the answer."""
+        peer = self._peer(session)
+        peer.digest = theirs
+        peer.is_read = peer.is_read or theirs == self.texts.document.digest
+        if self.texts.document.is_empty and self.lacks(session):
+            self.ask(session)
+
+    def compare(self, session: PeerSession, theirs: bytes) -> None:
+        """Make `lacks` true until we have the edits that the peer has now."""
+        self._peer(session).is_read = False
+        self.digest(session, theirs)
+
+    def answered(self, session: PeerSession) -> None:
+        """The peer's answer to a `TextAsk` was integrated."""
+        self._peer(session).is_read = True
+
+    def lacks(self, session: PeerSession) -> bool:
+        """Whether the peer may have edits from before this link came up that we have not read."""
+        peer = self._peer(session)
+        return not peer.is_read and peer.digest not in (b"", self.texts.document.digest)
 
     def answer(self, session: PeerSession, state_vector: bytes) -> None:
         """A peer asks."""

@@ -13,6 +13,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -253,8 +254,8 @@ class Replica:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
-        """Drain and leave: take no new work, wait up to `drain_s` for running handlers, tell the peers, and close
-        the journal and the sinks.
+        """Drain and leave: take no new work, wait up to `drain_s` for running handlers and for a peer to hold all
+        data, tell the peers, and close the journal and the sinks.
 
         Raises:
             ActonceError: the replica failed while the body ran, and the body was cancelled.
@@ -268,13 +269,20 @@ class Replica:
         with anyio.CancelScope(shield=True):
             try:
                 if self._failed is None:
-                    with anyio.move_on_after(self._setup.settings.drain_s):
-                        await wait(self._runner, lambda idle: self._engine.drain(idle), self._pending)
+                    await self._drain()
             finally:  # native cancellation, such as `asyncio.timeout`, passes through the shield
                 await self._end()
         if self._failed is not None:
             raise self._failed
         return swallow
+
+    async def _drain(self) -> None:
+        with anyio.move_on_after(self._setup.settings.drain_s):
+            await wait(self._runner, lambda idle: self._engine.drain(idle), self._pending)
+            return
+        with anyio.move_on_after(self._setup.settings.contact_window_s), suppress(ActonceError):
+            if (warning := await self.inspect(lambda engine: Queries(engine).last_copy_warning())) is not None:
+                log.warning("the drain time is over, and %s", warning)
 
     async def _end(self) -> None:
         self._gil_watch.stop()

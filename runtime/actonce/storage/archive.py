@@ -179,6 +179,10 @@ class Archive:
             return True
         return self._on_disk and self._read(self._world.archive.refers_to, digest)
 
+    def uncommitted_blob_refs(self) -> list[bytes]:
+        """The digests that rows on their way to the disk refer to."""
+        return [digest for pending in self._uncommitted.values() for digest in pending.blobs]
+
     def blob_refs(self, after: bytes, limit: int) -> list[bytes]:
         """The digests above `after` that committed rows refer to, sorted."""
         return self._read(self._world.archive.blob_refs, after, limit) if self._on_disk else []

@@ -70,6 +70,10 @@ CASES = {
         {"actonce_admission_used": "90x90", "actonce_admission_allowed": "100x90"},
         {"actonce_admission_used": "70x90", "actonce_admission_allowed": "100x90"},
     ),
+    "ActonceUnderReplicated": (
+        {"actonce_mesh_under_replicated": "1x90"},
+        {"actonce_mesh_under_replicated": "0x70 1x20"},
+    ),
     "ActonceDataMissing": (
         {"actonce_blobs_missing": "1x90", "actonce_archive_complete": "0x90"},
         {"actonce_blobs_missing": "0x90", "actonce_archive_complete": "1x90"},

@@ -36,7 +36,7 @@ def status(engine: Engine) -> BlobsStatus:
 
 
 def _missing(engine: Engine) -> set[bytes]:
-    return engine.blobs.repair.missing | {load.ref.digest for load in engine.blobs.loads if load.is_stuck}
+    return engine.blobs.repair.missing.keys() | {load.ref.digest for load in engine.blobs.loads if load.is_stuck}
 
 
 def warnings(engine: Engine) -> Iterator[str]:

@@ -51,7 +51,7 @@ def degraded(engine: Engine) -> list[str]:
         facts[0] += f" {RECOVER}" if is_stuck else ""
     elif version is not None and is_stuck:
         facts.append(f"too few voters have taken up roster {version.number}. No claim is granted. {RESTORE} {RECOVER}")
-    if engine.autopilot.is_joining:
+    if engine.autopilot.is_joining and engine.copies.is_complete:
         facts.append("the roster is adapting to this replica's start. It is not ready until then. Wait a few seconds.")
     if guarded and version is None and engine.membership.settled is not None:  # before that, it may be unread
         facts.append(f"no roster is known. Tasks of {', '.join(guarded)} wait. To get one: {electorate.founding}.")

@@ -10,7 +10,7 @@ import shlex
 from collections.abc import Iterator
 
 from actonce.engine.engine import Engine
-from actonce.engine.status import archive, blobs, counts, encryption, versions
+from actonce.engine.status import archive, blobs, copies, counts, encryption, versions
 from actonce.features.effects.doubts import Doubts
 from actonce.features.memory.service import PLACES_MAX, Memory
 from actonce.features.sources.scheduler import MISSED_AFTER_S, mesh_wall
@@ -61,6 +61,7 @@ def troubles(engine: Engine) -> Iterator[str]:
     yield from engine.listeners.warnings()
     yield from engine.services.polls.warnings()
     yield from blobs.warnings(engine)
+    yield from copies.warnings(engine)
     yield from late(engine.ledger.state)
     yield from ids(engine.ledger)
     yield from memory(engine.ledger.state, engine.memory)

@@ -134,6 +134,24 @@ class BlobsStatus(TypedDict):
     missing: int
 
 
+class CopyRow(TypedDict):
+    """What one replica lacks. While it is `starting`, it is not ready. `blobs_lacking` is a lower bound above 8,192."""
+
+    replica: str
+    starting: bool
+    blobs_held: int
+    blobs_lacking: int
+    rows_lacking: int
+    lacks_texts: bool
+
+
+class CopiesStatus(TypedDict):
+    """Whether any data has fewer copies than there are replicas in reach, and the replicas that lack it."""
+
+    under_replicated: bool
+    lacking: list[CopyRow]
+
+
 class CatchUpStatus(TypedDict):
     """How much of a peer's archive has been copied. `rows_total` is an upper bound."""
 
@@ -189,6 +207,7 @@ class Status(TypedDict):
     archive: ArchiveStatus
     admission: dict[str, AdmissionRow]
     blobs: BlobsStatus
+    copies: CopiesStatus
     locks: dict[str, object] | None
     sources: dict[str, Any]
     stalls: StallsStatus
@@ -350,6 +369,8 @@ class Counters(TypedDict):
     document_bytes: int
     journal_pending_entries: int
     blobs: BlobsStatus
+    blobs_lacking: int
+    mesh_under_replicated: bool
     mesh_version: int
     mesh_doubts: int
     mesh_skipped_posts: int

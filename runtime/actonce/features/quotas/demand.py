@@ -87,6 +87,11 @@ class Demand:
         here = self.present().items()
         return {holder: name for holder, name in here if holder == self._holder or self._need(name, key) is not None}
 
+    def is_known(self) -> bool:
+        """Whether every present peer has reported recently. A new one does so within `NEED_AGAIN_S`."""
+        peers = (name for holder, name in self.present().items() if holder != self._holder)
+        return all(self._now() - self._needs.get(name, _DemandReport()).at <= NEED_KEPT_S for name in peers)
+
     def of(self, name: str, key: str) -> Need:
         """A peer's latest demand report, if it is recent."""
         return self._need(name, key) or Need()

@@ -16,7 +16,7 @@ from actonce.core.errors import ConfigError
 from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.features.quotas.cooldown import Cooldown
-from actonce.features.quotas.demand import Demand
+from actonce.features.quotas.demand import NEED_KEPT_S, Demand
 from actonce.features.quotas.escrow import Account, gone
 from actonce.features.quotas.leases import Leases
 from actonce.features.quotas.overdrafts import Overdrafts
@@ -101,6 +101,7 @@ class Quotas:
         self.overdrafts = Overdrafts(
             now=world.now, ledger=ledger, demand=self.needs, turn_s=settings.contact_window_s, take_back=self._take_back
         )
+        self._leaving_since = math.inf
         self._leave_until = math.inf
         self._is_heir = False
         """The journal began with other holders' permits, which we inherit if we found a new mesh."""
@@ -414,7 +415,7 @@ class Quotas:
         With `reclaim` it takes several rounds, because a majority must learn of the transfers first.
         """
         now = self._world.now()
-        self._leave_until = min(self._leave_until, now + self._settings.contact_window_s)
+        self._leaving_since = min(self._leaving_since, now)
         if not self.left:
             self.left = True
             self.close()
@@ -423,6 +424,10 @@ class Quotas:
         if len(self.needs.present()) == 1:
             return True  # the permits come back with our journal
         waits = [resource_state for resource_state in self.slots.values() if not self._transfers.leave(resource_state)]
+        holds_permits = any(resource_state.account.held > 0 for resource_state in self.slots.values())
+        if holds_permits and not self.needs.is_known() and now < self._leaving_since + NEED_KEPT_S:
+            return False  # a peer that has just joined has not said yet which quotas it knows
+        self._leave_until = min(self._leave_until, now + self._settings.contact_window_s)
         return not waits or now >= self._leave_until
 
     def part(self) -> None:

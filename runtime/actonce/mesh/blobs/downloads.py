@@ -54,6 +54,8 @@ class Download:
     """The peers that `parts` came from."""
     tried: set[str] = field(default_factory=set)
     """The peers that could not help in the current search."""
+    denied_by: set[str] = field(default_factory=set)
+    """The peers that answered that they do not have it. The others were silent, or never asked."""
     failed_searches: int = 0
     """Since the last progress."""
     search_at: float = math.inf
@@ -100,8 +102,9 @@ class Downloads:
         self._sources: dict[PeerSession, _Source] = {}
         self.written: Event[[bytes, WriteFailed | None]] = Event()
         """A blob was downloaded and stored, or the disk refused it."""
-        self.abandoned: Event[[bytes]] = Event()
-        """No peer had this blob, and nobody waits for it."""
+        self.not_found: Event[[bytes, frozenset[str]]] = Event()
+        """No peer supplied this blob in `SEARCHES_MAX` searches, and these denied having it. A reader's download goes
+        on."""
 
     def start(self, digest: bytes, *, reader: Callable[[bytes], None] | None = None) -> Download:
         """Fetch a blob that the store lacks. A `reader` gets its verified bytes, and keeps the search going."""
@@ -176,7 +179,8 @@ class Downloads:
             download.search_at = now + self._settings.ask_again_s * 2**doublings
         else:
             del self.active[download.digest]
-            self.abandoned.emit(download.digest)
+        if download.failed_searches >= SEARCHES_MAX:
+            self.not_found.emit(download.digest, frozenset(download.denied_by))
 
     def _try_another(self, download: Download) -> None:
         if download.source is not None:
@@ -245,6 +249,7 @@ class Downloads:
             if isinstance(answer, BlobPart):
                 self._append(download, session, answer)
             else:
+                download.denied_by.add(session.name)
                 self._try_another(download)
         self._request(source)
 
@@ -254,6 +259,7 @@ class Downloads:
             self._reject(download)
             return
         download.size = part.size
+        download.denied_by.discard(session.name)
         download.senders[session.name] = session
         download.parts.append(part.data)
         download.received += len(part.data)

@@ -3,10 +3,13 @@
 Each new reference is looked up in the store, and its blob fetched if it is missing. A sweep over all references finds
 what that missed: after a start, after a burst that overflowed the queue, or when a peer that may have a missing blob
 comes back. A scrubber verifies the stored blobs at a low rate.
+
+Every reference carries the time at which it was taken, so `owed_since` tells up to when the store is complete.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import islice
@@ -22,8 +25,6 @@ PAGE_DIGESTS = 256
 QUEUE_MAX = 8_192
 DOWNLOADS_MAX = 64
 """No background download starts while this many downloads are active."""
-MISSING_MAX = 1_000
-"""How many missing blobs are remembered for the status."""
 SWEEP_EVERY_S = 3_600.0
 SWEEP_MISSING_S = 30.0
 """The pause between two sweeps while blobs are missing."""
@@ -41,11 +42,18 @@ class BlobRepair:
         self._ledger = ledger
         self._downloads = downloads
         self.damage_found: Event[[bytes]] = Event()
-        self.missing: set[bytes] = set()
-        """Referenced blobs that no reachable peer had, or that the disk refused."""
-        self._unchecked: dict[bytes, None] = {}
+        self.missing: dict[bytes, frozenset[str]] = {}
+        """Referenced blobs that no reachable peer had, or that the disk refused -> the peers that denied having it."""
+        self._unchecked: dict[bytes, float] = {}
+        self._checking: dict[bytes, float] = {}
+        self._lacking: dict[bytes, float] = {}
+        """Not in the store, until they are written or found missing. All three map to when the reference was taken."""
         self._absent: dict[bytes, None] = {}
-        self._checking = False
+        """Lacking or missing, and their download has not started."""
+        self._unswept_since = -math.inf
+        """References since this time may be in no queue, and only the next sweep finds them."""
+        self._sweeping_since = math.inf
+        """The same for the sweep in progress."""
         self._sweep: Iterator[bytes] | None = None
         self._sweep_at = world.now()
         self._scrub_page: list[BlobRef] = []
@@ -58,27 +66,55 @@ class BlobRepair:
         """The number of blobs that are known to be absent and wait for a download to start."""
         return len(self._absent)
 
+    @property
+    def lacking_count(self) -> int:
+        """The number of blobs that are known to be absent, including the missing ones."""
+        return len(self._lacking) + len(self.missing)
+
+    @property
+    def lacking_since(self) -> float:
+        """When the oldest reference was taken whose blob is being fetched; infinite if there is none."""
+        return min(self._lacking.values(), default=math.inf)
+
+    @property
+    def owed_since(self) -> float:
+        """The blob of every reference that was taken before this time is stored, or is in `missing`."""
+        queued = min((*self._unchecked.values(), *self._checking.values()), default=math.inf)
+        return min(self._unswept_since, self._sweeping_since, queued, self.lacking_since)
+
+    def not_denied_by(self, names: set[str]) -> set[str]:
+        """Those of these replicas that may hold a missing blob."""
+        return {name for denied_by in set(self.missing.values()) for name in names - denied_by}
+
+    def peer_appeared(self, name: str) -> None:
+        """Look for the missing blobs again, if this peer may hold one."""
+        if self.not_denied_by({name}):
+            self._sweep_within(0.0)
+
     def referenced(self, digests: Iterable[bytes]) -> None:
         """Make sure that the store has these blobs."""
+        now = self._world.now()
         for digest in digests:
             if len(self._unchecked) < QUEUE_MAX:
-                self._unchecked[digest] = None
+                self._unchecked.setdefault(digest, now)
             else:
+                self._unswept_since = min(self._unswept_since, now)
                 self._sweep_within(0.0)
 
     def written(self, digest: bytes, failure: WriteFailed | None) -> None:
         """A blob was stored, or the disk refused it."""
         if failure is None:
-            self.missing.discard(digest)
+            self.missing.pop(digest, None)
+            self._lacking.pop(digest, None)
             self._absent.pop(digest, None)
         else:
-            self.not_found(digest)
+            self.not_found(digest, frozenset())
 
-    def not_found(self, digest: bytes) -> None:
-        """A download ended without the blob in the store."""
+    def not_found(self, digest: bytes, denied_by: frozenset[str]) -> None:
+        """A download ended without the blob in the store. The named peers said that they do not have it."""
+        self._lacking.pop(digest, None)
         if self._ledger.refers_to_blob(digest):
-            if len(self.missing) < MISSING_MAX:
-                self.missing.add(digest)
+            self.missing[digest] = denied_by
             self._sweep_within(SWEEP_MISSING_S)
 
     def verified(self, digest: bytes, status: BlobStatus) -> None:
@@ -91,10 +127,11 @@ class BlobRepair:
         """Take one step of each job."""
         if self._sweep is None and self._world.now() >= self._sweep_at:
             self._sweep_at = self._world.now() + SWEEP_EVERY_S
-            self.missing = set(filter(self._ledger.refers_to_blob, self.missing))
+            self.missing = {one: names for one, names in self.missing.items() if self._ledger.refers_to_blob(one)}
             self._sweep = self._all_references()
-        if not self._checking and len(self._absent) < QUEUE_MAX:
-            self._check_page()
+            self._sweeping_since = self._unswept_since
+            self._unswept_since = math.inf
+        self._check_page()
         self.start_downloads()
         if not self._scrubbing and self._world.now() >= self._scrub_at:
             self._scrub()
@@ -106,36 +143,47 @@ class BlobRepair:
             del self._absent[digest]
             if self._ledger.refers_to_blob(digest):
                 self._downloads.start(digest)
+            else:
+                self._lacking.pop(digest, None)
 
     def _sweep_within(self, delay_s: float) -> None:
         self._sweep_at = min(self._sweep_at, self._world.now() + delay_s)
 
     def _all_references(self) -> Iterator[bytes]:
         """The document first: an entry that moves to the archive meanwhile is then seen in at least one of them."""
-        yield from list(self._ledger.state.blobs)
+        yield from [*self._ledger.state.blobs, *self._ledger.archive.uncommitted_blob_refs()]
         after = b""
         while page := self._ledger.archive.blob_refs(after, PAGE_DIGESTS):
             yield from page
             after = page[-1]
 
     def _check_page(self) -> None:
-        digests = list(islice(self._unchecked, PAGE_DIGESTS))
-        for digest in digests:
-            del self._unchecked[digest]
+        if self._checking or len(self._absent) >= QUEUE_MAX:
+            return
+        page = {digest: self._unchecked.pop(digest) for digest in list(islice(self._unchecked, PAGE_DIGESTS))}
         if self._sweep is not None:
             swept = list(islice(self._sweep, PAGE_DIGESTS))
-            digests += swept
+            since = min(self._sweeping_since, self._world.now())
+            page |= {digest: min(since, page.get(digest, since)) for digest in swept}
             if len(swept) < PAGE_DIGESTS:
                 self._sweep = None
-        if digests:
-            self._checking = True
-            self._world.blobs.missing(digests, partial(self._checked, digests))
+                self._sweeping_since = math.inf
+        if page:
+            self._checking = page
+            self._world.blobs.missing(list(page), self._checked)
 
-    def _checked(self, digests: list[bytes], absent: list[bytes]) -> None:
-        self._checking = False
-        self.missing -= set(digests).difference(absent)
-        self._absent.update(dict.fromkeys(absent))
+    def _checked(self, absent: list[bytes]) -> None:
+        page = self._checking
+        self._checking = {}
+        for digest in page.keys() - absent:
+            self.missing.pop(digest, None)
+        for digest in absent:
+            self._absent[digest] = None
+            if digest not in self.missing:
+                self._lacking[digest] = min(page[digest], self._lacking.get(digest, math.inf))
         self.start_downloads()
+        if self._sweeping_since < math.inf:
+            self._check_page()  # readiness waits for this sweep
 
     # Scrubbing
 

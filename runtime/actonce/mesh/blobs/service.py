@@ -102,13 +102,18 @@ class Blobs:
         self._verifying: set[tuple[PeerSession, bytes]] = set()
         self.uploads.written.subscribe(self._written)
         self.downloads.written.subscribe(self._written)
-        self.downloads.abandoned.subscribe(self.repair.not_found)
+        self.downloads.not_found.subscribe(self.repair.not_found)
         self.repair.damage_found.subscribe(self._note_damage)
 
     @property
     def enabled(self) -> bool:
         """Whether the mesh version allows blobs. Any thread."""
         return self._ledger.mesh_version >= BLOBS_VERSION
+
+    @property
+    def is_used(self) -> bool:
+        """Whether the document or the archive refers to any blob."""
+        return bool(self._ledger.state.blobs or self._ledger.archive.blob_refs(b"", 1))
 
     def _sessions(self) -> Iterator[PeerSession]:
         return (one for links in self._links for one in links.values() if one.metadata.version >= BLOBS_VERSION)
@@ -208,6 +213,16 @@ class Blobs:
             self.collector.pin(digest)
             self.uploads.referenced(digest)
         self.repair.referenced(digests)
+
+    def check_references(self) -> None:
+        """Begin to look for the blobs of all entries that were read so far, ahead of the next tick."""
+        if self.enabled:
+            self.referenced(self._ledger.state.take_new_blobs())
+            self.repair.tick()
+
+    def owes(self, known_at: float) -> bool:
+        """Whether a blob whose reference was taken by this time is neither stored nor given up as missing."""
+        return self.enabled and self.repair.owed_since <= known_at
 
     # Time
 

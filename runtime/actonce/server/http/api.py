@@ -454,10 +454,12 @@ class HttpApi:
     async def _retire_replica(self, request: HttpRequest) -> HttpResponse:
         """`{"name": name, "stopped": true}`; `stopped` is needed only if the replica's death is not proved."""
         match _read_json(request):
-            case {"name": str(name), **rest} if isinstance(stopped := rest.get("stopped", False), bool):
-                retire = partial(self._commands.retire_replica, name, stopped=stopped)
+            case {"name": str(name), **rest} if isinstance(stopped := rest.get("stopped", False), bool) and isinstance(
+                lose_data := rest.get("lose_data", False), bool
+            ):
+                retire = partial(self._commands.retire_replica, name, stopped=stopped, lose_data=lose_data)
             case _:
-                return _error(400, 'the body is {"name": text, "stopped": true, false or absent}')
+                return _error(400, 'the body is {"name": text, "stopped" and "lose_data": true, false or absent}')
         limit_s = self._queries.submit_timeout_s()
         try:
             retired: Retired = raise_if_error(await _wait(retire, limit_s))

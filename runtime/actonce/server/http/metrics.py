@@ -34,6 +34,8 @@ GAUGES = (
     ("slots", "Worker slots of this replica."),
     ("document_bytes", "Bytes of the entries in the document."),
     ("journal_pending_entries", "Entries that this replica wrote and that are not on its disk yet."),
+    ("mesh_under_replicated", "1 if this replica or a peer lacks stored data."),
+    ("blobs_lacking", "Large values that this replica has yet to copy, or could not fetch."),
     ("mesh_version", "The version whose features the mesh uses."),
     ("mesh_doubts", "In-doubt effects in the mesh that wait for an operator."),
     ("mesh_skipped_posts", "Posts in the mesh that were skipped in doubt, and that no operator has dealt with."),

@@ -202,10 +202,12 @@ class RosterChange(TypedDict, total=False):
 
 
 class Retirement(TypedDict):
-    """A replica that is gone for good. `stopped` confirms that, where the mesh has no proof of its death."""
+    """A replica that is gone for good. `stopped` confirms that, where the mesh has no proof of its death.
+    `lose_data` gives up data of which it may hold the last copy."""
 
     name: str
     stopped: NotRequired[bool]
+    lose_data: NotRequired[bool]
 
 
 class RetirementRefused(Error):
