@@ -49,6 +49,11 @@ def decode(data: bytes, encoding: str) -> str:
         raise NotText(f"is not {encoding.upper()} text ({found}): save it as UTF-8") from None
 
 
+def strip_padding(text: str) -> str:
+    """A line without its line end, and without the marks and blanks around it."""
+    return text.strip(_PADDING)
+
+
 def decode_file(data: bytes, default: str = "utf-8") -> str:
     """Like `decode`, for a whole file."""
     return decode(data, detect_encoding(data, default))

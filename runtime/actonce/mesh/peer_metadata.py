@@ -22,7 +22,6 @@ RESERVED = "@"
 direct, relayed and follower links alike. Readers skip reserved rows that they do not know."""
 VERSION_ROW = "@version"
 MANUAL_ROSTER_ROW = "@manual-roster"
-COPIES_ROW = "@copies"
 LATER = "; the later one is incarnation "
 """Ends the denial sent to two live replicas of one name. The later incarnation gives way."""
 
@@ -53,8 +52,6 @@ class PeerMetadata:
     """The highest mesh version that it speaks."""
     manual_roster: bool = False
     """It runs with --roster or --no-autopilot, so no replica may change the roster on its own."""
-    reports_copies: bool = False
-    """It speaks the messages of `mesh/copies.py`, as releases after 0.2.0 do."""
 
     def follows(self, other: PeerMetadata) -> bool:
         """Whether this process held the lock of the other's journal after it: then that one has surely ended."""
@@ -97,8 +94,6 @@ class PeerMetadata:
             kinds.append([VERSION_ROW, str(self.version)])
             if self.manual_roster:
                 kinds.append([MANUAL_ROSTER_ROW, ""])
-            if self.reports_copies:
-                kinds.append([COPIES_ROW, ""])
         row = [self.agent, self.journal, self.incarnation, self.client, kinds, self.address, self.contact_window_s]
         packed: bytes = msgpack.packb([*row, process, list(astuple(self.traits)), self.replaces, self.follows_only])
         if len(packed) > ABOUT_BYTES_MAX:
@@ -145,7 +140,6 @@ class PeerMetadata:
                         follows_only=only,
                         version=int(rows.get(VERSION_ROW, FIRST_VERSION)),
                         manual_roster=MANUAL_ROSTER_ROW in rows,
-                        reports_copies=COPIES_ROW in rows,
                     )
                     if metadata._is_sound():
                         return metadata

@@ -102,12 +102,34 @@ def test_memory_use_does_not_grow_with_the_archive(tmp_path, monkeypatch):
     assert peak < 2_000_000 < (tmp_path / "state").stat().st_size / 5
 
 
-def test_any_change_to_the_file_is_refused_and_leaves_nothing(tmp_path):
+RESAVED = {
+    "crlf": lambda text: text.replace("\n", "\r\n").encode(),
+    "crlf twice": lambda text: text.replace("\n", "\r\r\n").encode(),
+    "cr": lambda text: text.replace("\n", "\r").encode(),
+    "byte order mark": lambda text: text.encode("utf-8-sig"),
+    "utf-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
+    "blank lines": lambda text: f"\n{text}\n \n".encode(),
+    "trailing blanks": lambda text: text.replace("\n", " \n").encode(),
+    "no last line end": lambda text: text.rstrip().encode(),
+}
+
+
+@pytest.mark.parametrize("resave", RESAVED)
+def test_a_file_that_an_editor_or_git_saved_again_is_imported_whole(tmp_path, resave):
+    archived(tmp_path / "a", 3)
+    made = maintenance.export(tmp_path / "a", tmp_path / "good")
+    (tmp_path / "state").write_bytes(RESAVED[resave]((tmp_path / "good").read_text()))
+    restore(tmp_path)
+    found = maintenance.check(tmp_path / "b")
+    assert (found["digest"], found["archived"], found["blobs"]) == (made["digest"], 3, made["blobs"])
+
+
+def test_any_change_to_the_content_is_refused_and_leaves_nothing(tmp_path):
     archived(tmp_path / "a", 3)
     maintenance.export(tmp_path / "a", tmp_path / "good")
     good = (tmp_path / "good").read_bytes()
     lines = good.splitlines(keepends=True)
-    changed = [good + b"\n", good[:-9], *(b"".join(lines[:end]) for end in range(len(lines)))]
+    changed = [good + b"more\n", good[:-9], *(b"".join(lines[:end]) for end in range(len(lines)))]
     changed += [b"".join(lines[:at] + lines[at + 1 :]) for at in range(len(lines))]
     changed += [good[:at] + bytes([good[at] ^ 1]) + good[at + 1 :] for at in range(0, len(good), 23)]
     (tmp_path / "b").mkdir()

@@ -9,11 +9,15 @@
 
 "sum" is the BLAKE2b-128 of all lines before, as hex. Format 1, which release 0.1.0 reads, has neither rows nor blobs
 nor their counts, and its first line holds the digest.
+
+The reader takes the file as editors, git and shells pass it on: with other line ends, blank lines, blanks around a
+line, a byte order mark, or in UTF-16. The sum is of the lines as they were written.
 """
 
 from __future__ import annotations
 
 import hashlib
+import io
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Iterator, Sequence
@@ -22,6 +26,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
 from actonce.core.errors import ConfigError, ExportRefused
+from actonce.core.text_files import SNIFF_BYTES, detect_encoding, strip_padding
 from actonce.storage.archive_head import FINGERPRINT_MODULUS, ArchiveHead
 from actonce.storage.archive_rows import row_checksum
 from actonce.storage.recovery import make_document, make_texts
@@ -153,9 +158,9 @@ class ExportReader:
         ExportRefused: it is no export, is damaged, or was made by a later version.
     """
 
-    def __init__(self, file: Path, source: BinaryIO) -> None:
+    def __init__(self, file: Path, source: io.BufferedReader) -> None:
         self._file = file
-        self._source = source
+        self._source = self._as_text(source)
         self._totals = _Totals()
         self._line = b""
         self._advance(HEADER_BYTES_MAX)
@@ -231,13 +236,27 @@ class ExportReader:
         return version, header
 
     def _take(self, prefix: bytes) -> bytes:
-        content = self._line[len(prefix) :].removesuffix(b"\n")
+        content = self._line[len(prefix) :]
         self._advance()
         return content
 
     def _advance(self, limit: int = LINE_BYTES_MAX) -> None:
-        self._totals.sum.update(self._line)
+        if self._line:
+            self._totals.sum.update(self._line)
+            self._totals.sum.update(b"\n")
+        self._line = b""
         try:
-            self._line = self._source.readline(limit)
+            while not self._line and (line := self._source.readline(limit)):
+                self._line = strip_padding(line).encode()
         except OSError as error:
-            raise ConfigError(f"{self._file} cannot be read: {error.strerror}") from None
+            raise self._unreadable(error) from None
+
+    def _as_text(self, source: io.BufferedReader) -> io.TextIOWrapper:
+        try:
+            encoding = detect_encoding(source.peek(SNIFF_BYTES))
+        except OSError as error:
+            raise self._unreadable(error) from None
+        return io.TextIOWrapper(source, encoding, errors="replace")
+
+    def _unreadable(self, error: OSError) -> ConfigError:
+        return ConfigError(f"{self._file} cannot be read: {error.strerror}")
