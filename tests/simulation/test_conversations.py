@@ -24,6 +24,24 @@ def test_the_voters_alone_keep_one_history(order, monkeypatch):
     run(two_owners_claim_two_turns, Chat, *order)
 
 
+@pytest.mark.parametrize(("ahead_s", "merged"), [(0.0, [1, 2, 3, 4]), (30.0, [2, 4, 1, 3])])
+def test_after_a_partition_each_side_keeps_its_order_and_the_clocks_interleave_them(ahead_s, merged):
+    async def scenario():
+        chat = Chat()
+        await chat.form()
+        chat.isolate("a")
+        await chat.lapse(5.0)
+        chat.skew("a", ahead_s)
+        for number, name in enumerate("abab", 1):
+            await chat.say(name, number)
+            await chat.ended(number, name)
+        chat.heal()
+        await chat.sure(chat.converged)
+        assert chat.items("a") == chat.items("b") == merged
+
+    run(scenario)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("plant", "scenario"), PLANTED)
 def test_the_order_checker_catches_a_planted_bug(plant, scenario, monkeypatch):
