@@ -71,9 +71,9 @@ def parse_nats_url(text: str, *, default_name: str = "") -> NatsUrl:
         hosts=tuple(_parse_host(host.strip(), number) for number, host in enumerate(hosts.split(","), 1)),
         name=name,
         tls=SCHEMES[scheme.lower()],
-        user=unquote(user) or os.environ.get("ACTONCE_NATS_USER", ""),
+        user=unquote(user) or os.environ.get("ACTONCE_NATS_USER", "").strip(),
         password=unquote(password) or os.environ.get("ACTONCE_NATS_PASSWORD", ""),
-        credentials_file="" if credentials else os.environ.get("ACTONCE_NATS_CREDS", ""),
+        credentials_file="" if credentials else os.path.expanduser(os.environ.get("ACTONCE_NATS_CREDS", "").strip()),
     )
 
 

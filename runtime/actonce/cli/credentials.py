@@ -46,7 +46,7 @@ def given_token() -> str | None:
         return None
     file: Path | None = context.meta.get(_TOKEN_FILE)
     if file is None:
-        text = os.environ.get(TOKEN_VARIABLE)
+        text = os.environ.get(TOKEN_VARIABLE, "").strip()
         return checked_token(text, what=TOKEN_VARIABLE) if text else None
     try:
         text = decode_file(file.read_bytes())

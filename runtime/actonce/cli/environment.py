@@ -14,6 +14,34 @@ SHARED = "ACTONCE_SECRET_FILE"
 """All commands read this one, so whoever starts a replica decides about it."""
 
 
+def tidy_environment(command: click.Command) -> None:
+    """Rewrite the variables of a command and its subcommands as they were meant.
+
+    No shell has seen the values in a unit or an env file, so they can hold a `~`, blanks or a carriage return.
+    """
+    for parameter in command.params:
+        for name in _variables(parameter):
+            if name in os.environ:
+                os.environ[name] = _tidied(os.environ[name], parameter)
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            tidy_environment(subcommand)
+
+
+def _tidied(value: str, parameter: click.Parameter) -> str:
+    if isinstance(parameter.type, click.Path) or isinstance(parameter, click.Argument):
+        # Earlier releases took the path literally, and may have made a data folder there.
+        return value if os.path.exists(value) else os.path.expanduser(value.strip())
+    if isinstance(parameter.type, click.Choice):
+        by_lower_case = {str(choice).lower(): str(choice) for choice in parameter.type.choices}
+        return by_lower_case.get(value.strip().lower(), value.strip())
+    return value.strip()
+
+
+def _variables(parameter: click.Parameter) -> list[str]:
+    return [parameter.envvar] if isinstance(parameter.envvar, str) else list(parameter.envvar or ())
+
+
 class EnvironmentCommand(click.Command):
     """A command whose options can all be set in the environment. The command line wins."""
 
@@ -29,7 +57,6 @@ class EnvironmentCommand(click.Command):
         """As click's, after removing our variables from the environment if it says so."""
         if os.environ.pop(IGNORE, ""):
             for parameter in self.params:
-                names = [parameter.envvar] if isinstance(parameter.envvar, str) else parameter.envvar or []
-                for name in set(names) - {SHARED}:
+                for name in set(_variables(parameter)) - {SHARED}:
                     os.environ.pop(name, None)
         return super().parse_args(ctx, args)

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from actonce.cli.environment import tidy_environment
 from actonce.cli.failure import Commands
 
 
@@ -54,6 +55,15 @@ class SectionedCommands(Commands):
     def add_section(self, heading: str, *locations: str) -> None:
         """Add commands, each given as "module.name", under a heading, which must start with a capital letter."""
         self._sections[heading] = [self._lazy.declare(location) for location in locations]
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """As click's. It precedes the parsing of the command's options, so their variables are tidied here."""
+        name, command, rest = super().resolve_command(ctx, args)
+        if command is not None:
+            tidy_environment(command)
+        return name, command, rest
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the sections as one block under "Commands:".

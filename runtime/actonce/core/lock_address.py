@@ -64,9 +64,9 @@ def parse_lock_url(url: str) -> LockAddress:
         bool(plus),
         tuple(_host(host, PORTS[kind], shown) for host in hosts.split(",")),
         folder,
-        unquote(user) or os.environ.get("ACTONCE_LOCK_USER", ""),
+        unquote(user) or os.environ.get("ACTONCE_LOCK_USER", "").strip(),
         unquote(password) or os.environ.get("ACTONCE_LOCK_PASSWORD", ""),
-        credentials_file="" if credentials else os.environ.get("ACTONCE_LOCK_CREDS", ""),
+        credentials_file="" if credentials else os.path.expanduser(os.environ.get("ACTONCE_LOCK_CREDS", "").strip()),
     )
 
 

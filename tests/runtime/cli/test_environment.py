@@ -11,8 +11,11 @@ from actonce.cli import run as run_module
 from actonce.cli.environment import IGNORE
 from actonce.cli.main import commands
 from actonce.core.errors import ConfigError
+from actonce.core.lock_address import parse_lock_url
+from actonce.core.settings import WAN
 from actonce.lab.demo.children import Child
 from actonce.model.agent import Agent
+from actonce_transports.nats_address import parse_nats_url
 
 
 @pytest.fixture
@@ -41,6 +44,48 @@ def test_every_option_has_the_variable_of_its_name():
     assert len(options) > 20
     for option in options:
         assert option.envvar == "ACTONCE_" + option.opts[0][2:].upper().replace("-", "_")
+
+
+def test_variables_may_have_blanks_a_tilde_and_any_case(options_of, tmp_path):
+    (tmp_path / "home").mkdir()
+    (tmp_path / "home" / "secret").write_text("0123456789abcdef" * 4)
+    (tmp_path / "home" / "secret").chmod(0o600)
+    options = options_of(
+        HOME=str(tmp_path / "home"),
+        ACTONCE_AGENT=" kevin\r",
+        ACTONCE_NAME=" a ",
+        ACTONCE_DATA="~/data\r",
+        ACTONCE_SECRET_FILE=" ~/secret",
+        ACTONCE_LISTEN="127.0.0.1:1 ",
+        ACTONCE_PRESET=" WAN ",
+        ACTONCE_LOG_FORMAT="Json",
+        ACTONCE_WITNESS=" True\r",
+        ACTONCE_REGION=" EU ",
+        ACTONCE_SLOTS=" ",
+    )
+    assert (options["agent"], options["name"], options["listen"]) == ("kevin", "a", "127.0.0.1:1")
+    assert (options["data"], options["secret"]) == (tmp_path / "home" / "data", b"0123456789abcdef" * 4)
+    assert (options["settings"], options["witness"], options["traits"].region) == (WAN, True, "EU")
+
+
+def test_a_data_folder_that_an_earlier_release_made_under_the_literal_path_is_kept(options_of, tmp_path):
+    (tmp_path / "~" / "data").mkdir(parents=True)
+    assert options_of("kevin", ACTONCE_DATA="~/data")["data"] == Path("~/data")
+
+
+def test_the_variables_of_a_subcommand_are_read_in_the_same_way(tmp_path):
+    environment = {"HOME": str(tmp_path), "ACTONCE_SECRET_FILE": " ~/absent "}
+    result = CliRunner().invoke(commands, ["dead", "list"], env=environment)
+    assert f"the secret file {tmp_path / 'absent'} cannot be read" in result.stderr
+
+
+def test_the_credentials_of_services_are_read_in_the_same_way_but_passwords_are_exact(monkeypatch, tmp_path):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    for prefix, parse in (("LOCK", parse_lock_url), ("NATS", parse_nats_url)):
+        for name, value in (("USER", " bot\r"), ("PASSWORD", " pass "), ("CREDS", " ~/bot.creds ")):
+            monkeypatch.setenv(f"ACTONCE_{prefix}_{name}", value)
+        found = parse("nats://127.0.0.1/bot")
+        assert (found.user, found.password, found.credentials_file) == ("bot", " pass ", str(tmp_path / "bot.creds"))
 
 
 def test_variables_set_options_and_the_command_line_wins(options_of):
