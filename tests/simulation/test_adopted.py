@@ -59,6 +59,22 @@ def test_tasks_that_fail_are_counted_by_kind(capsys: pytest.CaptureFixture[str])
     assert "failed fails" not in printed
 
 
+@pytest.mark.parametrize("raises", [True, False])
+def test_a_turn_that_was_taken_as_a_message_is_no_success_of_its_handler(raises):
+    agent = Agent("kevin")
+
+    @agent.task("chat", conversation=lambda text: "ada", retries=0, example="hello")
+    async def chat(ctx, text):
+        await ctx.next_message(timeout=1)
+        if raises:
+            raise ValueError("planted")
+
+    made = Scenario(seconds=2.0, tasks=7, work=work_of(agent, {}), mix=Mix(weights=(("Crash", 1),)))
+    outcome = run_seed(1, made, Adopted(agent), plan=())
+    assert 0 < outcome.sometimes["failed chat"] < outcome.tasks
+    assert outcome.worked == ([] if raises else ["chat"])
+
+
 def test_where_a_plain_handler_holds_up_everything_is_said(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from actonce.engine.engine import Engine
+from actonce.features.effects.resends import is_resend
 from actonce.lab.sim.history import History
 from actonce.lab.sim.world import SimWorld
 from actonce.mesh.catch_up import Settled
@@ -161,17 +162,19 @@ def count(history: History, engine: Engine) -> None:
 
 def endings(history: History, states: Iterable[TaskState]) -> tuple[dict[str, str], list[str]]:
     """Count by kind the tasks that failed for good. Returns the first error of each such kind, and the kinds of which a
-    handler ended well."""
+    handler ended well. No handler ran for a turn that `ctx.next_message` took, or for an operator's resend."""
     errors = dict[str, str]()
     worked = set[str]()
+    handled = {event.facts[:3] for event in history.of("begin")}
     for state in states:
         if state.task is None or state.done is None or state.cancel is not None:
             continue
         if not state.done.ok:
             history.sometimes[f"failed {state.task.kind}"] += 1
             errors.setdefault(state.task.kind, str(unpack_value(state.done.result)))
-        elif not state.done.how:
-            worked.add(state.task.kind)
+        elif not state.done.how and not is_resend(state.task.key):
+            if (state.done.author, state.task.key, state.done.epoch) in handled:
+                worked.add(state.task.kind)
     return errors, sorted(worked)
 
 
