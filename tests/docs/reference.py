@@ -39,6 +39,7 @@ PUBLIC_MODULES = (
     "actonce.sinks.contract_suite",
     "actonce.locks",
     "actonce.locks.contract_suite",
+    "actonce.testing",
 )
 PRESETS = ("LAN", "WAN", "LAPTOP")
 
@@ -62,6 +63,8 @@ CREATED_BY_RUNTIME = {
     "SourceContext",
     "Spend",
     "SyncContext",
+    "Post",
+    "Task",
 }
 """Users receive these objects and never construct them, so their constructors are not public."""
 

@@ -4,6 +4,7 @@ import asyncio
 import json
 import runpy
 import shlex
+import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,6 +13,7 @@ from typing import Any
 import httpx
 import pytest
 from tests.docs.pages import DOCS, blocks, commands
+from tests.release.program import CURRENT
 
 from actonce import Agent, Replica
 from actonce.lab.demo.feed import Feed
@@ -137,8 +139,16 @@ def test_the_embedded_replica_prints_its_result(capsys: pytest.CaptureFixture[st
     assert capsys.readouterr().out == "You said: hello\n"
 
 
-def test_the_example_test_passes(tmp_path: Path) -> None:
-    load("testing")["test_a_repeated_message_is_answered_once"](tmp_path / "data")
+@pytest.mark.slow
+def test_the_example_tests_pass() -> None:
+    agent, *tests = (block for language, block in blocks(GUIDES / "testing.md") if language == "python")
+    Path("bot.py").write_text(agent)
+    Path("test_bot.py").write_text("\n\n".join(tests))
+    environment = CURRENT.environment(PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", PYTEST_PLUGINS="actonce.pytest_plugin")
+    words = [sys.executable, "-m", *command("testing", "pytest"), "-Werror"]
+    done = subprocess.run(words, env=environment, capture_output=True, text=True, timeout=WAIT_S * 4)
+    assert f" {''.join(tests).count('def test_')} passed" in done.stdout, done.stdout + done.stderr
+    assert done.returncode == 0
 
 
 def test_the_fastapi_app_with_an_embedded_replica_answers_the_curl_command(monkeypatch: pytest.MonkeyPatch) -> None:

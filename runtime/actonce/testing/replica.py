@@ -156,8 +156,12 @@ class HarnessReplica:
 
     # Calls
 
-    def command(self, send: Callable[[Commands, Callable[[Any], None]], object]) -> Any:
-        """Give a command, and return or raise its reply. Handlers are held, so that no crash loses the reply."""
+    def command(self, send: Callable[[Commands, Callable[[Any], None]], object], *, waits: bool = True) -> Any:
+        """Give a command, and return or raise its reply. Handlers are held, so that no crash loses the reply.
+
+        Args:
+            waits: False lets no time pass, and returns None if there is no reply at once.
+        """
         replies: list[Any] = []
 
         def on_engine() -> None:
@@ -168,8 +172,8 @@ class HarnessReplica:
 
         self._check_usable()
         self.world.call_soon(on_engine)
-        self._pass_until(lambda: bool(replies))
-        return raise_if_error(replies[0])
+        self._pass_until(lambda: bool(replies) or not waits)
+        return raise_if_error(replies[0]) if replies else None
 
     def _check_usable(self) -> None:
         if self.loop.is_closed():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Literal
 
 from actonce.core.durations import Duration
@@ -10,6 +11,7 @@ from actonce.core.naming import Key, parse_duration_s
 from actonce.core.payloads import pack_payload
 from actonce.engine.status.reporting import task_state
 from actonce.engine.status.states import effect_state, outcome_state
+from actonce.features.streams.readers import Batch, Position
 from actonce.testing import progress
 from actonce.testing.replica import HarnessReplica
 from actonce_crdt import Done, parse_ref, unpack_value
@@ -67,6 +69,30 @@ class Task:
         if not done.ok:
             raise TaskFailed(f"task {self.id!r} failed: {value!s}") from replica.errors.get(self.id)
         return replica.agent.restore_result(self.id, value)
+
+    def events(self) -> list[Any]:
+        """The values of `ctx.emit` that a reader of its stream would get now.
+
+        Raises:
+            StreamLost: the task ended before a crash, or over 5 minutes ago.
+        """
+        self._outcome()
+        events: list[Any] = []
+        position = Position()
+        while isinstance(batch := self._read_stream(position), Batch):
+            events += map(unpack_value, batch.events)
+            position = batch.position
+        return events
+
+    def _read_stream(self, position: Position) -> object:
+        stops: list[Callable[[], None]] = []
+        reading = self._replica.command(
+            lambda commands, reply: stops.append(commands.read_stream(self.id, position, reply, allow_gaps=False)),
+            waits=False,
+        )
+        for stop in stops:
+            self._replica.world.call_soon(stop)
+        return reading
 
     def signal(self, name: str, value: object = None, *, key: Key | None = None) -> bool:
         """Send a value to its `ctx.wait_for(name)`. Returns False for a repeat of an earlier signal."""

@@ -274,6 +274,18 @@ def test_conversations_and_memory(run, agent):
     assert bot.memory("turns") == 2
 
 
+def test_the_events_of_a_stream_are_listed(run, agent):
+    @agent.task("answer")
+    async def answer(ctx, _):
+        ctx.emit("Hello")
+        ctx.emit(await ctx.wait_for("name"))
+
+    task = run(agent).submit("answer")
+    assert task.events() == ["Hello"]
+    task.signal("name", "Ada")
+    assert task.events() == ["Hello", "Ada"]
+
+
 @dataclass
 class Offer:
     price: Decimal

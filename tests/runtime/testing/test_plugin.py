@@ -1,0 +1,28 @@
+"""The pytest plugin is declared, and costs a project that does not use it next to nothing."""
+
+import importlib
+import subprocess
+import sys
+import tomllib
+
+from tests.release.program import CURRENT, ROOT
+
+
+def modules_after(statement):
+    command = [sys.executable, "-c", f"import sys; {statement}; print(*sys.modules)"]
+    done = subprocess.run(command, env=CURRENT.environment(), capture_output=True, text=True, timeout=120, check=True)
+    return set(done.stdout.split())
+
+
+def test_the_entry_point_names_the_module_with_the_fixture():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert importlib.import_module(project["entry-points"]["pytest11"]["actonce"]).run_agent
+
+
+def test_the_plugin_loads_no_runtime():
+    loaded = modules_after("import actonce.pytest_plugin")
+    assert loaded.isdisjoint({"actonce.testing", "actonce.engine", "actonce_crdt", "anyio", "httpx"})
+
+
+def test_the_harness_needs_no_pytest():
+    assert "pytest" not in modules_after("import actonce, actonce.testing")
