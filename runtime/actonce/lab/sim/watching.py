@@ -165,16 +165,15 @@ def endings(history: History, states: Iterable[TaskState]) -> tuple[dict[str, st
     handler ended well. No handler ran for a turn that `ctx.next_message` took, or for an operator's resend."""
     errors = dict[str, str]()
     worked = set[str]()
-    handled = {event.facts[:3] for event in history.of("begin")}
+    handled = {event.facts[:3] for event in history.of("begin") if not is_resend(str(event.facts[1]))}
     for state in states:
         if state.task is None or state.done is None or state.cancel is not None:
             continue
         if not state.done.ok:
             history.sometimes[f"failed {state.task.kind}"] += 1
             errors.setdefault(state.task.kind, str(unpack_value(state.done.result)))
-        elif not state.done.how and not is_resend(state.task.key):
-            if (state.done.author, state.task.key, state.done.epoch) in handled:
-                worked.add(state.task.kind)
+        elif not state.done.how and (state.done.author, state.task.key, state.done.epoch) in handled:
+            worked.add(state.task.kind)
     return errors, sorted(worked)
 
 
