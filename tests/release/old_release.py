@@ -1,9 +1,10 @@
-"""A runnable copy of the release, for tests that mix it with the current code.
+"""A runnable copy of a release, for tests that mix it with the current code.
 
-    rig.start("a", "--new", program=old_release())
+    rig.start("a", "--new", program=old_release("0.2.0"))
 
 The source comes from the history of this checkout, or from `ACTONCE_RELEASE_SOURCE`: a git repository that has the
-commit, or a folder with its unpacked source. Tests that use it need git, so they are marked `slow`.
+commit, its unpacked source, or a folder with that source under the version's name. Tests that use it need git, so they
+are marked `slow`.
 """
 
 import hashlib
@@ -13,47 +14,67 @@ import shutil
 import subprocess
 import tarfile
 import tempfile
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 from tests.release.program import ROOT, SOURCE_ROOTS, Program
 
-COMMIT = "82a33069787200570e0d6259f61b0ea10aed7808"
-SOURCE_DIGEST = "fc5944f6f875541c6787d8173c1d2bd64d6d8389ad5674954b3e7be13c5bc409"
-"""`source_digest` of that commit."""
 SOURCE_VARIABLE = "ACTONCE_RELEASE_SOURCE"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Release:
+    commit: str
+    digest: str
+    """`source_digest` of that commit."""
+
+
+RELEASES = {
+    "0.1.0": Release(
+        commit="82a33069787200570e0d6259f61b0ea10aed7808",
+        digest="fc5944f6f875541c6787d8173c1d2bd64d6d8389ad5674954b3e7be13c5bc409",
+    ),
+    "0.2.0": Release(
+        commit="eef1cd40226df278861d600809b68fec900ab768",
+        digest="f6cce29732d990291b86340ef5818507fb9a6c5c0c94f63a02caa0dc7df2c473",
+    ),
+}
 
 
 class ReleaseUnavailable(Exception):
     """The source of the release cannot be found."""
 
 
-def old_release():
+def old_release(version="0.1.0"):
     """The release as a `Program`. Without its source the test is skipped, or fails if the variable is set."""
     named = os.environ.get(SOURCE_VARIABLE)
     try:
-        return Program(source=find_source(Path(named or ROOT).resolve()))
+        return Program(source=find_source(Path(named or ROOT).resolve(), version))
     except ReleaseUnavailable as error:
         reason = (
-            f"the source of release {COMMIT[:7]} is not available: {error}. "
-            f"Set {SOURCE_VARIABLE} to a git repository that has this commit, or to its unpacked source."
+            f"the source of release {version} ({RELEASES[version].commit[:7]}) is not available: {error}. "
+            f"Set {SOURCE_VARIABLE} to a git repository that has this commit, or to a folder with its unpacked source "
+            f"in {version}/."
         )
     if named:
         pytest.fail(reason)
     pytest.skip(reason)
 
 
-def find_source(origin):
-    if source_digest(origin) == SOURCE_DIGEST:
-        return origin
+def find_source(origin, version):
+    release = RELEASES[version]
+    for folder in (origin, origin / version):
+        if source_digest(folder) == release.digest:
+            return folder
     if not (origin / ".git").exists():
         raise ReleaseUnavailable(f"{origin} is neither that source nor a git repository")
-    cached = cache_folder() / COMMIT
-    if cached.exists() and source_digest(cached) != SOURCE_DIGEST:  # cleaners of temporary files remove single files
+    cached = cache_folder() / release.commit
+    if cached.exists() and source_digest(cached) != release.digest:  # cleaners of temporary files remove single files
         shutil.rmtree(cached, ignore_errors=True)
     if not cached.exists():
-        unpack(repository=origin, target=cached)
-    assert source_digest(cached) == SOURCE_DIGEST, f"{cached} is not the source of {COMMIT}"
+        unpack(repository=origin, commit=release.commit, target=cached)
+    assert source_digest(cached) == release.digest, f"{cached} is not the source of {release.commit}"
     return cached
 
 
@@ -74,9 +95,9 @@ def cache_folder():
     return folder
 
 
-def unpack(*, repository, target):
+def unpack(*, repository, commit, target):
     """The target appears whole or not at all, so parallel test processes may race for it."""
-    command = ["git", "-C", str(repository), "archive", COMMIT, *SOURCE_ROOTS.values()]
+    command = ["git", "-C", str(repository), "archive", commit, *SOURCE_ROOTS.values()]
     try:
         archived = subprocess.run(command, capture_output=True, check=False)
     except FileNotFoundError:

@@ -17,9 +17,9 @@ from pathlib import Path
 
 from tests.release import surface
 from tests.release.program import ROOT
-from tests.release.rig import LARGE_VALUE, NAMES, WAIT_S, Rig
+from tests.release.rig import LARGE_VALUE, NAMES, RELEASE_0_2, WAIT_S, Rig
 
-RELEASED = ("format-1",)
+RELEASED = ("format-1", "format-2", RELEASE_0_2.name)
 RECORDED = ("data.tar.gz", "expected.json", "export.actonce", "surface.json")
 OWN_FACTS = ("quota", "marks")
 """The facts that differ from replica to replica."""
@@ -94,7 +94,9 @@ def record_data(fixtures):
 
 def public_names():
     """`__all__` of the packages, the contract suites, the memory types, and what the pages and examples import."""
-    found = {f"{package}.{name}" for package in surface.PACKAGES for name in importlib.import_module(package).__all__}
+    integrations = (module for module in surface.EXTRAS if module.startswith("actonce.integrations."))
+    packages = (*surface.PACKAGES, *surface.MODULES, *integrations)
+    found = {f"{package}.{name}" for package in packages for name in importlib.import_module(package).__all__}
     found |= {"actonce.sinks.nostr.NostrSink", "ctx.memory"}
     found |= {f"ctx.memory.{kind}()" for kind in ("counter", "set", "map", "list", "text")}
     for suite in surface.SUITES:
@@ -123,9 +125,9 @@ def main():
     parser.add_argument("--replace", action="store_true", help="replace the fixtures of an unreleased format")
     arguments = parser.parse_args()
     fixtures = arguments.folder.resolve()
+    if fixtures.name in RELEASED:
+        parser.error(f"{fixtures.name} was released: its fixtures must not change")
     if arguments.replace:
-        if fixtures.name in RELEASED:
-            parser.error(f"{fixtures.name} was released: its fixtures must not change")
         for name in RECORDED:
             (fixtures / name).unlink(missing_ok=True)
     if [path.name for path in fixtures.glob("*")] != ["agent.py"]:

@@ -15,6 +15,8 @@ from tests.release.program import CURRENT
 HERE = Path(__file__).resolve().parent
 FORMATS = sorted(HERE.glob("format-*"))
 """One folder of fixtures for each released format of stored data."""
+RELEASE_0_2 = HERE / "release-0.2.0"
+"""What that release added within format 2, and its whole surface. Its agent needs the three frameworks."""
 NAMES = ("a", "b", "c")
 MEMORY = ("register", "expiring", "counter", "set", "map", "list", "text", "answered")
 LARGE_VALUE = "blob " * 3400

@@ -16,6 +16,16 @@ from unittest import mock
 import actonce
 
 PACKAGES = ("actonce", "actonce_crdt", "actonce_transports")
+MODULES = ("actonce.channels", "actonce.jetstream", "actonce.testing")
+EXTRAS = {
+    "actonce.channels.discord": "discord",
+    "actonce.channels.slack": "slack_sdk",
+    "actonce.channels.telegram": "telegram",
+    "actonce.integrations.langgraph": "langgraph",
+    "actonce.integrations.openai_agents": "agents",
+    "actonce.integrations.pydantic_ai": "pydantic_ai",
+}
+"""Public modules that need a library of the extra `integration-tests`."""
 SUITES = ("actonce.sinks.contract_suite", "actonce.locks.contract_suite", "actonce_transports.contract_suite")
 SPECIAL_METHODS = {
     f"__{name}__"
@@ -41,8 +51,20 @@ PAGES = (
     "memory/mood",
     "memory/mood?history=1",
     "explain/fail/1",
+    "timeline/fail/1",
+    "tokens",
+    "whoami",
+    "activity",
+    "upgrade",
+    "conversations",
+    "conversations/reply/ada",
+    "openapi.json",
 )
 REQUESTS = [
+    ("/submit", {"kind": "reply", "key": "turn", "payload": 1, "conversation": "ada", "first_counts": True}),
+    ("/signal", {"task": "pay/1", "name": "go", "value": True, "key": "1"}),
+    ("/tokens", {"name": "web", "scopes": ["submit"], "expires_in": "1h"}),
+    ("/result/reply/turn?wait=5", None),
     ("/submit", {"kind": "reply", "key": "later", "payload": 1, "delay": "1h", "priority": 1, "after": ["fail/2"]}),
     ("/hook/events", {"specversion": "1.0", "id": "1", "source": "kit", "type": "test"}),
     ("/memory/mood", {"value": "good", "ttl": 3600}),

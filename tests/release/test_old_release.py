@@ -3,7 +3,7 @@
 import subprocess
 
 import pytest
-from tests.release.old_release import SOURCE_VARIABLE, old_release
+from tests.release.old_release import RELEASES, SOURCE_VARIABLE, old_release
 from tests.release.program import CURRENT
 from tests.release.rig import WAIT_S
 
@@ -34,6 +34,14 @@ def test_the_variable_may_name_unpacked_source(monkeypatch):
     release = old_release()
     monkeypatch.setenv(SOURCE_VARIABLE, str(release.source))
     assert old_release().source == release.source.resolve()
+
+
+@pytest.mark.slow
+def test_the_variable_may_name_a_folder_with_the_source_of_each_release(monkeypatch, tmp_path):
+    for version in RELEASES:
+        (tmp_path / version).symlink_to(old_release(version).source)
+    monkeypatch.setenv(SOURCE_VARIABLE, str(tmp_path))
+    assert [old_release(version).source.name for version in RELEASES] == list(RELEASES)
 
 
 def test_a_variable_that_names_other_source_fails_the_test(monkeypatch, tmp_path):

@@ -5,12 +5,20 @@ import re
 from dataclasses import dataclass, field
 
 import pytest
+from tests.marks import require
 from tests.release import surface
+from tests.release.rig import FORMATS, RELEASE_0_2, Rig
 
 
-@pytest.fixture
-def released(fixtures):
-    return json.loads((fixtures / "surface.json").read_text())
+@pytest.fixture(params=[*FORMATS, RELEASE_0_2], ids=lambda folder: folder.name)
+def released(request):
+    return json.loads((request.param / "surface.json").read_text())
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    with Rig(fixtures=FORMATS[0], folder=tmp_path_factory.mktemp("served")) as rig:
+        return surface.served(rig)
 
 
 @dataclass
@@ -77,8 +85,16 @@ def missing(old, new):
             yield from (f"gone: {item} of {name}" for item in items if item not in new[name])
 
 
-def test_names_and_signatures(released):
-    assert list(broken_names(released["names"], surface.names(released["roots"]))) == []
+@pytest.mark.filterwarnings("ignore:'audioop' is deprecated")  # discord.py imports it
+@pytest.mark.parametrize("extras", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["core", "extras"])
+def test_names_and_signatures(released, extras):
+    def is_selected(name):
+        return name.startswith(tuple(surface.EXTRAS)) == extras
+
+    for library in surface.EXTRAS.values() if extras else ():
+        require(library)
+    old = {name: signature for name, signature in released["names"].items() if is_selected(name)}
+    assert list(broken_names(old, surface.names(filter(is_selected, released["roots"])))) == []
 
 
 @pytest.mark.slow
@@ -87,8 +103,7 @@ def test_commands_and_flags(released):
 
 
 @pytest.mark.slow
-def test_routes_and_metrics(released, rig):
-    served = surface.served(rig)
+def test_routes_and_metrics(released, served):
     assert list(missing(released["routes"], served["routes"])) == []
     assert list(missing(released["metrics"], served["metrics"])) == []
 

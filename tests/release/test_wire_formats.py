@@ -1,7 +1,7 @@
 """The bytes of each wire version stay readable, and a version 1 peer gets exactly what release 0.1.0 would send.
 
-`wire/version-1.json` was encoded by the release, `wire/version-2.json` by the first code that spoke version 2. Add a
-sample and its bytes for a new message or entry type. Never change recorded bytes.
+`wire/version-1.json` has the bytes of release 0.1.0, and `wire/version-2.json` those of 0.2.0. Both are frozen. For a
+new message or entry type, add a sample here and its bytes to `wire/unreleased.json`.
 """
 
 import json
@@ -76,8 +76,11 @@ def name_of(sample):
 
 
 def recorded(version, name):
-    found = json.loads((Path(__file__).parent / "wire" / f"version-{version}.json").read_text())
-    return bytes.fromhex(found[name])
+    folder = Path(__file__).parent / "wire"
+    released, added = (
+        json.loads((folder / f"{stem}.json").read_text()) for stem in (f"version-{version}", "unreleased")
+    )
+    return bytes.fromhex((added | released)[name])
 
 
 @pytest.mark.parametrize("version", [1, 2])

@@ -1,0 +1,29 @@
+"""The fixtures of a release never change. If a test on them fails, the code is wrong."""
+
+import hashlib
+import sys
+
+import pytest
+from tests.release import record
+from tests.release.rig import HERE
+
+DIGESTS = dict(reversed(line.split()) for line in (HERE / "frozen.sha256").read_text().splitlines())
+
+
+@pytest.mark.parametrize("name", DIGESTS)
+def test_a_released_fixture_is_unchanged(name):
+    advice = "restore it; the bytes of a new message or entry type belong in wire/unreleased.json"
+    assert hashlib.sha256((HERE / name).read_bytes()).hexdigest() == DIGESTS[name], advice
+
+
+@pytest.mark.parametrize("folder", record.RELEASED)
+def test_the_recorder_refuses_a_release(folder, tmp_path, monkeypatch, capsys):
+    assert {f"{folder}/{name}" for name in record.RECORDED} <= DIGESTS.keys()
+    kept = tmp_path / folder / "expected.json"
+    kept.parent.mkdir()
+    kept.touch()
+    monkeypatch.setattr(sys, "argv", ["record", "--replace", str(kept.parent)])
+    with pytest.raises(SystemExit):
+        record.main()
+    assert "was released" in capsys.readouterr().err
+    assert kept.exists()
