@@ -41,8 +41,9 @@ def write_draft(price) -> Draft:
     return Draft(token=uuid.uuid4(), total=price * 2)
 
 
-async def research(topic, seconds):
-    await asyncio.sleep(seconds)
+async def research(topic, turns):
+    for _ in range(turns):  # so that the first of two parallel steps finishes last
+        await asyncio.sleep(0)
     return f"about {topic}"
 
 
@@ -62,7 +63,7 @@ async def order(ctx, order: Order):
         await ctx.post("room", [order.number, text, str(draft.token)])
 
     notes = await asyncio.gather(
-        ctx.step("research", research, "herons", 0.02), ctx.step("research", research, "swifts", 0)
+        ctx.step("research", research, "herons", 200), ctx.step("research", research, "swifts", 0)
     )
     draft = await ctx.step("draft", write_draft, order.price)
     children = []
