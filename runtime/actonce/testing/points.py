@@ -1,7 +1,7 @@
 """Crash points: the moments before, during and after each operation of a handler, such as "after post room".
 
-Steps are seen on the handler's side, and all else by the entries that the engine writes. A replay writes none and
-calls no function, so it passes no point.
+Steps are seen on the handler's side, and all else by the entries that the engine writes. A replay records nothing
+and calls no function, so it passes no point.
 """
 
 from __future__ import annotations
@@ -9,14 +9,12 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import dataclass
 
 from actonce.core.errors import ConfigError
 from actonce.features.conversations.messages import MESSAGE
 from actonce.features.effects.function_sink import SINK_PREFIX
 from actonce.features.steps.calls import Call
-from actonce.features.telemetry.api import BUILT_IN
 from actonce.features.waits.signals import SIGNAL
 from actonce.lab.sim.process import Crash
 from actonce.model.agent import Agent
@@ -37,7 +35,8 @@ MOMENTS = {
 }
 POINT = re.compile(r"(?P<moment>\w+) (?P<operation>\w+)(?: (?P<name>.+?))?(?:#(?P<count>[1-9]\d*))?")
 WAIT_STEP = re.compile(
-    r"ctx\.(?P<wait>(?:sleep|wait_for|next_message).*?)(?: in a branch)?(?:#\d+)?(?::[^:]*?)??(?P<ended> ended)?"
+    r"ctx\.(?P<wait>(?:sleep|wait_for|next_message).*?)(?: in a branch)?(?:#\d+)?"
+    r"(?::began|:retry \d+)?(?P<ended> ended)?"
 )
 """The names of the steps behind a wait."""
 WAITS = {SIGNAL: "wait_for", MESSAGE: "next_message"}
@@ -64,6 +63,8 @@ class Points:
         self.passed: list[str] = []
         self.deployed: Agent | None = None
         """The agent of the latest trap that has sprung with one."""
+        self.new_waits: set[tuple[str, str]] = set()
+        """(task, wait) from its `before` to its `during`. Each process that replays a wait writes an entry for it."""
         self._counts = Counter[str]()
         self._traps: list[_Trap] = []
 
@@ -94,6 +95,7 @@ class Points:
 
     def check_all_reached(self) -> None:
         """A test whose crash never came has not tested what it claims to."""
+        __tracebackhide__ = True
         if self._traps:
             missed = ", ".join(repr(trap.text) for trap in self._traps)
             passed = "".join(f"\n  {point}" for point in self.passed[-40:]) or " none"
@@ -103,13 +105,12 @@ class Points:
 class Watcher:
     """Finds the points in one process, and kills it at those that are asked for."""
 
-    def __init__(self, world: HarnessWorld, ledger: Ledger, reach: Callable[[str], bool]) -> None:
+    def __init__(self, world: HarnessWorld, ledger: Ledger, points: Points) -> None:
         self._world = world
         self._ledger = ledger
-        self._reach = reach
+        self._points = points
         self._steps: dict[tuple[Run, str], dict[str, str]] = {}
         """For each running step, the points that its further events stand for."""
-        self._waits: set[tuple[str, str, str, int, int]] = set()
         self._after_turn: list[str] = []
         world.after_turn = self._turn_ended
         ledger.written.subscribe(self._written)
@@ -123,7 +124,8 @@ class Watcher:
             if wait["ended"] or step.options.key == "ended":
                 self._steps[run, step.label] = {"step finished": f"after {wait['wait']}"}
             elif step.options.key is None:
-                self._stop_handler_at(f"before {name.removeprefix(BUILT_IN).removesuffix(' in a branch')}")
+                self._points.new_waits.add((run.task, wait["wait"]))
+                self._stop_handler_at(f"before {wait['wait']}")
         elif not step.is_effect:
             self._steps[run, step.label] = {"step ran": f"during step {name}", "step finished": f"after step {name}"}
             self._stop_handler_at(f"before step {name}")
@@ -134,7 +136,7 @@ class Watcher:
             self._stop_handler_at(point)
 
     def _stop_handler_at(self, point: str) -> None:
-        if self._world.dead or self._reach(point):
+        if self._world.dead or self._points.reach(point):
             self._world.kill()
             raise asyncio.CancelledError
 
@@ -152,21 +154,22 @@ class Watcher:
                 self._after_turn.append(f"after spawn {record.kind}")
             case Waiting():
                 for one in record.waits:
-                    if (wait := (record.task, one.source, one.name, one.mark, one.since_ms)) not in self._waits:
-                        self._waits.add(wait)
-                        self._after_turn.append(f"during {WAITS.get(one.source, one.source)} {one.name}".rstrip())
+                    wait = f"{WAITS.get(one.source, one.source)} {one.name}".rstrip()
+                    if (record.task, wait) in self._points.new_waits:
+                        self._points.new_waits.remove((record.task, wait))
+                        self._after_turn.append(f"during {wait}")
             case Done() if record.ok and (state := self._ledger.task(record.key)).task and state.claim is not None:
                 self._lose_turn_at(f"before return {state.task.kind}")
 
     def _lose_turn_at(self, point: str) -> None:
-        if self._reach(point):
+        if self._points.reach(point):
             raise Crash
 
     def _turn_ended(self) -> None:
         """Each turn reaches the journal at once, so a crash loses at most the turn in which it happens."""
         self._ledger.flush()
         while self._after_turn:
-            if self._reach(self._after_turn.pop(0)):
+            if self._points.reach(self._after_turn.pop(0)):
                 raise Crash
 
 

@@ -1,4 +1,4 @@
-"""What the open tasks of the test replica do: whether they rest, when one is due, and where one is stuck. Read-only."""
+"""What the open tasks of the test replica do: whether they rest, when one is due, and where one is stuck or failed."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 import traceback
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from types import FrameType
+from types import FrameType, TracebackType
 
 import anyio
 
@@ -19,7 +19,7 @@ from actonce.testing.loop import awaited_frames
 
 DUE_MARGIN_S = 0.0005
 """Keeps rounding from leaving the clock just short of a deadline."""
-LIBRARIES = tuple(str(Path(module.__file__ or "").parent) for module in (actonce, anyio))
+LIBRARIES = tuple(f"{Path(module.__file__ or '').parent}/" for module in (actonce, anyio, asyncio))
 
 
 def is_at_rest(engine: Engine) -> bool:
@@ -91,6 +91,20 @@ def stuck(engine: Engine, limit: str) -> AssertionError:
         if any(frame.f_code in handlers or frame.f_code.co_name == "as_worker" for frame in stack):
             lines += ["It stands at:", _format(stack)]
     return AssertionError("\n".join(lines))
+
+
+def without_libraries(error: BaseException) -> BaseException:
+    """The error, with the frames of Actonce and its thread pool taken out of its traceback."""
+    entries = []
+    entry = error.__traceback__
+    while entry is not None:
+        if not entry.tb_frame.f_code.co_filename.startswith(LIBRARIES):
+            entries.append(entry)
+        entry = entry.tb_next
+    first = None
+    for entry in reversed(entries):
+        first = TracebackType(first, entry.tb_frame, entry.tb_lasti, entry.tb_lineno)
+    return error.with_traceback(first or error.__traceback__)
 
 
 def _format(frames: Iterable[FrameType]) -> str:

@@ -28,11 +28,14 @@ from actonce.testing import progress
 from actonce.testing.loop import ManualLoop
 from actonce.testing.points import Points, Watcher
 from actonce.testing.world import NAME, HarnessRunner, HarnessWorld
-from actonce_crdt import Done, Record, Task
+from actonce_crdt import Done, Floor, Record, Task
 
-STRIDE_SHARE = 0.25
-"""The clock jumps by this share of the time since the last entry, so what only a tick notices is that late at most."""
-STRIDE_S_MAX = 3600.0
+WORKING_STRIDE = 0.25
+"""The clock jumps by this share of the time since the last activity. What only a tick notices is that late."""
+RESTING_STRIDE = 4.0
+"""The same at rest, when all that tasks wait for has a known time."""
+STRIDES_PER_ABSENCE = 8
+"""No jump is longer than this part of `forget_after_s`, or the replica would count as having been away."""
 REAL_WAIT_S = 0.002
 BRANCH_QUIET_S = 1.0
 """How long a waiting handler's other branches must do nothing before it counts as waiting."""
@@ -65,7 +68,8 @@ class HarnessReplica:
         self._rng = random.Random(seed)
         self._disk = Disk(self._rng, sync_s=(0.0, 0.0), blobs=BlobDisk(pinned=True))
         self._processes = 0
-        self._written_at = 0.0
+        self._active_at = 0.0
+        """When an entry was last written, or something came due."""
         self._helper = ThreadPoolExecutor(1, thread_name_prefix="actonce-harness")
         self._start()
 
@@ -110,17 +114,18 @@ class HarnessReplica:
         engine = Engine(
             world, self.agent, NAME, recovered, settings, new=True, address="", perform=perform, on_failed=failed
         )
-        watcher = Watcher(world, engine.ledger, self.points.reach)
+        watcher = Watcher(world, engine.ledger, self.points)
         engine.ledger.written.subscribe(self._note_entry)
         world.on_kill.append(revoke_all)
         self.world = world
         self.engine = engine
-        self._written_at = self.loop.time()
+        self._active_at = self.loop.time()
         world.transport.begin(engine.routes.me, engine.link_router)
         world.guard(engine.start)
 
     def _note_entry(self, record: Record) -> None:
-        self._written_at = self.loop.time()
+        if not isinstance(record, Floor):  # time alone writes these
+            self._active_at = self.loop.time()
         if isinstance(record, Task):
             self.submitted[record.key] = record.kind
         elif isinstance(record, Done):
@@ -195,19 +200,21 @@ class HarnessReplica:
 
     def run(self, for_s: float = 0.0, *, until: Callable[[], bool] = lambda: False) -> None:
         """Run the handlers for this long or until the condition holds, and then until they come to rest."""
+        __tracebackhide__ = True
         end_s = self.loop.time() + for_s
         self._pass_until(lambda: until() or self.loop.time() >= end_s, end_s=end_s, handlers=True)
         self._pass_until(self._is_at_rest, handlers=True)
 
     def _is_at_rest(self) -> bool:
-        if progress.has_branches(self.engine) and self.loop.time() < self._written_at + BRANCH_QUIET_S:
+        if progress.has_branches(self.engine) and self.loop.time() < self._active_at + BRANCH_QUIET_S:
             return False
         return progress.is_at_rest(self.engine)
 
     def _pass_until(self, is_done: Callable[[], bool], *, end_s: float = math.inf, handlers: bool = False) -> None:
+        """Alternate between running all that is ready and moving the clock, which never passes `end_s`."""
         __tracebackhide__ = True
         self._check_usable()
-        rested_at = self.loop.time()
+        latest_s = self.loop.time() + WORK_S_MAX if end_s == math.inf else math.inf
         spent_s = 0.0
         while True:
             began = time.perf_counter()
@@ -218,33 +225,37 @@ class HarnessReplica:
             next_timer_s = self._run_ready()
             if self.world.error is not None:
                 raise ReplicaFailed(f"the engine failed: {self.world.error!r}") from self.world.error
+            is_resting = False
             if self.world.dead:
                 self.restart()
             elif is_done():
                 return
             else:
-                self._move_clock(next_timer_s, end_s)
-            spent_s += min(ROUND_S_MAX, time.perf_counter() - began)
-            if end_s < math.inf and progress.is_at_rest(self.engine):
-                rested_at = self.loop.time()
-                spent_s = 0.0
-            elif spent_s > self._timeout_s:
+                is_resting = end_s < math.inf and self._is_at_rest()
+                self._move_clock(next_timer_s, end_s, is_resting=is_resting)
+            spent_s = 0.0 if is_resting else spent_s + min(ROUND_S_MAX, time.perf_counter() - began)
+            if spent_s > self._timeout_s:
                 raise progress.stuck(self.engine, f"{self._timeout_s:g} s of real time")
-            elif self.loop.time() - rested_at > WORK_S_MAX and end_s == math.inf:
+            if self.loop.time() > latest_s:
                 raise progress.stuck(self.engine, f"{WORK_S_MAX / 86_400:g} days of virtual time")
 
-    def _move_clock(self, next_timer_s: float, end_s: float) -> None:
+    def _move_clock(self, next_timer_s: float, end_s: float, *, is_resting: bool) -> None:
+        settings = self._settings
         now = self.loop.time()
-        due_s = progress.next_due_s(self.engine) - self._start_s
-        stride_s = min(STRIDE_S_MAX, max(self._settings.tick_s, (now - self._written_at) * STRIDE_SHARE))
-        target_s = min(now + min(stride_s, next_timer_s or REAL_WAIT_S), end_s, due_s)
-        if self._awaits_outside():
+        stride_s = (now - self._active_at) * (RESTING_STRIDE if is_resting else WORKING_STRIDE)
+        stride_s = max(settings.tick_s, min(stride_s, settings.forget_after_s / STRIDES_PER_ABSENCE))
+        stop_s = min(end_s, progress.next_due_s(self.engine) - self._start_s)
+        target_s = min(now + stride_s, now + (next_timer_s or REAL_WAIT_S), stop_s)
+        if not is_resting and self._awaits_outside():
             self.loop.wait_in_real_time(min(REAL_WAIT_S, target_s - now))
         else:
             self.loop.virtual_s = target_s
-        self.world.tick(early=self.loop.time() >= min(end_s, due_s))
+        is_due = self.loop.time() >= stop_s
+        if is_due:
+            self._active_at = self.loop.time()
+        self.world.tick(early=is_due)
 
     def _awaits_outside(self) -> bool:
-        if not self.engine.executor.running or self._is_at_rest():
+        if not self.engine.executor.running:
             return False
         return self.world.runner.has_working_threads or self.loop.awaits_outside(tracked=HarnessRunner.plain)

@@ -67,7 +67,9 @@ class Task:
             raise AssertionError(f"task {self.id!r} has not ended. Signal it, or skip time.\n{reason}")
         value = read_value(replica, done.result)
         if not done.ok:
-            raise TaskFailed(f"task {self.id!r} failed: {value!s}") from replica.errors.get(self.id)
+            error = replica.errors.get(self.id)
+            cause = None if error is None else progress.without_libraries(error)
+            raise TaskFailed(f"task {self.id!r} failed: {value!s}") from cause
         return replica.agent.restore_result(self.id, value)
 
     def events(self) -> list[Any]:

@@ -143,16 +143,20 @@ def test_waits_in_branches_and_for_messages_have_points():
 
     @agent.task("chat", conversation=lambda text: "ada")
     async def chat(ctx, _):
-        await asyncio.gather(ctx.wait_for("ok: 1"), ctx.sleep(60, name="nap"))
+        await asyncio.gather(ctx.wait_for("ok:1"), ctx.sleep(60, name="nap"))
+        await ctx.wait_for("ok:2")
         for _ in range(2):
             await ctx.next_message()
 
     with Harness(agent) as bot:
-        bot.submit("chat").signal("ok: 1")
+        task = bot.submit("chat")
+        bot.crash()
+        task.signal("ok:1")
         bot.skip("2m")
+        task.signal("ok:2")
         bot.submit("chat")
         bot.submit("chat")
-    waits = ("wait_for ok: 1", "sleep nap", "next_message", "next_message#2")
+    waits = ("wait_for ok:1", "wait_for ok:2", "sleep nap", "next_message", "next_message#2")
     expected = [f"{moment} {wait}" for wait in waits for moment in ("before", "during", "after")]
     assert sorted(bot.points) == sorted([*expected, "before return chat"])
 

@@ -92,7 +92,7 @@ def test_two_days_take_few_ticks_and_end_on_time(run, refunds):
         bot.skip("1d23h59m59s")
         assert task.state == "held"
         bot.skip("1s")
-    assert 10 < tick.call_count < 300
+    assert 5 < tick.call_count < 100
     first, second = bot.sent
     assert (second.body, second.key) == ("Expired", f"{task.id}/#2")
     assert abs(second.at - first.at - timedelta(days=2)) < timedelta(seconds=0.2)
@@ -144,8 +144,30 @@ def test_a_result_outlives_a_skip_beyond_the_retention(run, refunds):
     bot = run(refunds)
     task = bot.submit("refund", 1)
     task.signal("approval", "yes")
-    bot.skip("15d")
+    bot.skip("60d")
     assert task.result() == "yes"
+
+
+def test_a_task_sleeps_through_the_retention_while_an_idle_conversation_is_deleted(run, agent):
+    @agent.task("chat", conversation=lambda text: "ada", conversation_idle="3d")
+    async def chat(ctx, text):
+        ctx.conversation["last"] = text
+
+    @agent.task("renew")
+    async def renew(ctx, _):
+        await ctx.post("room", "Welcome")
+        await ctx.sleep("90d")
+        await ctx.post("room", "Renewed")
+
+    bot = run(agent)
+    bot.submit("chat", "hello")
+    task = bot.submit("renew")
+    bot.skip("2d23h")
+    assert bot.memory("last", conversation=("chat", "ada")) == "hello"
+    bot.skip("2h")
+    assert bot.memory("last", conversation=("chat", "ada")) is None
+    task.result(within="100d")
+    assert [(post.body, (post.at - START).days) for post in bot.sent] == [("Welcome", 0), ("Renewed", 90)]
 
 
 @pytest.mark.parametrize("schedules", [False, True])
@@ -317,7 +339,9 @@ def test_a_failed_task_shows_its_traceback_and_can_be_retried(run, agent):
     with pytest.raises(TaskFailed, match="KeyError") as raised:
         task.result()
     assert isinstance(raised.value.__cause__, KeyError)
-    assert "return prices[item]" in "".join(traceback.format_exception(raised.value))
+    assert [frame.line for frame in traceback.extract_tb(raised.value.__cause__.__traceback__)] == [
+        "return prices[item]"
+    ]
     prices["tea"] = 3
     task.retry()
     assert (task.result(), bot.posts()) == (3, ["Looking"])
