@@ -95,8 +95,19 @@ from .updates import (
     parse_state_vector,
     parse_update,
 )
-from .values import VALUE_DEPTH_MAX, Json, pack_value, sorted_form, unpack_value, version_1_form
-from .versions.entries import FIRST_VERSION, VERSION, VERSION_KEY, MeshVersion, Upgrade
+from .values import (
+    VALUE_DEPTH_MAX,
+    Json,
+    add_notes,
+    has_notes,
+    notes_of,
+    pack_value,
+    sorted_form,
+    unpack_value,
+    version_1_form,
+    without_notes,
+)
+from .versions.entries import FIRST_VERSION, NOTES_VERSION, VERSION, VERSION_KEY, MeshVersion, Upgrade
 from .waits.entries import Condition, Signal, Waiting
 from .waits.signals import signal_key
 
@@ -127,6 +138,7 @@ __all__ = [
     "MODES",
     "NAME_BYTES_MAX",
     "NOBODY",
+    "NOTES_VERSION",
     "NO_BASE",
     "OPERATOR_EPOCH",
     "PRIORITY_MAX",
@@ -222,6 +234,7 @@ __all__ = [
     "Void",
     "Waiting",
     "Written",
+    "add_notes",
     "blob_refs",
     "claim_order",
     "clear_key",
@@ -232,6 +245,7 @@ __all__ = [
     "encode",
     "encode_state_vector",
     "fold_task",
+    "has_notes",
     "is_dismissed",
     "is_forgotten",
     "is_kept",
@@ -245,6 +259,7 @@ __all__ = [
     "next_floor",
     "next_paged_floor",
     "note_fields",
+    "notes_of",
     "order",
     "pack_value",
     "parse_place",
@@ -266,6 +281,7 @@ __all__ = [
     "unpack_value",
     "value_size",
     "version_1_form",
+    "without_notes",
 ]
 
 if not TYPE_CHECKING:  # or a type checker would accept any misspelt name

@@ -2,7 +2,7 @@
 
 A reference stands in the bytes field that would hold the packed value, so entries keep their shape. It is the byte
 0xC1, the 32 bytes of the digest and the size in 4 bytes. Msgpack never uses 0xC1, so no packed value is a reference.
-If a dict in the value is not sorted, the digest of its `sorted_form` follows, so that values compare without the disk.
+If the value differs from its `sorted_form`, the digest of that follows, so that values compare without the disk.
 """
 
 from collections.abc import Iterable
@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from .entries import Done, Intent, Receipt, Record, Step, Task
 from .memory.entries import Cell
-from .values import sorted_form
+from .values import has_notes, sorted_form
 from .waits.entries import Signal
 
 BLOB_DIGEST_BYTES: Final = 32
@@ -82,7 +82,10 @@ def all_blob_refs(records: Iterable[Record]) -> set[bytes]:
 
 def same_value(one: bytes, other: bytes) -> bool:
     """Whether two value fields stand for the same value, inline or as a reference, with dicts in any order."""
-    return one == other or (value_size(one) == value_size(other) and _identity(one) == _identity(other))
+    if one == other:
+        return True
+    may_be_same = value_size(one) == value_size(other) or _may_have_notes(one) or _may_have_notes(other)
+    return may_be_same and _identity(one) == _identity(other)
 
 
 def distinct_cells(cells: Iterable[Cell]) -> list[Cell]:
@@ -90,12 +93,20 @@ def distinct_cells(cells: Iterable[Cell]) -> list[Cell]:
     by_bytes: dict[bytes, Cell] = {}
     for cell in cells:
         by_bytes.setdefault(cell.value, cell)
-    if len(by_bytes) < 2 or len(set(map(value_size, by_bytes))) == len(by_bytes):
+    if len(by_bytes) < 2:
+        return list(by_bytes.values())
+    if len(set(map(value_size, by_bytes))) == len(by_bytes) and not any(map(_may_have_notes, by_bytes)):
         return list(by_bytes.values())
     by_identity: dict[bytes, Cell] = {}
     for stored, cell in by_bytes.items():
         by_identity.setdefault(_identity(stored), cell)
     return list(by_identity.values())
+
+
+def _may_have_notes(stored: bytes) -> bool:
+    """Notes count towards a value's size, so equal values may then differ in it."""
+    ref = parse_ref(stored)
+    return has_notes(stored) if ref is None else bool(ref.sorted_digest)
 
 
 def _identity(stored: bytes) -> bytes:

@@ -8,6 +8,9 @@ which JSON could not tell apart.
 Release 0.1.0 reads only sorted dicts with str keys, integers of 64 bits and text without lone surrogates: see
 `version_1_form`.
 
+From mesh version 3 on, *notes* may precede a packed value, as a msgpack extension. Only a reader that asks for a type
+uses them. Everything here skips them, so they take no part in comparisons.
+
 Not guaranteed: that a value comes back as the same Python type. Tuples come back as lists, members of an enum
 and other subclasses as their plain base type, as with JSON.
 """
@@ -26,6 +29,10 @@ INT_DIGITS_MAX = 4_300
 _INT_BOUND = 10**INT_DIGITS_MAX
 _SHOWN_CHARS = 64  # of a key, in an error message
 _ALWAYS_PLAIN = frozenset({str, bool, bytes, type(None)})
+_EXT_32 = b"\xc9"
+"""Begins an extension with a size of 4 bytes. No packed value has one, since its integers are short enough."""
+_NOTES_TYPE = b"\x02"
+_NOTES_AT = len(_EXT_32) + 4 + len(_NOTES_TYPE)
 
 Json: TypeAlias = "bool | int | float | str | bytes | list[Json] | tuple[Json, ...] | dict[str, Json] | None"
 
@@ -45,6 +52,8 @@ def unpack_value(data: bytes) -> Any:
 
     Raises ValueInvalid for malformed bytes, and for bytes that `pack_value` would not have made.
     """
+    if data[:1] == _EXT_32:
+        data = without_notes(data)
     try:
         value = unpack_extended(data)
     except ValueError as error:
@@ -54,10 +63,34 @@ def unpack_value(data: bytes) -> Any:
     return value
 
 
+def add_notes(data: bytes, notes: bytes) -> bytes:
+    """A packed value with these notes, if there are any, in front of it."""
+    return _EXT_32 + len(notes).to_bytes(4) + _NOTES_TYPE + notes + data if notes else data
+
+
+def notes_of(data: bytes) -> bytes:
+    """The notes of a packed value; empty if it has none."""
+    return data[_NOTES_AT : _notes_end(data)]
+
+
+def without_notes(data: bytes) -> bytes:
+    """A packed value as mesh version 2 stores it."""
+    return data[_notes_end(data) :]
+
+
+def has_notes(data: bytes) -> bool:
+    """Whether notes precede this packed value."""
+    return data[:1] == _EXT_32 and data[_NOTES_AT - 1 : _NOTES_AT] == _NOTES_TYPE
+
+
+def _notes_end(data: bytes) -> int:
+    return _NOTES_AT + int.from_bytes(data[1 : _NOTES_AT - 1]) if has_notes(data) else 0
+
+
 def sorted_form(data: bytes) -> bytes:
-    """A packed value with the keys of every dict sorted. Malformed bytes are returned as they are."""
+    """A packed value without notes, with the keys of every dict sorted. Malformed bytes are returned as they are."""
     try:
-        return pack_extended(unpack_extended(data, make_dict=_sorted_dict))
+        return pack_extended(unpack_extended(without_notes(data), make_dict=_sorted_dict))
     except (ValueError, TypeError):
         return data
 
@@ -68,7 +101,7 @@ def version_1_form(data: bytes) -> bytes:
     Raises ValueInvalid if there is no such form.
     """
     try:
-        return pack(unpack_extended(data, make_dict=_version_1_dict))
+        return pack(unpack_extended(without_notes(data), make_dict=_version_1_dict))
     except OverflowError:
         raise ValueInvalid("an integer must be between -2**63 and 2**64-1") from None
     except UnicodeEncodeError:

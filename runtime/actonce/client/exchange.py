@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -46,6 +46,8 @@ class Request:
     accept: str = JSON
     legacy_body: bool = False
     """Whether the msgpack body means the same to release 0.1.0 when it is sent as JSON."""
+    body_without_notes: bytes = b""
+    """For an earlier release that refuses `body` because it has the notes of a typed value."""
     exact: bool = False
     """Whether to refuse an answer in which release 0.1.0 has turned bytes into text."""
     expect: tuple[str, ...] = ()
@@ -123,6 +125,10 @@ class Exchange:
         try:
             return await self._ask(credential, address, request, request.body, request.content_type, patience_s)
         except Refusal as refusal:
+            has_unknown_field = refusal.status == 400 and str(refusal.answer.get("error")).startswith("the body is {")
+            if request.body_without_notes and (has_unknown_field or refusal.status == 415):
+                older = replace(request, body=request.body_without_notes, body_without_notes=b"")
+                return await self._ask_as(credential, address, older, patience_s)
             body = _as_json(request.body) if refusal.status == 415 and request.legacy_body else None
             if body is None:
                 raise

@@ -32,7 +32,8 @@ from actonce.core.naming import as_seconds, key_text, parse_duration_s, trim_sec
 from actonce.core.payloads import pack_payload
 from actonce.core.tokens import checked_token
 from actonce.core.trace_context import current_trace_headers
-from actonce.core.typed import restore
+from actonce.core.typed import has_model, restore
+from actonce_crdt import notes_of, without_notes
 from actonce_transports.address import Address
 
 TIMEOUT_S = 30.0
@@ -50,6 +51,7 @@ class Outcome:
     ok: bool
     result: Any
     """The handler's result, or its error."""
+    notes: bytes = b""
 
 
 class Session:
@@ -99,11 +101,13 @@ class Session:
         newer: dict[str, object] = {"first_counts": True} if first_counts else {}
         if conversation is not None:
             newer["conversation"] = key_text(conversation)
+        body, body_without_notes = _pack_bodies({**fields, **newer}, "payload", payload)
         request = Request(
             method="POST",
             path="/submit",
             headers=current_trace_headers(),
-            body=_pack_body({**fields, **newer, "payload": payload}),
+            body=body,
+            body_without_notes=body_without_notes,
             content_type=MSGPACK,
             legacy_body=not newer,
             expect=("task", "new"),
@@ -121,7 +125,7 @@ class Session:
         why = ""
         while True:
             try:
-                outcome = await await_outcome(self.router, task, deadline=deadline)
+                outcome = await await_outcome(self.router, task, deadline=deadline, with_notes=has_model(returns))
                 why = ""
             except GaveUp as gave_up:
                 error = public_error(gave_up)
@@ -130,7 +134,7 @@ class Session:
                 why = f": {error}"  # the replicas are crowded, or the caller has time for them to return
                 await network.sleep(max(0.0, min(POLL_S, deadline - network.now())))
             if outcome is not None:
-                return restore(_result_of(task, outcome), returns, what="the result")
+                return restore(_result_of(task, outcome), returns, what="the result", notes=outcome.notes)
             if network.now() >= deadline:
                 raise TimeoutError(f"task {task!r} has no outcome after {timeout_s:g} s{why}")
 
@@ -145,10 +149,12 @@ class Session:
 
     async def signal(self, task: str, name: str, value: object, *, key: object, task_exists: bool) -> bool:
         identity = {"request_id": self.router.network.new_key()} if key is None else {"key": key_text(key)}
+        body, body_without_notes = _pack_bodies({"task": task, "name": name, **identity}, "value", value)
         request = Request(
             method="POST",
             path="/signal",
-            body=_pack_body({"task": task, "name": name, "value": value, **identity}),
+            body=body,
+            body_without_notes=body_without_notes,
             content_type=MSGPACK,
             expect=("new",),
         )
@@ -217,7 +223,9 @@ class Session:
             raise public_error(gave_up, advice=advice) from None
 
 
-async def await_outcome(router: Router, task: str, *, deadline: float, accept: str = ACCEPT) -> Outcome | None:
+async def await_outcome(
+    router: Router, task: str, *, deadline: float, accept: str = ACCEPT, with_notes: bool = False
+) -> Outcome | None:
     """The outcome of a task, or None if it has none by the deadline.
 
     The replicas take turns, because one that lags or is cut off from the others may never see the outcome.
@@ -229,7 +237,10 @@ async def await_outcome(router: Router, task: str, *, deadline: float, accept: s
     poll_s = POLL_S
     asked = None
     network = router.network
-    request = Request(path=path, accept=accept, exact=accept != JSON, expect=("ok", "result"), long_poll=True)
+    query = {"notes": "1"} if with_notes else {}
+    request = Request(
+        path=path, query=query, accept=accept, exact=accept != JSON, expect=("ok", "result"), long_poll=True
+    )
     while True:
         try:
             with router.long_poll() as may_wait:
@@ -240,7 +251,10 @@ async def await_outcome(router: Router, task: str, *, deadline: float, accept: s
             if asked is None:
                 raise
         else:
-            return Outcome(ok=answer.value["ok"], result=answer.value["result"])
+            notes = answer.value.get("notes")
+            return Outcome(
+                ok=answer.value["ok"], result=answer.value["result"], notes=notes if isinstance(notes, bytes) else b""
+            )
         left_s = deadline - network.now()
         if left_s <= 0:
             return None
@@ -273,11 +287,17 @@ def _not_found(gave_up: GaveUp, text: str) -> Address | None:
     return problem.address if isinstance(problem, Refusal) and problem.status == 404 and text in str(problem) else None
 
 
-def _pack_body(fields: dict[str, object]) -> bytes:
-    """Each field is packed as a replica would store it, so that what it would refuse is never sent."""
-    return msgspec.msgpack.encode(
-        {name: msgspec.Raw(pack_payload(f"the {name}", value)) for name, value in fields.items()}
-    )
+def _pack_bodies(fields: dict[str, object], name: str, value: object) -> tuple[bytes, bytes]:
+    """The body with `value` under `name`. If that has notes, also the body without them, and otherwise b"".
+
+    Each field is packed as a replica would store it, so that what it would refuse is never sent.
+    """
+    body = {key: msgspec.Raw(pack_payload(f"the {key}", one)) for key, one in fields.items()}
+    packed = pack_payload(f"the {name}", value, with_notes=True)
+    body[name] = msgspec.Raw(without_notes(packed))
+    plain = msgspec.msgpack.encode(body)
+    notes = notes_of(packed)
+    return (msgspec.msgpack.encode({**body, "notes": notes}), plain) if notes else (plain, b"")
 
 
 def _read_secret(secret: object) -> bytes | None:

@@ -5,30 +5,46 @@ from __future__ import annotations
 from typing import Any
 
 from actonce.core.errors import PayloadInvalid, PayloadTooLarge
-from actonce.core.plain_values import pack_typed
+from actonce.core.exact.writing import write_notes
+from actonce.core.plain_values import to_plain
 from actonce.core.settings import PAYLOAD_BYTES_MAX
-from actonce.core.typed import restore, root_name
-from actonce_crdt import ValueInvalid, unpack_value, version_1_form
+from actonce.core.typed import Packed, has_model, root_name, unpack_typed
+from actonce_crdt import ValueInvalid, add_notes, pack_value, unpack_value, version_1_form, without_notes
+
+PACKED_NONE = pack_value(None)
 
 
-def pack_payload(what: str, value: object, *, fits: Any = None) -> bytes:
+def pack_typed(value: object, *, name: str, with_notes: bool) -> bytes:
+    """Like `pack_value`, for a value that may be or hold typed values."""
+    if isinstance(value, Packed):
+        return value.data if with_notes else without_notes(value.data)
+    try:
+        return pack_value(value, name=name)
+    except ValueInvalid:
+        pass
+    packed = pack_value(to_plain(value, name), name=name)
+    return add_notes(packed, write_notes(value, unpack_value(packed))) if with_notes else packed
+
+
+def pack_payload(what: str, value: object, *, fits: Any = None, with_notes: bool = False) -> bytes:
     """The bytes of a payload, an effect's body or a result; `what` it is, in messages, as "the payload".
 
     Args:
         fits: an annotation under which the value will be read. The value is checked, and stored as it is given.
+        with_notes: a reader may ask for its type, and then gets an equal instance. A model in `fits` implies it.
 
     Raises:
         PayloadInvalid: it is neither JSON-like nor typed, or does not fit; the message names the place.
         PayloadTooLarge: it has more than PAYLOAD_BYTES_MAX bytes.
     """
     try:
-        packed = pack_typed(value, name=root_name(what))
+        packed = pack_typed(value, name=root_name(what), with_notes=with_notes or has_model(fits))
     except ValueInvalid as error:
         raise PayloadInvalid(f"{what} cannot be stored: {error}") from None
     if len(packed) > PAYLOAD_BYTES_MAX:
         raise PayloadTooLarge(f"{what} has {len(packed):,} bytes; the limit is {PAYLOAD_BYTES_MAX:,} bytes")
     if fits is not None:
-        restore(unpack_value(packed), fits, what=what)
+        unpack_typed(packed, fits, what=what)
     return packed
 
 

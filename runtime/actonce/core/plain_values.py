@@ -1,7 +1,7 @@
 """The plain form of typed values: what is stored for a dataclass, a pydantic model, a datetime and the like.
 
 The plain form is JSON-like and names no class, so reading it never imports or runs anything that the reader did not
-annotate. `core/restoring.py` is the way back.
+annotate. `core/restoring.py` is the way back, and `core/exact/` keeps what the plain form leaves out.
 """
 
 from __future__ import annotations
@@ -26,13 +26,16 @@ from actonce_crdt import VALUE_DEPTH_MAX, ValueInvalid, pack_value, sorted_form
 from actonce_crdt.values import field_path, plain_key
 
 
-def pack_typed(value: object, *, name: str) -> bytes:
-    """Like `pack_value`, for a value that may be or hold typed values."""
-    try:
-        return pack_value(value, name=name)
-    except ValueInvalid:
-        pass
-    return pack_value(to_plain(value, name), name=name)
+def is_numpy_scalar(value: object) -> bool:
+    """Whether this is a truth value or a real number of numpy, which is never imported here."""
+    numpy = sys.modules.get("numpy")
+    is_number = numpy is not None and isinstance(value, numpy.bool_ | numpy.integer | numpy.floating)
+    return is_number and type(value).__name__ not in ("timedelta64", "longdouble")
+
+
+def member_order(member: object) -> bytes:
+    """Sorts the plain members of a set. Its own order differs between processes, and equal values are stored alike."""
+    return sorted_form(pack_value(member, name="a member of a set"))
 
 
 def to_plain(value: Any, path: str, *, depth: int = 0, in_model: bool = False) -> Any:
@@ -57,8 +60,8 @@ def to_plain(value: Any, path: str, *, depth: int = 0, in_model: bool = False) -
         ]
     if in_model and isinstance(value, set | frozenset):
         members = to_plain(list(value), path, depth=depth, in_model=True)
-        # The order of a set differs between processes, and equal values must be stored alike.
-        return sorted(members, key=lambda member: sorted_form(pack_value(member, name=path)))
+        pack_value(members, name=path)  # refuses a member with its path
+        return sorted(members, key=member_order)
     try:
         return _plain_object(value, path, depth=depth, in_model=in_model)
     except ValueInvalid:
@@ -86,6 +89,11 @@ def _plain_object(value: Any, path: str, *, depth: int, in_model: bool) -> Any:
     if dataclasses.is_dataclass(type(value)):
         fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
         return _plain_mapping(fields, path, depth=depth, in_model=True)
+    if type(value).__module__ == "numpy":
+        if is_numpy_scalar(value):
+            return value.item()
+        advice = "call its `tolist()`" if type(value).__name__ == "ndarray" else "convert it to a number or to text"
+        raise ValueInvalid(f"{path}: numpy.{type(value).__name__} is not JSON-like: {advice}")
     if hasattr(type(value), "get_secret_value"):
         raise ValueInvalid(f"{path}: a {type(value).__name__} would be stored and shown as plain text: leave it out")
     if in_model and type(value).__module__.startswith(("pydantic", "ipaddress")) and "pydantic_core" in sys.modules:

@@ -34,6 +34,7 @@ from actonce.core.annotations import (
 )
 from actonce.core.errors import printable, told
 from actonce.core.plain_values import to_plain
+from actonce_crdt import ValueInvalid
 from actonce_crdt.values import field_path
 
 TEXT_TYPES = (datetime, date, time, timedelta, UUID, Decimal, bytes)
@@ -60,6 +61,8 @@ MAPPINGS: Mapping[Any, Callable[[dict[Any, Any]], Any]] = {
     abc.MutableMapping: dict,
 }
 _SCALARS = (str, int, float, bool, bytes, type(None))
+_PLAIN = frozenset({*_SCALARS, list, dict})
+_COLLECTIONS = (list, tuple, set, frozenset, deque)
 _MSGSPEC_PLACE = re.compile(r"(.*) - at `(?:key` in `)?\$(.*)`", re.DOTALL)
 _REASON_CHARS_MAX = 300
 
@@ -76,11 +79,17 @@ class Misfit(Exception):
 def build(value: Any, annotation: Any, path: str) -> Any:
     """The value of this type that a plain value stands for. Under an annotation that is not known here, it stays.
 
+    A part that is typed already stays if it conforms, and otherwise counts as its plain form.
+
     Raises:
         Misfit: it stands for none.
     """
     if annotation is Any or (type(value) is annotation and annotation in _SCALARS):
         return value
+    if type(value) not in _PLAIN:
+        if conforms(value, annotation):
+            return value
+        value = _outer_plain_form(value, path)
     if get_origin(annotation) is Annotated:
         _check_constraints(value, annotation, path)
     annotation = bare(annotation)
@@ -112,6 +121,72 @@ def build(value: Any, annotation: Any, path: str) -> Any:
     if issubclass(cls, msgspec.Struct) or cls in (*_SCALARS, *TEXT_TYPES, bytearray):
         return _convert(value, annotation, path)
     return value
+
+
+def conforms(value: Any, annotation: Any) -> bool:
+    """Whether a value has this type as it is. The fields of a model in it are not examined."""
+    if annotation is Any or type(value) is annotation:
+        return True
+    if get_origin(annotation) is Annotated:
+        try:
+            _check_constraints(value, annotation, "")
+        except Misfit:
+            return False
+    annotation = bare(annotation)
+    cls = get_origin(annotation) or annotation
+    arguments = get_args(annotation)
+    if is_union(annotation):
+        return any(conforms(value, member) for member in arguments)
+    if cls is Literal:
+        return any(type(choice) is type(value) and choice == value for choice in arguments)
+    if is_typed_dict(cls):
+        types = field_types(annotation)
+        return isinstance(value, dict) and all(conforms(item, types.get(key, Any)) for key, item in value.items())
+    if not isinstance(cls, type) or cls is Any or getattr(cls, "_is_protocol", False):
+        return True
+    accepted = (int, float) if cls is float else _without_type_arguments(cls)
+    return isinstance(value, accepted) and _items_conform(value, annotation)
+
+
+def _items_conform(value: Any, annotation: Any) -> bool:
+    cls = get_origin(annotation) or annotation
+    arguments = get_args(annotation)
+    if cls in MAPPINGS:
+        key_type, value_type = (*arguments, Any, Any)[:2]
+        return all(conforms(key, key_type) and conforms(item, value_type) for key, item in value.items())
+    if cls is tuple and arguments and arguments[-1] is not Ellipsis and len(arguments) != len(value):
+        return False
+    if cls in SEQUENCES or is_named_tuple(cls):
+        return all(conforms(item, item_type(annotation, at)) for at, item in enumerate(value))
+    return True
+
+
+def item_type(annotation: Any, at: int) -> Any:
+    """The annotation of the item at this position of a sequence or a named tuple."""
+    cls = get_origin(annotation) or annotation
+    arguments = get_args(annotation)
+    if is_named_tuple(cls):
+        return field_types(annotation).get(cls._fields[at], Any) if at < len(cls._fields) else Any
+    if cls is tuple and arguments and arguments[-1] is not Ellipsis:
+        return arguments[at] if at < len(arguments) else Any
+    return arguments[0] if arguments else Any
+
+
+def _without_type_arguments(cls: type) -> type:
+    """Pydantic makes `Page[Order]` a subclass of `Page`."""
+    return getattr(cls, "__pydantic_generic_metadata__", {}).get("origin") or cls
+
+
+def _outer_plain_form(value: Any, path: str) -> Any:
+    """The items of a container stay as they are, so that no model in it is validated twice."""
+    if isinstance(value, _COLLECTIONS):
+        return list(value)
+    if isinstance(value, dict):
+        return dict(value)
+    try:
+        return to_plain(value.value if isinstance(value, Enum) else value, path, in_model=True)
+    except ValueInvalid as error:
+        raise Misfit(path, str(error)) from None
 
 
 def _expect(value: Any, kind: type, path: str) -> Any:
@@ -164,7 +239,9 @@ def _check_constraints(value: Any, annotation: Any, path: str) -> None:
     base, *metadata = get_args(annotation)
     constraints = [one for one in metadata if isinstance(one, msgspec.Meta)]
     cls = get_origin(base) or base
-    if constraints and cls in (*_SCALARS, datetime, time, list, dict):
+    if constraints and cls in SEQUENCES and isinstance(value, _COLLECTIONS):
+        _convert(list(value), Annotated[(list, *constraints)], path)
+    elif constraints and cls in (*_SCALARS, datetime, time, dict):
         _convert(value, Annotated[(cls, *constraints)], path)
 
 
@@ -190,11 +267,11 @@ def _build_sequence(value: Any, annotation: Any, path: str) -> Any:
 
 
 def _build_mapping(value: Any, annotation: Any, path: str) -> Any:
-    key_type, item_type = (*get_args(annotation), Any, Any)[:2]
+    key_type, value_type = (*get_args(annotation), Any, Any)[:2]
     built = {}
     for key, item in _expect(value, dict, path).items():
-        place = field_path(path, key)
-        built[_build_key(key, key_type, place)] = build(item, item_type, place)
+        place = field_path(path, key if isinstance(key, int) else str(key))
+        built[_build_key(key, key_type, place)] = build(item, value_type, place)
     return MAPPINGS[get_origin(annotation) or annotation](built)
 
 
@@ -215,13 +292,15 @@ def _build_dataclass(value: Any, annotation: Any, path: str) -> Any:
     arguments = {}
     assigned = {}
     for field in dataclasses.fields(cls):
-        place = f"{path}.{field.name}"
-        if field.name in given:
-            item = given[field.name]
+        names = _dataclass_names(cls, field.name)
+        key = next((name for name in names if name in given), None)
+        place = f"{path}.{key or names[0]}"
+        if key is not None:
+            item = given[key]
             is_default = item is None and field.default is None  # as in `name: str = None`
             built = None if is_default else build(item, types.get(field.name, Any), place)
             if field.init:
-                arguments[field.name] = built
+                arguments[names[0]] = built
             else:
                 assigned[field.name] = built
         elif field.init and field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING:
@@ -230,6 +309,12 @@ def _build_dataclass(value: Any, annotation: Any, path: str) -> Any:
     for name, built in assigned.items():
         object.__setattr__(made, name, built)
     return made
+
+
+def _dataclass_names(cls: Any, name: str) -> tuple[str, ...]:
+    """The keys of a field, beginning with the one that the constructor takes. A pydantic dataclass has aliases."""
+    field = getattr(cls, "__pydantic_fields__", {}).get(name)
+    return (name,) if field is None else _pydantic_names(name, field)
 
 
 def _build_typed_dict(value: Any, annotation: Any, path: str) -> Any:
@@ -296,7 +381,7 @@ def _field_names(cls: Any) -> list[tuple[str, ...]]:
     if is_pydantic_model(cls):
         return [_pydantic_names(name, field) for name, field in cls.model_fields.items()]
     if dataclasses.is_dataclass(cls):
-        return [(field.name,) for field in dataclasses.fields(cls)]
+        return [_dataclass_names(cls, field.name) for field in dataclasses.fields(cls)]
     return [(name,) for name in (*cls.__struct_encode_fields__, cls.__struct_config__.tag_field) if name is not None]
 
 
@@ -305,7 +390,8 @@ def _field_names(cls: Any) -> list[tuple[str, ...]]:
 
 def _pydantic_names(name: str, field: Any) -> tuple[str, ...]:
     """The keys of a field, beginning with the one that pydantic reads."""
-    return tuple(one for one in (field.validation_alias, name, field.serialization_alias) if isinstance(one, str))
+    aliases = getattr(field.validation_alias, "choices", [field.validation_alias])
+    return tuple(one for one in (*aliases, name, field.serialization_alias) if isinstance(one, str))
 
 
 def _build_pydantic(value: Any, cls: Any, path: str) -> Any:

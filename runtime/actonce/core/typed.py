@@ -11,19 +11,31 @@ import inspect
 import logging
 from collections import abc
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import Enum, IntEnum
 from functools import partial
 from typing import Any, get_args, get_origin
 
 from actonce.core.annotations import Scope, Unresolved, bare, closure, is_model, is_union, local_scope, resolve
 from actonce.core.errors import PayloadInvalid
+from actonce.core.exact.reading import read_notes
 from actonce.core.plain_values import to_plain
 from actonce.core.restoring import MAPPINGS, SEQUENCES, TEXT_TYPES, Misfit, build
-from actonce_crdt import ValueInvalid
+from actonce_crdt import ValueInvalid, notes_of, unpack_value
 
 log = logging.getLogger("actonce.handlers")
 
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+
+
+@dataclass(frozen=True, slots=True)
+class Packed:
+    """A value that passes through a replica in packed form, as to or from a worker process.
+
+    Packing takes its bytes as they are. As an annotation, it asks `unpack_typed` for the bytes.
+    """
+
+    data: bytes
 
 
 class Treatment(IntEnum):
@@ -58,8 +70,24 @@ def treatment(annotation: Any, *, within: tuple[Any, ...] = ()) -> Treatment:
     return max((treatment(part, within=(*within, annotation)) for part in parts), default=Treatment.IGNORED)
 
 
-def restore(value: Any, annotation: Any, *, what: str) -> Any:
+def has_model(annotation: Any) -> bool:
+    """Whether a reader with this annotation uses the notes of a value."""
+    return annotation is not None and treatment(annotation) is Treatment.ENFORCED
+
+
+def unpack_typed(packed: bytes, annotation: Any, *, what: str) -> Any:
+    """`restore` for a packed value, with its notes."""
+    if annotation is None:
+        return unpack_value(packed)
+    if annotation is Packed:
+        return Packed(packed)
+    return restore(unpack_value(packed), annotation, what=what, notes=notes_of(packed))
+
+
+def restore(value: Any, annotation: Any, *, what: str, notes: bytes = b"") -> Any:
     """An unpacked or parsed value as the annotated type; `what` it is, in messages, as "the payload".
+
+    Without notes it is input from outside, and is validated.
 
     Raises:
         PayloadInvalid: it does not fit; the message has the field's path.
@@ -68,6 +96,8 @@ def restore(value: Any, annotation: Any, *, what: str) -> Any:
     if how is Treatment.IGNORED:
         return value
     try:
+        if notes and how is Treatment.ENFORCED:
+            return read_notes(value, notes, annotation, root_name(what))
         return build(value, annotation, root_name(what))
     except Misfit as misfit:
         if how is Treatment.CONVERTED:

@@ -36,6 +36,7 @@ from actonce.features.steps.timeouts import has_timed_out
 from actonce.features.streams.api import CHECKPOINT, Emitter
 from actonce.features.telemetry.api import context_for_child
 from actonce.features.waits.api import SyncWaitRunner, Until, WaitRunner
+from actonce.model.agent import unpack_result
 from actonce.model.run import Run
 from actonce.tasks.children import check_run, child_key
 from actonce.tasks.deadline import AttemptDeadline
@@ -350,11 +351,11 @@ class Context:
         check_run(self._run)
         results: list[Any] = []
         for task, outcome in zip(ids, done, strict=True):
-            value = await self._services.values.unpack(outcome.result, self._run, self.deadline)
-            failure = None if outcome.ok else TaskFailed(f"task {task!r} failed: {value!s}")
+            packed = await self._services.values.load(outcome.result, self._run, self.deadline)
+            failure = None if outcome.ok else TaskFailed(f"task {task!r} failed: {unpack_value(packed)!s}")
             if failure is not None and not return_exceptions:
                 raise failure
-            results.append(self._services.agent.restore_result(task, value) if failure is None else failure)
+            results.append(unpack_result(self._services.agent, task, packed) if failure is None else failure)
         return results
 
     async def post(self, sink: str, body: object, *, key: Key | None = None) -> Any:

@@ -20,7 +20,7 @@ from actonce.core.errors import (
 )
 from actonce.core.logs import LogScope
 from actonce.core.refused_payloads import refusal_in
-from actonce.core.typed import restore
+from actonce.core.typed import unpack_typed
 from actonce.engine.calling import ReplayAttempt, call_handler, trace
 from actonce.engine.context import Context
 from actonce.engine.resending import resend
@@ -37,7 +37,7 @@ from actonce.model.writes import Put
 from actonce.tasks.executor import Finished
 from actonce.tasks.turn_terms import conversation_of
 from actonce.tasks.values import check_reads
-from actonce_crdt import Json, unpack_value
+from actonce_crdt import unpack_value
 
 log = logging.getLogger("actonce.handlers")
 
@@ -124,7 +124,7 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
                 _tell_where(run, error, late=scope.cancel_called)
                 raise
         check_reads(run)
-        result = services.values.pack("the result", value)
+        result = services.values.pack("the result", value, with_notes=True)
         if run.spec.kind != RECLAIM:  # the engine itself reads the results of these
             result = await services.values.store(result, run)
         await _store_writes(services, run)
@@ -157,7 +157,7 @@ async def _store_writes(services: HandlerServices, run: Run) -> None:
             run.writes[index] = replace(write, value=await services.values.store(write.value, run))
 
 
-async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio.CancelScope) -> Json:
+async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio.CancelScope) -> object:
     context = Context(services, run)
     context.deadline.scope = scope
     if is_resend(run.task):
@@ -165,16 +165,14 @@ async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio
     if (refusal := refusal_in(packed)) is not None:
         raise PayloadInvalid(refusal)
     if services.call_in_process is not None:
-        result: Json = await services.call_in_process(context, packed)
-        return result
-    payload = restore(unpack_value(packed), services.agent.payload_type(run.spec.kind), what="the payload")
+        return await services.call_in_process(context, packed)
+    payload = unpack_typed(packed, services.agent.payload_type(run.spec.kind), what="the payload")
     if run.spec.poll is not None:
         return await poll_forever(services.for_sources, run, run.spec.poll)
     if run.spec.merge is not None:
         merge = partial(call_handler, services, run, context)
         return await resolve(run, world=services.world, memory=services.memory, merge=merge)
-    value: Json = await call_handler(services, run, context, payload)
-    return value
+    return await call_handler(services, run, context, payload)
 
 
 def _final(group: ExceptionGroup) -> Exception | None:

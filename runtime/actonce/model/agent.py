@@ -13,10 +13,11 @@ from actonce.core.errors import ConfigError
 from actonce.core.lock_address import parse_lock_url
 from actonce.core.lock_service import LockService
 from actonce.core.naming import check_name, parse_duration_s
+from actonce.core.payloads import PACKED_NONE, pack_payload
 from actonce.core.placement import SPREAD, Placement, Way
 from actonce.core.sink import Sink
 from actonce.core.tls_options import Tls, checked_tls
-from actonce.core.typed import FunctionTypes, restore
+from actonce.core.typed import FunctionTypes, unpack_typed
 from actonce.model.conversations import NOT_LOCAL, KeyFunction, check_key_function
 from actonce.model.merges import Merge, MergeDeclarations
 from actonce.model.quotas import CALENDAR, REQUESTS, QuotaSpec, make_quota
@@ -165,10 +166,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         Raises:
             PayloadInvalid: it does not fit.
         """
-        kind = ":".join(task.partition("/")[0].split(":")[:2])  # the id is KIND/KEY, or cron:NAME:SLOT
-        if result is None or kind not in self.tasks:
-            return result
-        return restore(result, self.tasks[kind].result_type, what=f"the result of task {task!r}")
+        return unpack_result(self, task, pack_payload("the result", result, with_notes=True))
 
     def task(
         self,
@@ -504,3 +502,10 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 f"{kinds}: guard='fenced' needs a lock service: declare one with "
                 "agent.lock('nats://HOST:4222/BUCKET') or agent.lock('etcd://HOST:2379/PREFIX'), or run with --lock URL"
             )
+
+
+def unpack_result(agent: Agent, task: str, packed: bytes) -> Any:
+    """`Agent.restore_result` for a packed result, with its notes."""
+    kind = ":".join(task.partition("/")[0].split(":")[:2])  # the id is KIND/KEY, or cron:NAME:SLOT
+    returns = agent.tasks[kind].result_type if kind in agent.tasks and packed != PACKED_NONE else None
+    return unpack_typed(packed, returns, what=f"the result of task {task!r}")

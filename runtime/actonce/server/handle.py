@@ -73,7 +73,7 @@ class Handle:
             PayloadInvalid, PayloadTooLarge: the name, the key or the value cannot be stored.
             NeedsUpgrade, NotSettled: as the message says. After NotSettled, repeat the call.
         """
-        packed = pack_payload("the value", value)
+        packed = pack_payload("the value", value, with_notes=True)
         answer = await self._send(
             lambda commands, reply: commands.signal(reply, task=self.id, name=name, value=packed, key=key)
         )

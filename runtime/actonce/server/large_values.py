@@ -45,16 +45,24 @@ class LargeValues:
         """`pack_payload` of a value that came as `size` bytes. A type's checks are users' code, and get a thread."""
         return await self.run(size if fits is None else sys.maxsize, partial(pack_payload, what, value, fits=fits))
 
-    async def read(self, stored: bytes) -> Any:
+    async def load(self, stored: bytes) -> bytes:
+        """The packed value that an entry's bytes stand for.
+
+        Raises:
+            ValueUnavailable: no reachable replica has its blob.
+        """
+        ref = parse_ref(stored)
+        return stored if ref is None else raise_if_error(await self._load(ref, True))
+
+    async def read(self, stored: bytes, unpack: Callable[[bytes], Any] = unpack_value) -> Any:
         """The whole value that an entry's bytes stand for.
 
         Raises:
             ValueUnavailable: no reachable replica has its blob, or it is malformed.
         """
-        ref = parse_ref(stored)
-        packed = stored if ref is None else raise_if_error(await self._load(ref, True))
+        packed = await self.load(stored)
         try:
-            return await self.run(len(packed), partial(unpack_value, packed))
+            return await self.run(len(packed), partial(unpack, packed))
         except ValueInvalid as error:
             raise ValueUnavailable(f"a faulty replica stored a value that cannot be read: {error}") from None
 

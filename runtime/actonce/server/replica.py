@@ -47,7 +47,7 @@ from actonce.engine.status.steps import Steps, advance, paced
 from actonce.features.conversations.deletion import Deleted
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text
 from actonce.features.streams.readers import Position, Reading
-from actonce.model.agent import Agent
+from actonce.model.agent import Agent, unpack_result
 from actonce.model.conversations import conversation_id
 from actonce.model.run import Run
 from actonce.server.broker import read_join
@@ -560,8 +560,9 @@ class Replica:
             if not await self._query(lambda queries: queries.has_outcome(task)):
                 raise TimeoutError(f"task {task!r} has no outcome after {timeout_s:g} s") from None
             return await self._outcome(task, None)  # only the disk is left to wait for, and it may be busy
-        value = await self._values.read(done.result)
-        return done.ok, self._setup.agent.restore_result(task, value) if done.ok else value
+        if not done.ok:
+            return False, await self._values.read(done.result)
+        return True, await self._values.read(done.result, partial(unpack_result, self._setup.agent, task))
 
     async def _read_stream(self, task: str, allow_gaps: bool, position: Position) -> Reading:
         self._check_usable()

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from functools import partial
 
 from actonce.core.errors import ActonceError, raise_if_error
-from actonce.core.payloads import suits_version_1
 from actonce.core.refused_payloads import refusal_in
 from actonce.core.world import World
 from actonce.mesh.blobs.service import Blobs
@@ -14,7 +13,7 @@ from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.tasks.inbox import Inbox, Submitted
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_intake import TurnIntake
-from actonce_crdt import BlobRef
+from actonce_crdt import BlobRef, without_notes
 
 _SUBMISSION = UploadTerms(quorum=Quorum.ONE_PEER)
 
@@ -54,8 +53,7 @@ class Intake:
             else:
                 write(reply)
 
-        is_small = len(payload) <= self._blobs.inline_bytes_max
-        if refusal_in(payload) is not None or (is_small and (self._blobs.enabled or suits_version_1(payload))):
+        if refusal_in(payload) is not None or self._blobs.is_inline(payload):
             accept(payload)
             return
 
@@ -77,8 +75,8 @@ class Intake:
         # Checked first, so that a repeated or refused submission writes nothing to the disk.
         if not self._inbox.is_repeat(kind, key, source=source):
             self._blobs.save("the payload", payload, _SUBMISSION, submit)
-        elif is_small:
-            submit(payload)
+        elif len(payload) <= self._blobs.inline_bytes_max:
+            submit(without_notes(payload))
         else:
             self._world.blobs.identify(payload, compare)
 

@@ -8,11 +8,10 @@ from dataclasses import replace
 from actonce.core.errors import PayloadInvalid
 from actonce.core.placement import Way
 from actonce.core.refused_payloads import refusal_in
-from actonce.core.typed import restore
+from actonce.core.typed import unpack_typed
 from actonce.model.agent import Agent, TaskSpec
 from actonce.model.conversations import NOT_LOCAL, call_key_function, conversation_id
 from actonce.tasks.readiness import Terms
-from actonce_crdt import unpack_value
 
 
 def with_conversation(terms: Terms, agent: Agent, kind: object, packed: bytes, key: object = None) -> Terms:
@@ -53,5 +52,5 @@ def conversation_of(spec: TaskSpec, packed: bytes) -> str:
     assert spec.conversation is not None
     if (refusal := refusal_in(packed)) is not None:
         raise PayloadInvalid(refusal)
-    payload = restore(unpack_value(packed), spec.payload_type, what="the payload")
+    payload = unpack_typed(packed, spec.payload_type, what="the payload")
     return call_key_function(spec.kind, spec.conversation, payload)

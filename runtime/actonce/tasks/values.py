@@ -17,6 +17,7 @@ from actonce.core.errors import ActonceError, GateClosed, PayloadTooLarge, raise
 from actonce.core.payloads import before_upgrade, pack_payload
 from actonce.core.settings import INLINE_BYTES_LIMIT, PAYLOAD_BYTES_MAX
 from actonce.core.thread_bridge import ThreadBridge
+from actonce.core.typed import Packed
 from actonce.core.world import nothing
 from actonce.mesh.blobs.service import Blobs, too_large_before_upgrade
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
@@ -86,9 +87,11 @@ class Values(ThreadBridge):
         """The size limit of a packed value at the present mesh version. Any thread."""
         return PAYLOAD_BYTES_MAX if self.blobs.enabled else INLINE_BYTES_LIMIT
 
-    def pack(self, what: str, value: object, *, fits: Any = None) -> bytes:
+    def pack(self, what: str, value: object, *, fits: Any = None, with_notes: bool = False) -> bytes:
         """Like `pack_payload`, with the limit and in the form of the present mesh version. Any thread."""
-        packed = pack_payload(what, value, fits=fits)
+        if self.blobs.keeps_notes:
+            return pack_payload(what, value, fits=fits, with_notes=with_notes)
+        packed = pack_payload(what, Packed(pack_payload(what, value)), fits=fits)
         self.check_size(what, packed)
         return packed if self.blobs.enabled else before_upgrade(what, packed)
 

@@ -12,6 +12,7 @@ from actonce.core.payloads import pack_payload
 from actonce.engine.status.reporting import task_state
 from actonce.engine.status.states import effect_state, outcome_state
 from actonce.features.streams.readers import Batch, Position
+from actonce.model.agent import unpack_result
 from actonce.testing import progress
 from actonce.testing.replica import HarnessReplica
 from actonce_crdt import Done, parse_ref, unpack_value
@@ -65,12 +66,12 @@ class Task:
         if done is None:
             reason = progress.wait_reason(replica.engine, self.id)
             raise AssertionError(f"task {self.id!r} has not ended. Signal it, or skip time.\n{reason}")
-        value = read_value(replica, done.result)
+        packed = _load(replica, done.result)
         if not done.ok:
             error = replica.errors.get(self.id)
             cause = None if error is None else progress.without_libraries(error)
-            raise TaskFailed(f"task {self.id!r} failed: {value!s}") from cause
-        return replica.agent.restore_result(self.id, value)
+            raise TaskFailed(f"task {self.id!r} failed: {unpack_value(packed)!s}") from cause
+        return unpack_result(replica.agent, self.id, packed)
 
     def events(self) -> list[Any]:
         """The values of `ctx.emit` that a reader of its stream would get now.
@@ -99,7 +100,7 @@ class Task:
     def signal(self, name: str, value: object = None, *, key: Key | None = None) -> bool:
         """Send a value to its `ctx.wait_for(name)`. Returns False for a repeat of an earlier signal."""
         __tracebackhide__ = True
-        packed = pack_payload("the value", value)
+        packed = pack_payload("the value", value, with_notes=True)
         is_new: bool = self._replica.command(
             lambda commands, reply: commands.signal(reply, task=self.id, name=name, value=packed, key=key)
         )
@@ -138,7 +139,11 @@ class Task:
 
 def read_value(replica: HarnessReplica, stored: bytes) -> Any:
     """The value that an entry holds or refers to."""
+    return unpack_value(_load(replica, stored))
+
+
+def _load(replica: HarnessReplica, stored: bytes) -> bytes:
     ref = parse_ref(stored)
     if ref is not None:
         stored = replica.command(lambda commands, reply: commands.load_blob(ref, reply, fetch=False))
-    return unpack_value(stored)
+    return stored

@@ -10,6 +10,7 @@ from actonce.engine.status.blobs import show_value
 from actonce.engine.status.reporting import describe_record, task_state
 from actonce.engine.status.states import outcome_state
 from actonce.engine.status.steps import Steps
+from actonce.features.conversations.api import NEXT_MESSAGE
 from actonce_crdt import (
     Cancel,
     Claim,
@@ -29,6 +30,7 @@ from actonce_crdt import (
     read_note,
     stamp_wall_s,
     value_size,
+    without_notes,
 )
 
 EVENTS_MAX = 1_000
@@ -172,7 +174,16 @@ def _event(record: Record, event_type: str, name: str | None, *, whole: bool) ->
         event["value_bytes"] = value_size(stored)
         if whole or event["value_bytes"] <= VALUE_BYTES_MAX:
             event["value"] = show_value(stored)
+            if isinstance(record, Step) and record.name.startswith(NEXT_MESSAGE):
+                event["value"] = _without_notes(event["value"])
     return event
+
+
+def _without_notes(value: object) -> object:
+    """The step of `ctx.next_message` holds a packed payload, whose notes may hold excluded fields."""
+    if isinstance(value, list):
+        return [_without_notes(one) for one in value]
+    return without_notes(value) if isinstance(value, bytes) else value
 
 
 def _event_id(record: Record) -> str:

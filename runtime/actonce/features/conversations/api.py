@@ -7,7 +7,7 @@ from typing import Any
 
 from actonce.core.errors import ConfigError
 from actonce.core.thread_bridge import ThreadBridge
-from actonce.core.typed import restore
+from actonce.core.typed import unpack_typed
 from actonce.features.conversations.messages import MESSAGE, Messages
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.scopes import scope_of
@@ -16,7 +16,7 @@ from actonce.model.conversations import split_conversation
 from actonce.model.run import Run
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.values import Values
-from actonce_crdt import Json, Turn, unpack_value
+from actonce_crdt import Json, Turn
 
 NEXT_MESSAGE = "ctx.next_message"
 """Begins the names of its steps."""
@@ -62,7 +62,7 @@ def message_spec(services: MessageServices, run: Run, deadline: AttemptDeadline,
         return [task, await services.values.load(stored, run, deadline)]
 
     async def resolve(recorded: Any) -> Any:
-        return restore(unpack_value(recorded[1]), run.spec.payload_type, what="the payload")
+        return unpack_typed(recorded[1], run.spec.payload_type, what="the payload")
 
     return WaitSpec(source=MESSAGE, name="", call=NEXT_MESSAGE, timeout=timeout, expand=expand, resolve=resolve)
 

@@ -123,8 +123,7 @@ class Effect:
                             self._warn_of_other_body()
                         if receipt is None:
                             return None
-                        replayed: Json = await services.values.unpack(receipt, self.run, self.deadline)
-                        return replayed
+                        return self._unpack_receipt(await services.values.load(receipt, self.run, self.deadline))
                     case Publish(body, settled):
                         self.in_doubt = settled is not None
                         if self._pool.is_backing_off:
@@ -373,7 +372,7 @@ class Effect:
         A receipt that cannot be stored, such as a chat library's `Message`, becomes None; the effect is still done.
         """
         try:
-            packed = self.services.values.pack("the receipt", receipt)
+            packed = self._pack_receipt(receipt)
         except (PayloadInvalid, PayloadTooLarge) as error:
             advice = f"let sink {self.sink_name} return an id, or plain data"
             log.warning("effect %s is done, but its receipt is None: %s; %s", self.key, error, advice)
@@ -382,8 +381,14 @@ class Effect:
         is_large = len(packed) > self.services.values.blobs.inline_bytes_max
         with self.deadline.waiting() if is_large else nullcontext():
             await self.services.wait(partial(self._record_receipt, packed, settled))
-        kept: Json = unpack_value(packed)
-        return kept
+        return self._unpack_receipt(packed)
+
+    def _pack_receipt(self, receipt: object) -> bytes:
+        return self.services.values.pack("the receipt", receipt)
+
+    def _unpack_receipt(self, packed: bytes) -> Json:
+        receipt: Json = unpack_value(packed)
+        return receipt
 
     def _record_receipt(self, packed: bytes, settled: str | None, reply: Callable[[], None]) -> None:
         """On the engine, so that the receipt is written even if the handler is cancelled while its blob replicates."""

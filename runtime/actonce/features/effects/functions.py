@@ -17,7 +17,8 @@ from functools import partial
 from typing import Any
 
 from actonce.core.errors import ConfigError, EffectFailed, EffectInDoubt, KeyReused, SinkError, SinkRefused
-from actonce.core.typed import restore
+from actonce.core.payloads import PACKED_NONE
+from actonce.core.typed import has_model, unpack_typed
 from actonce.features.effects import api
 from actonce.features.effects.api import EffectServices
 from actonce.features.effects.endpoints import EndpointPool, endpoint_pool
@@ -151,6 +152,7 @@ class FunctionEffects:
             deadline=steps.deadline,
             steps=steps,
             enclosing=made.enclosing,
+            with_notes=has_model(made.returns),
             pool=endpoint_pool(sink),
             policy=made.options.on_doubt or ("ask" if steps.run.spec.on_doubt == "ask" else "raise"),
         )
@@ -193,10 +195,10 @@ class _Made:
         return by_position if self.options.key is None else self.name
 
     def restore(self, result: Json) -> Any:
-        """None stays None: it also stands for a result that is unknown."""
-        if result is None or self.returns is None:
-            return result
-        return restore(result, self.returns, what=f"the result of effect {self.name!r}")
+        """Unpack what `_Send` returned. None stays None: it also stands for a result that is unknown."""
+        if not isinstance(result, bytes) or result == PACKED_NONE:
+            return None
+        return unpack_typed(result, self.returns, what=f"the result of effect {self.name!r}")
 
 
 @dataclass(kw_only=True)
@@ -205,6 +207,7 @@ class _Send(api.Effect):
 
     steps: StepRunner
     enclosing: str
+    with_notes: bool
     pool: EndpointPool
     policy: str
     resolution: str = ""
@@ -214,7 +217,7 @@ class _Send(api.Effect):
     """What the function raised just now."""
 
     async def outcome(self) -> Json:
-        """The function's result, or None if an operator or the policy resolved a doubt.
+        """The function's packed result, or None if an operator or the policy resolved a doubt.
 
         Raises:
             Exception: what the function raised, now or in an earlier attempt.
@@ -240,6 +243,13 @@ class _Send(api.Effect):
 
     def _warn_of_other_body(self) -> None:
         api.log.warning(OTHER_ARGUMENTS, self.key)
+
+    def _pack_receipt(self, receipt: object) -> bytes:
+        return self.services.values.pack("the receipt", receipt, with_notes=self.with_notes)
+
+    def _unpack_receipt(self, packed: bytes) -> Json:
+        """Not yet: the effect is done even if its result does not fit its type."""
+        return packed
 
     def _rebuild_error(self) -> Exception:
         return rebuild_error(self._recorded_error, self.steps.home).error

@@ -15,8 +15,7 @@ from actonce.core.archive import ARCHIVE_VERSION
 from actonce.core.blob_store import BlobStore
 from actonce.core.errors import MemoryFull, MemoryInvalid, PayloadInvalid, PayloadTooLarge
 from actonce.core.naming import as_text, is_key_text
-from actonce.core.payloads import before_upgrade
-from actonce.core.plain_values import pack_typed
+from actonce.core.payloads import before_upgrade, pack_typed
 from actonce.core.settings import PAYLOAD_BYTES_MAX
 from actonce.features.memory.scopes import local_name
 from actonce.features.memory.store import MemoryStore
@@ -28,6 +27,7 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.values import resolve
 from actonce_crdt import (
     AUTHORS_MAX,
+    NOTES_VERSION,
     SHAPES,
     TEXT_CLIENTS_MAX,
     TEXT_PARTS_MAX,
@@ -43,6 +43,7 @@ from actonce_crdt import (
     sorted_form,
     stamp_wall_s,
     unpack_value,
+    without_notes,
 )
 from actonce_crdt.memory.clears import OTHERS
 from actonce_crdt.memory.spans import count_below, span
@@ -84,7 +85,7 @@ def pack_memory(value: object) -> bytes:
         MemoryInvalid: neither JSON-like nor typed, or above `VALUE_BYTES_MAX`.
     """
     try:
-        packed = pack_typed(value, name="value")
+        packed = pack_typed(value, name="value", with_notes=True)
     except ValueInvalid as error:
         raise MemoryInvalid(f"this cannot be remembered: {error}") from None
     if len(packed) > VALUE_BYTES_MAX:
@@ -173,17 +174,17 @@ class Memory:
         """Whether the mesh version lets memory leave the document. Else `MEMORY_BYTES_MAX` and `PLACES_MAX` apply."""
         return self._ledger.mesh_version >= ARCHIVE_VERSION
 
-    def unpack(self, stored: bytes, run: Run) -> Any:
-        """The value of a cell or of a pending write. It may read a blob, so never call it on the engine thread.
+    def load(self, stored: bytes, run: Run) -> bytes:
+        """The packed value of a cell or of a pending write. It may read a blob, so never call it on the engine thread.
 
         Raises:
             BlobNotHere: the value is large and must be fetched first.
         """
-        return unpack_value(resolve(self._blobs, stored, run))
+        return resolve(self._blobs, stored, run)
 
     def to_value(self, cell: Cell, run: Run) -> Value:
-        """The `Value` stored in a cell. See `unpack`."""
-        return Value(self.unpack(cell.value, run), cell.author, cell.task, stamp_wall_s(cell.stamp))
+        """The `Value` stored in a cell. See `load`."""
+        return Value(unpack_value(self.load(cell.value, run)), cell.author, cell.task, stamp_wall_s(cell.stamp))
 
     def shapes(self, name: str, *, unsure: bool = False) -> list[str]:
         """The keys of `SHAPES` under which this name has a value, sorted. There may be two after a partition.
@@ -329,11 +330,16 @@ class Memory:
             key=key,
             stamp=stamp,
             author=self._name,
-            value=write.value if self.is_archived else sorted_form(write.value),
+            value=self._for_mesh_version(write.value),
             seen=write.seen,
             expires_ms=write.expires_ms,
             task=task,
         )
+
+    def _for_mesh_version(self, value: bytes) -> bytes:
+        if self._ledger.mesh_version >= NOTES_VERSION:
+            return value
+        return without_notes(value) if self.is_archived else sorted_form(value)
 
     def _new_member(self, stamp: int, after: str, wanted: int = 0) -> str:
         """A list member that sorts behind `after` and behind our earlier ones, even if our clock is behind."""

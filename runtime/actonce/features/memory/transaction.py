@@ -12,7 +12,7 @@ from typing import Any
 from actonce.core.durations import Duration
 from actonce.core.errors import ArchiveDamaged, MemoryFull, MemoryInvalid
 from actonce.core.naming import parse_duration_s
-from actonce.core.typed import restore
+from actonce.core.typed import unpack_typed
 from actonce.features.memory.scopes import local_name
 from actonce.features.memory.service import COUNT_MAX, VALUES_MAX, Memory, Value, check_shape, shape_of
 from actonce.features.memory.store import without
@@ -56,8 +56,8 @@ class Transaction:
         return int(self._wall() * 1000)
 
     def unpack(self, stored: bytes, returns: Any = None) -> Any:
-        """`Memory.unpack` for this run, as the type `returns`."""
-        return restore(self.memory.unpack(stored, self._run), returns, what="the value in memory")
+        """The value that `Memory.load` finds for this run, as the type `returns`."""
+        return unpack_typed(self.memory.load(stored, self._run), returns, what="the value in memory")
 
     def to_value(self, cell: Cell) -> Value:
         """`Memory.to_value` for this run."""

@@ -36,6 +36,7 @@ from actonce.core.naming import Key, key_text
 from actonce.core.payloads import pack_payload
 from actonce.core.settings import Settings
 from actonce.core.thread_bridge import ThreadBridge
+from actonce.core.typed import has_model
 from actonce.core.world import Cancel
 from actonce.features.conversations.service import Conversations
 from actonce.features.sources.backoff import pause_s
@@ -137,7 +138,7 @@ class SourceContext:
         """
         terms = make_terms(self._services.world.wall(), priority=priority, delay=delay, after=after)
         try:
-            packed = pack_payload("the payload", payload)
+            packed = pack_payload("the payload", payload, with_notes=has_model(self._services.agent.payload_type(kind)))
             terms = with_source_conversation(terms, self._services.agent, kind, packed, conversation)
             return await self._submit(kind, packed, _optional_key(key), terms)
         except (PayloadInvalid, PayloadTooLarge) as error:

@@ -14,7 +14,7 @@ from actonce.core.errors import PayloadInvalid, PayloadTooLarge, PollInvalid, pr
 from actonce.core.payloads import pack_payload
 from actonce.core.placement import Way
 from actonce.core.refused_payloads import refusal_in
-from actonce.core.typed import restore
+from actonce.core.typed import has_model, unpack_typed
 from actonce.features.sources.listeners import SourceContext, SourceServices
 from actonce.features.sources.polls import Batch
 from actonce.features.sources.refusals import refuse
@@ -38,7 +38,7 @@ CURSOR_BYTES_MAX = 16_384
 ERROR_CHARS_MAX = 300
 Found = tuple[str, str, bytes]
 """Task, kind, payload."""
-Pack = Callable[[str, object], bytes]
+Pack = Callable[..., bytes]
 
 
 async def poll_forever(services: SourceServices, run: Run, poll: Poll) -> Json:
@@ -68,7 +68,9 @@ async def poll_forever(services: SourceServices, run: Run, poll: Poll) -> Json:
 async def _call(services: SourceServices, run: Run, poll: Poll, since: Cursor | None, hold: Hold) -> Batch:
     context = SourceContext(services, services.polls.me, poll.name)
     cursor = unpack_value(since.value) if since is not None else None
-    typed_cursor = restore(cursor, run.spec.payload_type, what="the cursor") if cursor is not None else None
+    typed_cursor = None
+    if since is not None and cursor is not None:
+        typed_cursor = unpack_typed(since.value, run.spec.payload_type, what="the cursor")
     try:
         with anyio.fail_after(poll.timeout_s) as scope:
             value = await call(services, poll.function, (context, typed_cursor), {})
@@ -129,7 +131,7 @@ def read_polled(
         raise PollInvalid(f"a poll returns (items, cursor) with a list of items, not {_shape(items)}")
     if len(items) > ITEMS_MAX:
         raise PollInvalid(f"{len(items):,} items at once; the limit is {ITEMS_MAX:,}: return the rest with more=True")
-    packed = pack("the cursor", moved)
+    packed = pack("the cursor", moved, with_notes=True)
     moved = unpack_value(packed)
     if cursor is not None and type_name(moved) != type_name(cursor):
         raise PollInvalid(
@@ -154,7 +156,7 @@ def _read_item(poll: Poll, item: Any, tasks: Mapping[str, TaskSpec], pack: Pack)
         try:
             if isinstance(item, Item) and item.conversation is not None:
                 conversation_id(kind, item.conversation)
-            return task_id(kind, key), kind, pack("the payload", payload)
+            return task_id(kind, key), kind, pack("the payload", payload, with_notes=has_model(spec.payload_type))
         except (PayloadInvalid, PayloadTooLarge) as error:
             reason = str(error)
     name, stand_in = refuse(source=poll.name, key=key, item=payload, reason=reason)

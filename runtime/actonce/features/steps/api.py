@@ -15,7 +15,7 @@ import anyio
 
 from actonce.core.errors import ConfigError, GateClosed, KeyReused, StepsChanged, StepTimeout, told
 from actonce.core.thread_bridge import ThreadBridge
-from actonce.core.typed import restore
+from actonce.core.typed import has_model, unpack_typed
 from actonce.core.world import RunAsync, nothing
 from actonce.features.steps.calls import Call, OpenCalls, current_task, is_on_loop, origin
 from actonce.features.steps.errors import is_control, is_non_retryable, pack_error, rebuild_error, related
@@ -34,7 +34,7 @@ from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.values import Hold, Values, check_reads
-from actonce_crdt import Json, unpack_value
+from actonce_crdt import Json
 
 log = logging.getLogger("actonce.handlers")
 
@@ -173,7 +173,7 @@ class StepRunner:
         """Record the value, and return it as a replay would. One that does not fit `returns` is not recorded."""
         services = self.services
         services.watch("step ran", self.run, label)
-        packed = services.values.pack(f"the result of step {label!r}", value)
+        packed = services.values.pack(f"the result of step {label!r}", value, with_notes=has_model(returns))
         result = _restore(packed, returns, label)
         with Hold() as hold:
             stored = await services.values.store(packed, self.run, self.deadline, hold=hold)
@@ -381,8 +381,7 @@ def _check_outside(name: str) -> None:
 
 
 def _restore(packed: bytes, returns: Any, label: str) -> Any:
-    value = unpack_value(packed)
-    return value if returns is None else restore(value, returns, what=f"the result of step {label!r}")
+    return unpack_typed(packed, returns, what=f"the result of step {label!r}")
 
 
 def _here() -> object:

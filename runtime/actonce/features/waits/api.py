@@ -19,7 +19,7 @@ from actonce.core.errors import ActonceError, ConfigError, GateClosed, PayloadIn
 from actonce.core.naming import parse_duration_s
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.times import LATEST_S, read_time_s
-from actonce.core.typed import restore
+from actonce.core.typed import unpack_typed
 from actonce.core.world import RunAsync
 from actonce.features.steps.api import inside
 from actonce.features.steps.calls import origin
@@ -111,8 +111,8 @@ class WaitRunner:
             stored: bytes | None = await services.ask(lambda reply: reply(services.signals.value_of(str(key))))
             self._check()
             if stored is not None:
-                value = await services.values.unpack(stored, self.run, self._deadline)
-                return restore(value, returns, what=f"the value of signal {name!r}")
+                packed = await services.values.load(stored, self.run, self._deadline)
+                return unpack_typed(packed, returns, what=f"the value of signal {name!r}")
             await anyio.sleep(MISSING_SIGNAL_S)
 
     async def wait(self, spec: WaitSpec) -> Any:

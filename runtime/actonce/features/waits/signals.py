@@ -33,7 +33,7 @@ from actonce.mesh.membership import Membership
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.inbox import Inbox
-from actonce_crdt import BlobRef, Condition, Json, Signal, TaskState, same_value, signal_key
+from actonce_crdt import BlobRef, Condition, Json, Signal, TaskState, has_notes, same_value, signal_key
 
 SIGNAL = "signal"
 """The source's name."""
@@ -264,6 +264,8 @@ def _is_repeat(request: _Request, state: TaskState, named: Sequence[Signal]) -> 
     """Whether it has no key and equals the previous signal, and the task is not waiting for a further one."""
     if request.key is not None or not named or not same_value(named[-1].value, request.value):
         return False
+    if has_notes(named[-1].value) and has_notes(request.value) and named[-1].value != request.value:
+        return False  # such as two members of a union that have the same fields
     conditions = state.current_wait.waits if state.current_wait is not None else []
     count = _count(named)
     return not any((one.source, one.name) == (SIGNAL, request.name) and one.mark >= count for one in conditions)

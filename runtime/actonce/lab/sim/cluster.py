@@ -381,7 +381,7 @@ class Cluster:
             self.history.add("acknowledged", 0, name, submitted.task)
 
         conversation = terms.pop("conversation", None)
-        packed = pack_payload("the payload", payload)
+        packed = pack_payload("the payload", payload, with_notes=True)
         made = with_conversation(make_terms(node.world.wall(), **terms), node.engine.agent, kind, packed, conversation)
 
         def submit() -> None:
@@ -410,7 +410,7 @@ class Cluster:
         replies: list[bool | ActonceError] = []
         if node.world is not None and node.engine is not None:
             signals = node.engine.signals
-            packed = pack_payload("the value", value)
+            packed = pack_payload("the value", value, with_notes=True)
             node.world.guard(lambda: signals.send(task=task, name=signal, value=packed, key=key, reply=replies.append))
         return replies
 

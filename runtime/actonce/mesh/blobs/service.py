@@ -27,7 +27,7 @@ from actonce.mesh.wire.blob_messages import (
 )
 from actonce.storage.blobs.collector import BlobCollector
 from actonce.storage.ledger import Ledger
-from actonce_crdt import BlobRef
+from actonce_crdt import NOTES_VERSION, BlobRef, has_notes, without_notes
 
 BLOBS_VERSION = 2
 """The mesh version from which entries may refer to blobs."""
@@ -115,6 +115,17 @@ class Blobs:
         """Whether the document or the archive refers to any blob."""
         return bool(self._ledger.state.blobs or self._ledger.archive.blob_refs(b"", 1))
 
+    @property
+    def keeps_notes(self) -> bool:
+        """Whether the mesh version allows the notes of typed values. Any thread."""
+        return self._ledger.mesh_version >= NOTES_VERSION
+
+    def is_inline(self, packed: bytes) -> bool:
+        """Whether an entry may hold these very bytes."""
+        if len(packed) > self.inline_bytes_max:
+            return False
+        return self.keeps_notes or (not has_notes(packed) if self.enabled else suits_version_1(packed))
+
     def _sessions(self) -> Iterator[PeerSession]:
         return (one for links in self._links for one in links.values() if one.metadata.version >= BLOBS_VERSION)
 
@@ -124,14 +135,16 @@ class Blobs:
         """Reply with the bytes that an entry should hold for a packed value, once it is safe to write that entry.
 
         They are the value itself if it is small, and otherwise a reference. `what` names the value in errors.
-        Below mesh version 2 they are its `version_1_form`.
+        Below mesh version 3 they have no notes, and below version 2 they are its `version_1_form`.
         """
-        if len(packed) <= self.inline_bytes_max and (self.enabled or suits_version_1(packed)):
+        if self.is_inline(packed):
             reply(packed)
-        elif self.enabled:
+        elif self.keeps_notes or (self.enabled and not has_notes(packed)):
             self._world.blobs.identify(packed, lambda ref: self._upload(ref, packed, terms, reply))
         elif self._membership.settled is None:  # the mesh version is not known yet
             self._until_settled.append(partial(self.save, what, packed, terms, reply))
+        elif has_notes(packed):
+            self.save(what, without_notes(packed), terms, reply)
         else:
             reply(_without_blobs(what, packed))
 

@@ -116,6 +116,11 @@ class Access:
         reason = f"this request needs the scope {' or '.join(needed)[:120]}; the token has {', '.join(caller.scopes)}"
         return _refusal(403, reason, challenge="insufficient_scope")
 
+    def is_admin(self, request: HttpRequest) -> bool:
+        """Whether the request comes from a caller with all rights."""
+        caller = self.admit(request)
+        return isinstance(caller, Caller) and Scope.ADMIN in caller.scopes
+
     def webhook_of(self, request: HttpRequest) -> Webhook | None:
         """The webhook at the request's path, if there is one."""
         return self._queries.webhooks().get(request.path.removeprefix(HOOK)) if request.path.startswith(HOOK) else None

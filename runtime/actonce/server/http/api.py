@@ -59,7 +59,14 @@ from actonce.model.webhooks import Webhook
 from actonce.server.http import metrics, ui
 from actonce.server.http.access import HOOK, Access, Caller
 from actonce.server.http.json_body import parse_json
-from actonce.server.http.msgpack_body import accepts_msgpack, msgpack_response, parse_msgpack, sends_msgpack
+from actonce.server.http.msgpack_body import (
+    accepts_msgpack,
+    msgpack_response,
+    parse_msgpack,
+    result_body,
+    sends_msgpack,
+    with_notes,
+)
 from actonce.server.http.openapi import document as openapi
 from actonce.server.http.pages import page_headers, read_cursor, read_selection
 from actonce.server.http.signals import read_signal
@@ -212,7 +219,7 @@ class HttpApi:
                 return _answer(200, await paced(queries.activity()))
             case "GET", ["result", task]:
                 wait = request.query.get("wait", "0")
-                return await self._result(task, wait, crowded=request.crowded, encode=_encoder(request))
+                return await self._result(request, task, wait)
             case "GET", ["stream", task]:
                 if request.crowded:
                     return _error(503, "too many clients wait here: ask again in a while, or another replica")
@@ -303,7 +310,11 @@ class HttpApi:
         if not isinstance(body, dict) or not isinstance(body.get("kind"), str) or not isinstance(key, str | None):
             return _error(400, 'the body is {"kind": text, "payload": any JSON, "key": text, integer or absent}')
         fits = self._queries.payload_type(body["kind"])
-        payload = await self._values.pack("the payload", body.pop("payload", None), size=len(request.body), fits=fits)
+        sent = body.pop("payload", None)
+        if "notes" in body:
+            add = partial(with_notes, "the payload", sent, body["notes"], is_trusted=self.access.is_admin(request))
+            sent = await self._values.run(len(request.body), add)
+        payload = await self._values.pack("the payload", sent, size=len(request.body), fits=fits)
         fields = {name: body[name] for name in ("priority", "delay", "not_before", "after") if name in body}
         if isinstance(fields.get("not_before"), bool):
             return _error(400, f"not_before is not a time: {TIME_ADVICE}")
@@ -326,7 +337,9 @@ class HttpApi:
 
     async def _signal(self, request: HttpRequest) -> HttpResponse:
         body = await self._values.run(len(request.body), partial(_read_json, request))
-        read = partial(read_signal, body, request.headers.get("idempotency-key"))
+        read = partial(
+            read_signal, body, request.headers.get("idempotency-key"), is_trusted=self.access.is_admin(request)
+        )
         signal = await self._values.run(len(request.body), read)
         send = partial(
             self._commands.signal,
@@ -563,7 +576,7 @@ class HttpApi:
             return _answer(409, {"error": str(undone(ordered)), **facts})
         return _answer(200, facts)
 
-    async def _result(self, task: str, wait: str, *, crowded: bool, encode: Encoder) -> HttpResponse:
+    async def _result(self, request: HttpRequest, task: str, wait: str) -> HttpResponse:
         try:
             wait_s = read_seconds(wait)
             wait_s = min(max(float(wait) if wait_s is None else wait_s, 0.0), RESULT_WAIT_S_MAX)  # "nan" stays itself
@@ -573,7 +586,7 @@ class HttpApi:
             return _error(400, f"wait={wait!r} is not a duration: {advice_for(wait)}")
         if self._queries.has_outcome(task):
             wait_s = RESULT_WAIT_S_MAX  # only the disk is left to wait for, and it may be busy
-        elif wait_s and crowded:
+        elif wait_s and request.crowded:
             return _error(503, "too many clients wait here: ask again in a while, or another replica")
         stops: list[Callable[[], None]] = []
         try:
@@ -583,11 +596,12 @@ class HttpApi:
         finally:
             for stop in stops:
                 stop()
-        result = await self._values.read(done.result)
+        wants_notes = "notes" in request.query and accepts_msgpack(request)
+        is_trusted = wants_notes and self.access.is_admin(request)
+        read = partial(result_body, task, ok=done.ok, wants_notes=wants_notes, is_trusted=is_trusted)
+        body = await self._values.read(done.result, read)
         ref = parse_ref(done.result)
-        return await self._values.run(
-            ref.size if ref else 0, partial(encode, 200, {"task": task, "ok": done.ok, "result": result})
-        )
+        return await self._values.run(ref.size if ref else 0, partial(_encoder(request), 200, body))
 
     async def _report(self, report: object, *, whole: bool = False, encode: Encoder | None = None) -> HttpResponse:
         """Answer with a report that may hold placeholders for large values."""

@@ -5,7 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from actonce.core.errors import PayloadInvalid
+from actonce.core.exact.notes import distrust, without_hidden
 from actonce.core.http_protocol import MSGPACK
+from actonce.core.payloads import pack_payload
+from actonce.core.typed import Packed
+from actonce_crdt import add_notes, notes_of, unpack_value
 from actonce_crdt.packing import pack_extended, unpack_extended
 from actonce_transports import HttpRequest, HttpResponse
 
@@ -28,6 +32,25 @@ def parse_msgpack(body: bytes) -> Any:
         return unpack_extended(body)
     except ValueError as error:
         raise PayloadInvalid(f"the body is not msgpack: {error}") from None
+
+
+def with_notes(what: str, value: object, notes: object, *, is_trusted: bool) -> object:
+    """A value of a request with the notes that `Client` sent along. JSON has no bytes, and so cannot carry any.
+
+    Args:
+        is_trusted: the caller has all rights. An instance from any other must pass the checks of its class again.
+    """
+    if not isinstance(notes, bytes) or not notes:
+        return value
+    return Packed(add_notes(pack_payload(what, value), notes if is_trusted else distrust(notes)))
+
+
+def result_body(task: str, packed: bytes, *, ok: bool, wants_notes: bool, is_trusted: bool) -> dict[str, object]:
+    """The answer of `GET /result`. Only a caller with all rights learns what the plain form leaves out."""
+    body = {"task": task, "ok": ok, "result": unpack_value(packed)}
+    if wants_notes and (notes := notes_of(packed)):
+        body["notes"] = notes if is_trusted else without_hidden(notes)
+    return body
 
 
 def msgpack_response(status: int, body: object) -> HttpResponse:

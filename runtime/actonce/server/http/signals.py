@@ -7,8 +7,9 @@ from typing import Any
 
 from actonce.core.errors import PayloadInvalid
 from actonce.core.payloads import pack_payload
+from actonce.server.http.msgpack_body import with_notes
 
-FIELDS = frozenset({"task", "name", "value", "key", "request_id"})
+FIELDS = frozenset({"task", "name", "value", "key", "request_id", "notes"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,7 +23,7 @@ class SignalRequest:
     request_id: object
 
 
-def read_signal(fields: Any, idempotency_key: str | None) -> SignalRequest:
+def read_signal(fields: Any, idempotency_key: str | None, *, is_trusted: bool = False) -> SignalRequest:
     """Check a parsed body, and pack its value. Call it in a thread for a large body.
 
     Raises:
@@ -33,6 +34,7 @@ def read_signal(fields: Any, idempotency_key: str | None) -> SignalRequest:
             key = fields.get("key")
             if key is None and idempotency_key:
                 key = idempotency_key.strip('"')
-            value = pack_payload("the value", fields.get("value"))
+            sent = with_notes("the value", fields.get("value"), fields.get("notes"), is_trusted=is_trusted)
+            value = pack_payload("the value", sent, with_notes=True)
             return SignalRequest(task=task, name=name, value=value, key=key, request_id=fields.get("request_id"))
     raise PayloadInvalid('the body is {"task": text, "name": text, "value": any JSON or absent, "key": text or absent}')

@@ -19,6 +19,7 @@ import anyio
 from actonce.core.errors import GateClosed, WorkerCrashed
 from actonce.core.logs import log_scope
 from actonce.core.trace_context import current_trace_context
+from actonce.core.typed import Packed
 from actonce.engine.calling import WORKER_TRACEBACK, ReplayAttempt
 from actonce.engine.context import Context, handling
 from actonce.engine.services import HandlerServices
@@ -32,7 +33,7 @@ from actonce.server.process.messages import Ended, Function, Mode, Request, Retu
 from actonce.server.process.operations import WAITS, Operations
 from actonce.server.process.pool import WorkerPool
 from actonce.server.process.target import Target
-from actonce_crdt import Json, unpack_value
+from actonce_crdt import has_notes, unpack_value
 
 IMPORT_S = 300.0
 """How long a worker may take to start and import the handler. The task's timeout is paused meanwhile."""
@@ -84,7 +85,7 @@ class ProcessAttempt:
         self._heard_at = self._loop.time()
         self._is_serving = True
 
-    async def perform(self, payload: bytes) -> Json:
+    async def perform(self, payload: bytes) -> Packed:
         """The handler's result as plain data.
 
         Raises:
@@ -159,10 +160,9 @@ class ProcessAttempt:
         if self._run.revoked:
             raise GateClosed(f"task {self._run.task!r} was taken over, cancelled or unloaded")
 
-    def _outcome(self, ended: Ended) -> Json:
+    def _outcome(self, ended: Ended) -> Packed:
         if ended.error is None:
-            result: Json = unpack_value(ended.result)
-            return result
+            return Packed(ended.result)
         for number in ended.causes:
             if (cause := self._errors.get(number)) is not None:
                 self._context._steps.attempt_failed(cause)
@@ -327,7 +327,7 @@ class ProcessAttempt:
 
     # `Invoker`
 
-    async def invoke(self, function: Function, *args: Any, key: str | None = None, until: float = math.inf) -> Json:
+    async def invoke(self, function: Function, *args: Any, key: str | None = None, until: float = math.inf) -> Any:
         """Call a function of the current request in the worker.
 
         If the worker dies, this is cancelled and does not raise, since an effect's error would be recorded.
@@ -357,8 +357,7 @@ class ProcessAttempt:
         finally:
             del self._invocations[number]
         if answer.error is None:
-            result: Json = unpack_value(answer.value)
-            return result
+            return Packed(answer.value) if has_notes(answer.value) else unpack_value(answer.value)
         error = self._errors.receive(answer.error)
         self._retried[id(error)] = answer.wants_retry
         raise error

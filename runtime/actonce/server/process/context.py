@@ -16,7 +16,7 @@ from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge, StepTimeout
 from actonce.core.naming import Key, key_text
 from actonce.core.payloads import pack_payload
-from actonce.core.typed import restore
+from actonce.core.typed import Packed, has_model, unpack_typed
 from actonce.engine.context import Child, Context, SyncContext
 from actonce.features.effects.function_sink import describe_call
 from actonce.features.effects.options import Effect
@@ -104,7 +104,7 @@ class WorkerContext(Context):
             _identify(fn, args, kwargs),
             retries_timeout=_retries_timeout(options),
         )
-        convert = partial(restore, annotation=returns, what=what) if returns is not None else None
+        convert = partial(_restore, annotation=returns, what=what)
         return _Declared(self._link, number, callbacks={Function.MAIN: callback}, convert=convert)
 
     async def has_step(self, name: str | Step) -> bool:
@@ -120,13 +120,13 @@ class WorkerContext(Context):
         if options.key is None and not inside.get() and current_task() is None and not self.in_main_flow:
             raise ConfigError(f"effect {options.name!r} needs a key in a thread that the handler started")
         returns = result_type(fn) if options.returns is None else options.returns
-        pack = partial(_pack_receipt, options.name)
+        pack = partial(_pack_receipt, options.name, returns)
         callbacks = {Function.MAIN: Callback(fn=fn, args=args, kwargs=kwargs, pack=pack)}
         if options.lookup is not None:
-            callbacks[Function.LOOKUP] = Callback(fn=options.lookup, pack=partial(_pack_found, options.name))
+            callbacks[Function.LOOKUP] = Callback(fn=options.lookup, pack=partial(_pack_found, options.name, returns))
         sent = copy(options)
         sent.lookup = None
-        sent.returns = None
+        sent.returns = Packed
         number = self._link.declare(
             "effect",
             self._link.scope(is_step=True, arguments=(args, kwargs)),
@@ -137,7 +137,7 @@ class WorkerContext(Context):
         )
 
         def convert(result: Any) -> Any:
-            return None if result is None else restore(result, returns, what=f"the result of effect {options.name!r}")
+            return None if result is None else _restore(result, returns, what=f"the result of effect {options.name!r}")
 
         return _Declared(self._link, number, callbacks=callbacks, convert=convert).perform()
 
@@ -163,7 +163,7 @@ class WorkerContext(Context):
 
     def _declare_wait_for(self, name: str, timeout: Until | None, returns: Any) -> _Declared:
         link = self._link
-        convert = partial(restore, annotation=returns, what=f"the value of signal {name!r}")
+        convert = partial(_restore, annotation=returns, what=f"the value of signal {name!r}")
         check = Callback(fn=convert, pack=lambda value: pack_payload("the result", None))
         number = link.declare("wait_for", link.scope(is_step=True), name, timeout, is_typed=returns is not None)
         return _Declared(link, number, callbacks={Function.CHECK: check}, convert=convert)
@@ -173,7 +173,7 @@ class WorkerContext(Context):
 
     def _declare_next_message(self, timeout: Until | None) -> _Declared:
         number = self._link.declare("next_message", self._link.scope(is_step=True), timeout)
-        convert = partial(restore, annotation=self._run.spec.payload_type, what="the payload")
+        convert = partial(_restore, annotation=self._run.spec.payload_type, what="the payload")
         return _Declared(self._link, number, convert=convert)
 
     # Children, posts and events
@@ -192,7 +192,7 @@ class WorkerContext(Context):
         child: Child = await self._ask(
             "spawn",
             kind,
-            pack_payload("the payload", payload),
+            pack_payload("the payload", payload, with_notes=True),
             key=key,
             priority=priority,
             delay=delay,
@@ -280,10 +280,14 @@ class WorkerSyncContext(SyncContext):
         return results
 
 
+def _restore(packed: Packed, annotation: Any, *, what: str) -> Any:
+    return unpack_typed(packed.data, annotation, what=what)
+
+
 def _without_code(options: Step) -> Step:
     sent = copy(options)
     sent.retry_on = Exception
-    sent.returns = None
+    sent.returns = Packed
     return sent
 
 
@@ -306,17 +310,17 @@ def _retries_timeout(options: Step) -> bool:
         return False
 
 
-def _pack_receipt(name: str, result: object) -> bytes:
+def _pack_receipt(name: str, returns: Any, result: object) -> bytes:
     try:
-        return pack_payload("the receipt", result)
+        return pack_payload("the receipt", result, with_notes=has_model(returns))
     except (PayloadInvalid, PayloadTooLarge) as error:
         log.warning("effect %s is done, but its receipt is None: %s; let it return an id, or plain data", name, error)
         return pack_payload("the receipt", None)
 
 
-def _pack_found(name: str, found: object) -> bytes:
+def _pack_found(name: str, returns: Any, found: object) -> bytes:
     """What a lookup found must not become None, which says that the effect did not happen."""
     try:
-        return pack_payload("the receipt", found)
+        return pack_payload("the receipt", found, with_notes=has_model(returns))
     except (PayloadInvalid, PayloadTooLarge) as error:
         raise PayloadInvalid(f"the lookup of effect {name!r} must return plain or typed data: {error}") from None

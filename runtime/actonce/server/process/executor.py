@@ -14,7 +14,6 @@ from actonce.model.run import Run
 from actonce.server.process.attempt import ProcessAttempt
 from actonce.server.process.pool import WorkerPool, workers_max
 from actonce.server.process.target import check_not_importing, locate
-from actonce_crdt import Json
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +50,7 @@ class ProcessExecutor:
         """The run's job, whose cancellation also kills its worker."""
         return _Killing(job, self._pool, run) if run.spec.executor == "process" else job
 
-    async def _call(self, services: HandlerServices, run: Run, context: Context, payload: bytes) -> Json:
+    async def _call(self, services: HandlerServices, run: Run, context: Context, payload: bytes) -> object:
         target = self._targets.get(run.spec.kind) or locate(self._agent, run.spec)
         attempt = ProcessAttempt(pool=self._pool, target=target, services=services, run=run, context=context)
         return await attempt.perform(payload)

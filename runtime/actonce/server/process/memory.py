@@ -7,11 +7,11 @@ from functools import partial
 from threading import RLock
 from typing import Any, NamedTuple, cast
 
-from actonce.core.typed import restore
+from actonce.core.typed import Packed, unpack_typed
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.transaction import Transaction
 from actonce.server.process.link import Link
-from actonce_crdt import parse_ref, unpack_value
+from actonce_crdt import parse_ref
 
 PAGE_MAX = 256
 
@@ -38,8 +38,8 @@ class _RemoteTransaction:
         return now_ms
 
     def unpack(self, stored: bytes, returns: Any = None) -> Any:
-        value = unpack_value(stored) if parse_ref(stored) is None else self._link.call("memory", "unpack", stored)
-        return restore(value, returns, what="the value in memory")
+        packed = stored if parse_ref(stored) is None else self._link.call("memory", "unpack", stored, Packed).data
+        return unpack_typed(packed, returns, what="the value in memory")
 
     def draft(self, name: str) -> _Draft:
         return _Draft(self._link.call("memory_text", name))

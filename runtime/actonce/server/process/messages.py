@@ -6,6 +6,7 @@ Arguments and results are pickled once more on their own, so that a bad one fail
 
 from __future__ import annotations
 
+import io
 import pickle
 import struct
 from collections.abc import Mapping
@@ -13,7 +14,10 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, TypeAlias
 
+import msgspec
+
 from actonce.core.errors import ConfigError, told
+from actonce.core.exact.classes import model_class
 from actonce.core.logs import LogScope
 from actonce.core.trace_context import TraceContext
 from actonce.server.process.errors import SentError
@@ -196,10 +200,31 @@ def frame(message: ToWorker | FromWorker) -> bytes:
 
 def dump(value: object, *, what: str) -> bytes:
     """Raises `ConfigError` if the value cannot be pickled."""
+    data = io.BytesIO()
     try:
-        return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
+        _Pickler(data, pickle.HIGHEST_PROTOCOL).dump(value)
     except Exception as error:
         raise _cannot_cross(what, error) from None
+    return data.getvalue()
+
+
+class _Pickler(pickle.Pickler):
+    def reducer_override(self, value: Any) -> Any:
+        """Msgspec unpickles a struct through its constructor, which would run `__post_init__` again."""
+        if not isinstance(value, msgspec.Struct):
+            return NotImplemented
+        model = model_class(type(value))
+        if not model.has_hooks or not model.can_be_blank:
+            return NotImplemented
+        return _make_struct, (type(value), {**model.field_values(value), **model.attributes(value)})
+
+
+def _make_struct(cls: type, values: Mapping[str, Any]) -> Any:
+    model = model_class(cls)
+    made = model.blank()
+    for name, value in values.items():
+        model.set_field(made, name, value)
+    return made
 
 
 def load(data: bytes, *, what: str) -> Any:

@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Any, Protocol
 
 from actonce.core.errors import GateClosed
+from actonce.core.typed import Packed
 from actonce.engine.context import Context
 from actonce.engine.services import HandlerServices
 from actonce.features.conversations.api import message_spec
@@ -32,8 +33,8 @@ _Pending = Coroutine[Any, Any, Any]
 class Invoker(Protocol):
     """Calls the functions that belong to the current request."""
 
-    async def invoke(self, function: Function, *args: Any, key: str | None = None, until: float = math.inf) -> Json:
-        """Call the function in the worker, and return its result or raise its error."""
+    async def invoke(self, function: Function, *args: Any, key: str | None = None, until: float = math.inf) -> Any:
+        """Call the function in the worker, and return its result, `Packed` if it has notes, or raise its error."""
         ...
 
     def wants_retry(self, error: Exception, *, on_timeout: bool) -> bool:
@@ -96,7 +97,7 @@ class Operations:
         return self._context.post(sink, unpack_value(body), **options)
 
     def spawn(self, kind: str, payload: bytes, **options: Any) -> _Pending:
-        return self._context.spawn(kind, unpack_value(payload), **options)
+        return self._context.spawn(kind, Packed(payload), **options)
 
     def gather(self, *tasks: Any, return_exceptions: bool) -> _Pending:
         return self._context.gather(*tasks, return_exceptions=return_exceptions)
@@ -110,7 +111,7 @@ class Operations:
         return self._context.sleep(duration, name=name)
 
     def wait_for(self, name: str, timeout: Until | None, *, is_typed: bool) -> _Pending:
-        spec = self._context._waits.signal_spec(name, timeout=timeout, returns=None)
+        spec = self._context._waits.signal_spec(name, timeout=timeout, returns=Packed)
 
         async def resolve(key: Json) -> Any:
             assert spec.resolve is not None
@@ -127,7 +128,7 @@ class Operations:
         async def resolve(recorded: Any) -> Any:
             assert spec.resolve is not None
             await spec.resolve(recorded)  # raises if it does not fit
-            return unpack_value(recorded[1])
+            return Packed(recorded[1])
 
         return self._context._waits.wait(replace(spec, resolve=resolve))
 

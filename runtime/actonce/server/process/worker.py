@@ -21,7 +21,7 @@ from actonce.core.controls import guard_loggers
 from actonce.core.errors import ConfigError, told
 from actonce.core.logs import add_log_context, log_scope
 from actonce.core.payloads import pack_payload
-from actonce.core.typed import restore
+from actonce.core.typed import unpack_typed
 from actonce.engine.context import set_current_context
 from actonce.features.steps.functions import inside
 from actonce.model.agent import TaskSpec
@@ -32,7 +32,6 @@ from actonce.server.process.errors import ErrorTable
 from actonce.server.process.link import Link
 from actonce.server.process.messages import HEADER, Begin, Ended
 from actonce.server.tracing import continuing_trace
-from actonce_crdt import unpack_value
 
 
 def serve(channel: int) -> None:
@@ -117,7 +116,7 @@ class _Worker:
         self.send(messages.Began())
         try:
             with continuing_trace(begin.trace):
-                result = pack_payload("the result", await _call_handler(link, begin, spec))
+                result = pack_payload("the result", await _call_handler(link, begin, spec), with_notes=True)
         except BaseException as error:
             link.close()
             return _failure(link.errors, error, is_reusable=link.is_idle)
@@ -136,7 +135,7 @@ async def _call_handler(link: Link, begin: Begin, spec: TaskSpec) -> Any:
         fence=begin.fence,
         turn=begin.turn,
     )
-    payload = restore(unpack_value(begin.payload), spec.payload_type, what="the payload")
+    payload = unpack_typed(begin.payload, spec.payload_type, what="the payload")
     context = WorkerContext(link, run)
     inside.set("")
     set_current_context(context)

@@ -1,0 +1,160 @@
+"""Writes the notes of a value, by comparing it with its plain form."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum
+from typing import Any
+
+import msgspec
+
+from actonce.core.annotations import is_model, is_named_tuple
+from actonce.core.errors import told
+from actonce.core.exact import notes
+from actonce.core.exact.classes import ModelClass, model_class
+from actonce.core.exact.notes import Absent, Derived, Items, Lost, Model, Named, Note, Notes, Own, Pairs, Same
+from actonce.core.plain_values import is_numpy_scalar, member_order, to_plain
+from actonce_crdt import VALUE_DEPTH_MAX, ValueInvalid, pack_value, unpack_value
+
+_PLAIN_SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
+
+
+class _Unstorable(Exception):
+    """A part has no exact form. The message says what it is."""
+
+
+def write_notes(value: Any, plain: Any) -> bytes:
+    """The packed notes of a value whose unpacked plain form is `plain`; empty if it holds no model."""
+    writer = _Writer()
+    try:
+        root = writer.find_models(value, plain)
+    except Exception as error:  # properties are the user's code, and a reader without a type is not affected
+        root = Lost(f"its fields cannot be read: {told(error)}")
+    outlines = [model.outline for model in writer.classes]
+    return b"" if root is None else notes.pack_notes(Notes(outlines, root))
+
+
+class _Writer:
+    def __init__(self) -> None:
+        self.classes: dict[ModelClass, int] = {}
+        self._numbers: dict[int, int] = {}
+        """By the id of each instance that was described. The value keeps them alive."""
+        self._count = 0
+        self._attributes_open = 0
+
+    def find_models(self, value: Any, plain: Any) -> Note:
+        """Outside of models, the reader's annotation alone decides what a part becomes."""
+        if type(value) in _PLAIN_SCALARS:
+            return None
+        if isinstance(value, dict):
+            items = [self.find_models(one, part) for one, part in zip(value.values(), plain.values(), strict=True)]
+            return None if _are_none(items) else Pairs(0, [None] * len(items), items)
+        if isinstance(value, list | tuple):
+            items = [self.find_models(one, part) for one, part in zip(value, plain, strict=True)]
+            return None if _are_none(items) else Items(0, items)
+        return self._model(value, plain, depth=0) if is_model(type(value)) and not isinstance(value, Enum) else None
+
+    def _describe(self, value: Any, plain: Any, depth: int) -> Note:
+        cls = type(value)
+        if cls in _PLAIN_SCALARS:
+            return None if cls is type(plain) and value == plain else Own(value)
+        if depth > VALUE_DEPTH_MAX:
+            raise _Unstorable(f"it is nested deeper than {VALUE_DEPTH_MAX} levels")
+        if cls in notes.SEQUENCES or is_named_tuple(cls):
+            return self._sequence(value, plain, depth + 1)
+        if cls in notes.MAPPINGS:
+            return self._mapping(value, plain, depth + 1)
+        if isinstance(value, Enum) or not is_model(cls) or _is_pydantic_scalar(cls):
+            return _scalar(value, plain)
+        if self._attributes_open and id(value) in self._numbers:
+            return Same(self._numbers[id(value)])
+        if type(plain) is dict or (own := _plain_form(value)) == plain:
+            return self._model(value, plain, depth)
+        return Own(own, self._model(value, own, depth))
+
+    def _sequence(self, value: Any, plain: Any, depth: int) -> Note:
+        cls = type(value)
+        members = sorted(value, key=lambda one: member_order(_plain_form(one))) if cls in (set, frozenset) else value
+        parts = notes.parts_of(plain, len(members))
+        items = [self._describe(one, part, depth) for one, part in zip(members, parts, strict=True)]
+        if cls is list and parts is plain and _are_none(items):
+            return None
+        return Items(notes.SEQUENCES.index(cls) if cls in notes.SEQUENCES else cls.__name__, items)
+
+    def _mapping(self, value: Mapping[Any, Any], plain: Any, depth: int) -> Note:
+        pairs = notes.pairs_of(plain, len(value))
+        keys = [self._describe(key, pair[0], depth) for key, pair in zip(value, pairs, strict=True)]
+        items = [self._describe(one, pair[1], depth) for one, pair in zip(value.values(), pairs, strict=True)]
+        is_aligned = type(plain) is dict and len(plain) == len(value)
+        if type(value) is dict and is_aligned and _are_none(keys) and _are_none(items):
+            return None
+        return Pairs(notes.MAPPINGS.index(type(value)), keys, items)
+
+    def _model(self, instance: Any, plain: Any, depth: int) -> Note:
+        model = model_class(type(instance))
+        number = self._numbers[id(instance)] = self._count = self._count + 1
+        values = model.field_values(instance)
+        given = instance.model_fields_set if model.is_pydantic else model.fields
+        fields: list[Note] = []
+        for field in model.outline.fields:
+            if field.name in values:
+                part = notes.part_of(plain, field)
+                fields.append(self._field(values[field.name], part, depth, is_set=field.name in given))
+            else:
+                fields.append(Absent())
+        known = plain if type(plain) is dict else {}
+        extras = (instance.__pydantic_extra__ if model.is_pydantic else None) or {}
+        return Model(
+            outline=self.classes.setdefault(model, len(self.classes)),
+            number=number,
+            fields=fields,
+            unset=sum(1 << index for index, name in enumerate([*model.fields, *extras]) if name not in given),
+            extras={key: self._field(one, known.get(key), depth, is_set=True) for key, one in extras.items()},
+            attributes={name: self._attribute(one, depth) for name, one in model.attributes(instance).items()},
+        )
+
+    def _field(self, value: Any, plain: Any, depth: int, *, is_set: bool) -> Note:
+        try:
+            return self._describe(value, plain, depth + 1)
+        except _Unstorable as error:  # a serializer may have given it a plain form, and a default can be made again
+            return Derived() if plain is not None or not is_set else Lost(f"{error}, even in an excluded field")
+
+    def _attribute(self, value: Any, depth: int) -> Note:
+        self._attributes_open += 1
+        try:
+            return self._field(value, None, depth, is_set=False)
+        finally:
+            self._attributes_open -= 1
+
+
+def _scalar(value: Any, plain: Any) -> Note:
+    cls = type(value)
+    note: Note
+    if value is msgspec.UNSET:
+        return notes.SCALARS.index(cls)
+    if is_numpy_scalar(value):
+        note = None
+    elif isinstance(value, Enum | str | int | float | bytes) or _is_pydantic_scalar(cls):
+        note = Named(cls.__name__)
+    elif isinstance(value, notes.SCALARS):
+        note = next(index for index, kind in enumerate(notes.SCALARS) if isinstance(value, kind))
+    else:
+        raise _Unstorable(f"a {cls.__name__} cannot be stored")
+    own = _plain_form(value)
+    return note if type(own) is type(plain) and own == plain else Own(own, note)
+
+
+def _is_pydantic_scalar(cls: type) -> bool:
+    return cls.__module__.startswith("pydantic") and not hasattr(cls, "model_validate")
+
+
+def _plain_form(value: Any) -> Any:
+    try:
+        plain = to_plain(value, "value", in_model=True)
+        return plain if type(plain) in _PLAIN_SCALARS else unpack_value(pack_value(plain))
+    except ValueInvalid:
+        raise _Unstorable(f"a {type(value).__name__} cannot be stored") from None
+
+
+def _are_none(found: list[Note]) -> bool:
+    return found.count(None) == len(found)

@@ -1,0 +1,319 @@
+"""An instance of the annotated class comes back equal from its packed form, or is refused with the field's path."""
+
+import dataclasses
+import re
+import threading
+from collections.abc import Sequence
+from dataclasses import InitVar, dataclass, field
+from datetime import date
+from fractions import Fraction
+from functools import cached_property
+from typing import Annotated, Any, Generic, TypeVar
+from uuid import UUID
+
+import msgspec
+import numpy
+import pydantic
+import pytest
+
+from actonce.core.errors import PayloadInvalid
+from actonce.core.exact.notes import distrust, without_hidden
+from actonce.core.payloads import pack_payload
+from actonce.core.typed import unpack_typed
+from actonce_crdt import BlobRef, add_notes, notes_of, same_value, unpack_value, without_notes
+
+from .generated_models import Generator, anatomy
+
+T = TypeVar("T")
+Cents = Annotated[int, pydantic.AfterValidator(lambda euros: euros * 100)]
+
+
+class Charge(pydantic.BaseModel):
+    amount: Cents
+    note: str | None = None
+
+
+class Profile(pydantic.BaseModel):
+    name: str = pydantic.Field(default="", min_length=0, max_length=5)
+    email: str | None = None
+    hash: str = pydantic.Field(default="", exclude=True)
+    _visits: int = 0
+
+
+@dataclass
+class Approve:
+    order: int
+
+
+@dataclass
+class Reject:
+    order: int
+
+
+@dataclass
+class Bill:
+    charges: list[Charge]
+    id: str = ""
+
+
+def pack(value):
+    return pack_payload("the value", value, with_notes=True)
+
+
+def back(value, annotation=None, *, edit=lambda notes: notes):
+    packed = pack(value)
+    packed = add_notes(without_notes(packed), edit(notes_of(packed)))
+    return unpack_typed(packed, annotation or type(value), what="the value")
+
+
+def model(name, /, __validators__=None, **fields):
+    """A class of this module, as it is before or after a deploy."""
+    return pydantic.create_model(name, __module__=__name__, __validators__=__validators__, **fields)
+
+
+def test_generated_values_come_back_equal_and_keep_their_plain_form():
+    for seed in range(150):
+        annotation, value = Generator(seed).case()
+        assert anatomy(back(value, annotation)) == anatomy(value), f"seed {seed}"
+        assert without_notes(pack(value)) == pack_payload("the value", value), f"seed {seed}"
+
+
+def test_plain_values_have_no_notes():
+    for value in ({"a": [1, (2,)]}, date(2026, 1, 2), None):
+        assert not notes_of(pack(value))
+
+
+def test_notes_take_no_part_in_comparisons():
+    noted = pack(Charge(amount=5))
+    plain = pack({"note": None, "amount": 500})
+    forms = [noted, plain, BlobRef.of(noted).encode(), BlobRef.of(plain).encode()]
+    assert all(same_value(one, other) for one in forms for other in forms)
+    assert not any(same_value(one, pack(Charge(amount=6))) for one in forms)
+    assert unpack_value(noted) == {"amount": 500, "note": None}
+
+
+def test_input_from_outside_is_validated_and_an_instance_in_it_is_not():
+    assert back({"amount": 5}, Charge).amount == 500
+    assert back({"charges": [{"amount": 5}, Charge(amount=5)]}, Bill) == Bill([Charge(amount=5)] * 2)
+    assert back(Bill([{"amount": 5}, Charge(amount=5)])) == Bill([Charge(amount=5)] * 2)
+
+
+def test_an_instance_of_another_class_is_validated():
+    converted = back(model("Request", amount=(int, ...), note=(str | None, None))(amount=5), Charge)
+    assert (converted.amount, converted.model_fields_set) == (500, {"amount"})
+
+
+def test_the_documented_conversions_stay():
+    @dataclass
+    class Loose:
+        anything: Any
+        lines: Sequence[int]
+
+    assert back(Bill((Charge(amount=5),), UUID(int=7))) == Bill([Charge(amount=5)], str(UUID(int=7)))
+    assert back(Loose(Approve(1), (1,))) == Loose({"order": 1}, (1,))
+    assert back((Approve(1),), Sequence[Approve]) == [Approve(1)]
+
+
+def test_a_dataclass_or_struct_that_does_not_fit_is_refused():
+    class Person(msgspec.Struct):
+        age: Annotated[int, msgspec.Meta(gt=0)]
+
+    for value, message in [(Approve("1"), r"value\.order: expected int"), (Person(0), r"value\.age: expected int >=")]:
+        with pytest.raises(PayloadInvalid, match=message):
+            back(value)
+
+
+def test_a_subclass_is_kept_in_a_field_and_is_never_validated_again():
+    class Refund(Charge):
+        reason: str = "broken"
+
+    assert back(Refund(amount=5), Charge) == Charge(amount=5)
+    assert back(Bill([Refund(amount=5)])) == Bill([Refund(amount=5)])
+
+
+def test_generic_classes():
+    class Page(pydantic.BaseModel, Generic[T]):
+        items: list[T]
+
+    @dataclass
+    class Box(Generic[T]):
+        item: T
+
+    charge = Charge(amount=5)
+    assert back(Page(items=[charge]), Page[Charge]).items == [charge]
+    assert back(Box(Page[Charge](items=[charge])), Box[Page[Charge]]).item.items == [charge]
+    assert back(pydantic.RootModel[list[Cents]]([5])).root == [500]
+
+
+def test_attributes_that_are_no_fields():
+    @dataclass
+    class Node:
+        text: str
+        children: list["Node"]
+        scale: InitVar[int] = 1
+
+        def __post_init__(self, scale):
+            self.text += "!"
+            self.size = scale * len(self.text)
+            self.by_text = {child.text: child for child in self.children}
+            for child in self.children:
+                child.parent = self
+
+        @cached_property
+        def lock(self):
+            return threading.Lock()
+
+    tree = Node("a", [Node("b", [])], 10)
+    assert tree.lock
+    found = back(tree)
+    assert (found, found.size) == (tree, 20)
+    assert found.by_text["b!"] is found.children[0]
+    assert found.children[0].parent is found
+
+
+def test_an_attribute_that_cannot_be_stored_is_made_by_the_class():
+    @dataclass
+    class Rule:
+        pattern: str
+
+        def __post_init__(self):
+            self.pattern += "$"
+            self.compiled = re.compile("a")
+            self.text = lambda: self.pattern
+
+    found = back(Rule("a"))
+    assert (found.pattern, found.text(), found.compiled) == ("a$", "a$", re.compile("a"))
+
+
+def test_a_field_that_only_its_serializer_can_store():
+    def share(convert):
+        return Annotated[Any, pydantic.AfterValidator(convert), pydantic.PlainSerializer(str)]
+
+    value = model("Share", part=(share(Fraction), ...), amount=(Cents, ...))(part="1/3", amount=5)
+    assert back(value) == value
+    with pytest.raises(PayloadInvalid, match=r"value\.part: it can be restored only by validating it again"):
+        back(model("Halved", part=(share(lambda text: Fraction(text) / 2), ...))(part="1"))
+
+
+def test_an_excluded_secret_is_not_stored():
+    login = model("Login", password=(pydantic.SecretStr | None, pydantic.Field(None, exclude=True)))
+    assert b"hunter2" not in pack(login(password="hunter2"))
+    with pytest.raises(PayloadInvalid, match=r"value\.password: a SecretStr cannot be stored, even in an excluded"):
+        back(login(password="hunter2"))
+
+
+def test_a_class_that_cannot_be_made_without_its_constructor():
+    class Registered(msgspec.Struct):
+        def __init_subclass__(cls):
+            registry.append(cls)
+
+    registry = []
+
+    class Mail(Registered):
+        subject: str
+
+        def __post_init__(self):
+            self.subject = f"Re: {self.subject}"
+
+    @dataclass
+    class DeclinedError(Exception):
+        code: int
+
+    assert back(DeclinedError(7)) == DeclinedError(7)
+    with pytest.raises(PayloadInvalid, match=r"value\.subject: its class would convert it a second time"):
+        back(Mail("tea"))
+    assert registry == [Mail]
+
+
+# Deploys
+
+
+def test_a_renamed_class_is_recognised():
+    renamed = model("Payment", amount=(Cents, ...), note=(str | None, None))
+    assert back(Charge(amount=5), renamed) == renamed(amount=5)
+
+
+def test_only_new_and_changed_fields_are_validated():
+    before = model("Order", amount=(Cents, ...), due=(str, ...), who=(str, ...), gone=(int, 0), tip=(Cents, 0))
+    after = model(
+        "Order",
+        amount=(Cents, pydantic.Field(alias="sum")),
+        due=(date, ...),
+        customer=(str, pydantic.Field(validation_alias=pydantic.AliasChoices("customer", "who"))),
+        tip=(Cents | None, None),
+        added=(int, 7),
+    )
+    found = back(before(amount=5, due="2026-01-02", who="Ada", tip=1), after)
+    assert found == after(sum=5, due="2026-01-02", who="Ada", tip=1)
+    assert found.model_fields_set == {"amount", "due", "customer", "tip"}
+    with pytest.raises(PayloadInvalid, match=r"value\.added: this field is required"):
+        back(Charge(amount=5), model("Charge", amount=(Cents, ...), added=(int, ...)))
+
+
+def test_a_changed_post_init_adds_its_fields_and_attributes():
+    def post_init(mail):
+        mail.subject = f"Re: {mail.subject}"
+        mail.is_reply = mail.is_known = True
+
+    before = dataclasses.make_dataclass("Mail", [("subject", str)])
+    fields = [("subject", str), ("is_reply", bool, field(init=False))]
+    after = dataclasses.make_dataclass("Mail", fields, namespace={"__post_init__": post_init})
+    assert vars(back(before("tea"), after)) == {"subject": "tea", "is_reply": True, "is_known": True}
+
+
+# Callers without all rights
+
+
+def test_an_untrusted_instance_must_pass_its_checks():
+    profile = Profile(name="Ada", hash="x")
+    profile._visits = 3
+    found = back([profile], list[Profile], edit=distrust)[0]
+    assert (found.model_fields_set, found.hash, found._visits) == ({"name", "hash"}, "x", 0)
+    assert back(Reject(1), Approve | Reject, edit=distrust) == Reject(1)
+    for value, message in [
+        (Profile.model_construct(name="too long"), r"value\.name: String should have at most 5"),
+        (Profile.model_construct(hash=7), r"value\.hash: Input should be a valid string"),
+        (Bill([Charge(amount=5)]), r"value\.charges\[0\]\.amount: validation would change it"),
+    ]:
+        with pytest.raises(PayloadInvalid, match=message):
+            back(value, edit=distrust)
+
+
+def test_malformed_notes_are_refused():
+    notes = notes_of(pack(Bill([Charge(amount=5)])))
+    for end in range(1, len(notes)):
+        with pytest.raises(PayloadInvalid, match="cannot be restored"):
+            back(Bill([]), edit=lambda _, end=end: notes[:end])
+
+
+def test_notes_for_a_reader_without_all_rights_hide_what_the_plain_form_hides():
+    profile = Profile(name="Ada", hash="hunter2")
+    profile._visits = 3
+    assert b"hunter2" not in without_hidden(notes_of(pack(profile)))
+    found = back([profile, Charge(amount=5)], list[Profile | Charge], edit=without_hidden)
+    assert (found[0].hash, found[0]._visits, found[1]) == ("", 0, Charge(amount=5))
+    assert found[0].model_dump(exclude_unset=True) == {"name": "Ada"}
+
+
+# Single kinds of input
+
+
+def test_numpy_scalars_are_stored_as_numbers():
+    scores = numpy.array([0.25, 0.75], dtype="float32")
+    found = unpack_value(pack({scores.argmax(): [scores.max(), scores.max() > 0.5]}))
+    assert repr(found) == "{1: [0.75, True]}"
+    assert type(back(Approve(scores.argmax())).order) is int
+    with pytest.raises(PayloadInvalid, match=r"value\[0\]: numpy\.ndarray is not JSON-like: call its `tolist\(\)`"):
+        pack([scores])
+    with pytest.raises(PayloadInvalid, match=r"numpy\.timedelta64 is not JSON-like"):
+        pack(numpy.timedelta64(1, "ns"))
+
+
+def test_a_pydantic_dataclass_is_read_under_its_aliases_and_its_names():
+    @pydantic.dataclasses.dataclass
+    class User:
+        user_id: int = pydantic.Field(alias="userId")
+
+    assert [back(one, User) for one in (User(userId=7), {"userId": 7}, {"user_id": 7})] == [User(userId=7)] * 3
+    with pytest.raises(PayloadInvalid, match=r"value\.userId: this field is required"):
+        back({}, User)
