@@ -2,7 +2,8 @@
 
 A download takes its bytes from one peer at a time and resumes with another if that one lacks the blob or falls silent.
 The store verifies the whole. Downloads that somebody waits for go before background ones, and take turns among
-themselves, so a large blob does not hold up a small one.
+themselves, so a large blob does not hold up a small one. Background downloads finish one after the other, so an
+interrupted copy keeps what it has received.
 """
 
 from __future__ import annotations
@@ -214,7 +215,8 @@ class Downloads:
                 return
             if not self._reserve_buffer(download):
                 continue
-            source.queue[download.digest] = source.queue.pop(download.digest)  # last in the next round
+            if download.is_urgent:
+                source.queue[download.digest] = source.queue.pop(download.digest)  # last in the next round
             offset = download.received
             end = download.size or min(window.part_bytes, FIRST_PART_BYTES)
             while offset < end and budget > 0:
