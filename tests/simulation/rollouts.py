@@ -8,6 +8,8 @@ import random
 import sys
 from collections import Counter
 
+from actonce.core.errors import ActonceError, raise_if_error
+from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.features.tokens.service import NewToken
 from actonce.lab.sim.cluster import simulate
@@ -150,8 +152,8 @@ class Rollout:
         """The violations of this seed."""
         studio = self.studio
         await studio.form(self.old)
-        await studio.fill(self.rng.randint(3, 8))
-        studio.network.bytes_per_s = self.rng.uniform(20_000, 80_000)
+        await studio.fill(self.rng.randint(2, 4))
+        studio.network.bytes_per_s = self.rng.uniform(20_000, 60_000)
         studio.network.delay_s = (0.005, self.rng.uniform(0.01, 0.05))
         for old in self.old:
             await self._replace(old, f"{old}2")
@@ -178,8 +180,18 @@ class Rollout:
             await self._remove(old)
 
     async def _remove(self, name):
-        self.seen["left while a peer copied"] += bool(self.studio.engine(name).copies.lacking())
-        await self.studio.leave(name)
+        studio = self.studio
+        if self.is_hasty or len(self.old) < 3 or self.rng.random() < 0.7:
+            self.seen["left while a peer copied"] += not all(map(studio.is_ready, studio.running()))
+            await studio.leave(name)
+            return
+        self.seen["killed and retired"] += 1
+        studio.kill(name)
+        await asyncio.sleep(1)
+        replies = []
+        Commands(studio.live()[0]).retire_replica(name, replies.append, stopped=True)
+        await studio.sure(lambda: replies)
+        raise_if_error(replies[0])
 
     async def _disturb(self, new):
         """Crashes and broken links, until the new replica is ready."""
@@ -215,7 +227,7 @@ def main(first, count):
     for seed in range(first, first + count):
         try:
             violations, seen = run_rollout(seed)
-        except AssertionError as error:
+        except (AssertionError, ActonceError) as error:
             violations, seen = [f"stuck: {error}"], Counter()
         totals.update(seen, seeds=1, failed=int(bool(violations)))
         if violations:

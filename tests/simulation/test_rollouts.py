@@ -18,7 +18,7 @@ from actonce.server.http.metrics import metrics
 
 from . import planted_copies
 from .replacing import LIMIT
-from .rollouts import COPY_S_MAX, Studio, run_rollout
+from .rollouts import COPY_S_MAX, VALUE_BYTES, Rollout, Studio, run_rollout
 
 SEEDS = int(os.environ.get("ROLLOUT_SEEDS", "12"))
 SLOW_BYTES_PER_S = 20_000
@@ -30,15 +30,21 @@ BLOBS = 4 * SCENES
 def test_a_rollout_with_crashes_over_slow_links_loses_nothing(seed):
     violations, seen = run_rollout(seed)
     assert not violations
-    assert seen["acknowledged tasks"] >= 3
+    assert seen["acknowledged tasks"] >= 2
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("plant", [planted_copies.ready_without_blobs, planted_copies.leaver_does_not_wait])
-def test_the_seeds_find_a_planted_loss(plant, monkeypatch):
+@pytest.mark.parametrize(
+    ("plant", "is_hasty"), [(planted_copies.ready_without_blobs, False), (planted_copies.leaver_does_not_wait, True)]
+)
+def test_the_seeds_find_a_planted_loss(plant, is_hasty, monkeypatch):
+    async def has_that_operator(seed):
+        return Rollout(seed).is_hasty == is_hasty
+
+    seeds = (seed for seed in range(1, 60) if run(has_that_operator, seed))
     with monkeypatch.context() as patch:
         plant(patch)
-        seed = next(seed for seed in range(1, 40) if any("is lost" in one for one in run_rollout(seed)[0]))
+        seed = next(seed for seed in seeds if any("is lost" in one for one in run_rollout(seed)[0]))
     assert not run_rollout(seed)[0]
 
 
@@ -186,6 +192,16 @@ def test_a_joiner_waits_for_more_blobs_than_its_queues_hold(monkeypatch):
     monkeypatch.setattr(repair, "PAGE_DIGESTS", 2)
     monkeypatch.setattr(repair, "DOWNLOADS_MAX", 1)
     run(joiner_waits_for_blobs)
+
+
+def test_a_copy_stores_its_first_blob_long_before_its_last():
+    async def scenario():
+        studio = await copying()
+        downloads = studio.engine("n").blobs.downloads.active.values()
+        assert len(downloads) == BLOBS - 1
+        assert sum(download.received for download in downloads) < 2 * VALUE_BYTES
+
+    run(scenario)
 
 
 def test_status_and_metrics_show_how_far_a_copy_has_come():

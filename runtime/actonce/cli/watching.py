@@ -32,7 +32,7 @@ REPORT_PAUSE_S_MAX = 60.0
 AGE = re.compile(
     r"\b(\d+ (s|minutes|more|tasks?( waits?)?|(times|calls|failures) in a row)"
     r"|[\d,]+ of at most [\d,]+ rows, [\d,]+ MB|\d+ damaged rows?"
-    r"|[\d,]+ of [\d,]+ large values|[\d,]+ archived rows"
+    r"|([\d,]+ of )?[\d,]+ large values|[\d,]+ archived rows"
     r"|once|it runs again|it starts again in \d+ s)\b"
 )
 """The parts of a warning that change while it stays the same warning: ages and counts."""
@@ -179,20 +179,18 @@ def _check_denials(mesh: MeshStatus, join: tuple[str, ...]) -> None:
 
 async def watch_leaving(replica: Replica, screen: Screen) -> None:
     """Print what the replica waits for while it drains. Ends when cancelled, or when the replica has ended."""
-    last: list[str] | None = None
-    has_warned = False
+    last: tuple[list[str], str | None] | None = None
     while True:
         try:
             running = await replica.inspect(lambda engine: Queries(engine).running())
             last_copy = await replica.inspect(lambda engine: Queries(engine).last_copy_warning())
         except ActonceError:  # the replica ended; a failure is raised where it was entered
             return
-        if last_copy is not None and not has_warned:
-            has_warned = True
-            screen.event("degraded", f"leaving: waits for a peer to copy its data: {last_copy}", fact=last_copy)
-        if running != last:
-            last = running
+        if (running, last_copy) != last:
+            last = running, last_copy
             named = ", ".join(running[:NAMED_MAX]) + (", ..." if len(running) > NAMED_MAX else "")
-            waits = f"waits for {len(running)} running: {named} (Ctrl-C again: at once)" if running else "says goodbye"
+            waits = "says goodbye" if last_copy is None else f"waits for a peer, because {last_copy}"
+            if running:
+                waits = f"waits for {len(running)} running: {named} (Ctrl-C again: at once)"
             screen.event("leaving", f"leaving: {waits}", running=running)
         await anyio.sleep(POLL_S)

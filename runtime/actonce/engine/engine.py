@@ -182,7 +182,8 @@ class Engine(Parts):
             self.close_outdated_links()
         self.archive_sync.tick()
         self.blobs.tick(caught_up=self.dissemination.in_touch if self.follow else self.membership.settled is not None)
-        self.copies.tick()
+        if not self.follow:
+            self.copies.tick()
         self.quotas.tick()
         self.stalls.tick()
         self.outbox.tick()

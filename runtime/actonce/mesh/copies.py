@@ -102,7 +102,9 @@ class Copies:
         )
 
     def lacking(self) -> dict[str, CopyState]:
-        """The replicas that lack data, sorted by name: this one, and the peers that are linked."""
+        """The replicas that lack data, sorted by name: this one, and the peers that are linked. No follower counts."""
+        if self._ledger.read_only:
+            return {}
         states = {member.name: state for member, (state, _) in self._reports.items() if member.name in self._sessions}
         states[self._membership.me.name] = self.own_state()
         return {name: state for name, state in sorted(states.items()) if state.lacks_data}
@@ -133,7 +135,7 @@ class Copies:
 
     def awaited(self) -> list[str]:
         """The replicas that keep this one from being complete, because they may hold a blob that is missing here."""
-        if self.is_complete or not self._blobs.repair.missing:
+        if self.is_complete or self._joined_at == math.inf or not self._blobs.repair.missing:
             return []
         membership = self._membership
         names = set(self._sources)

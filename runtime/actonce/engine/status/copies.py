@@ -27,8 +27,6 @@ def status(engine: Engine) -> CopiesStatus:
 
 def warnings(engine: Engine) -> Iterator[str]:
     """Copies that are incomplete, and the waits of a starting and of a leaving replica."""
-    if engine.follow:
-        return
     for name, state in engine.copies.lacking().items():
         is_own = name == engine.me.name
         if is_own and not state.lacks_texts and state.blobs_lacking <= len(engine.blobs.repair.missing):
@@ -39,7 +37,7 @@ def warnings(engine: Engine) -> Iterator[str]:
             f"{who} has an incomplete copy: it lacks {_lacking_text(state)}. That data has fewer copies than there "
             f"are replicas{unready}. Keep the other replicas running until it has caught up."
         )
-    if awaited := engine.copies.awaited():
+    if awaited := [name for name in engine.copies.awaited() if name not in engine.gossip.sessions]:
         yield (
             f"{', '.join(awaited)} may hold large values that are missing here. This replica is not ready while it "
             f"waits for them, for up to {engine.settings.compact_absent_after_s:g} s. Start them, or run "
