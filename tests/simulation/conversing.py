@@ -329,12 +329,16 @@ async def _long_partition(chat):
     await asyncio.sleep(GIVEN_UP_S + 0.5)
     await chat.say("b", 1, post=True)
     await chat.ended(1, "b")
-    await chat.say("a", 2, post=True)
+    chat.send("a", 2, post=True)
     await asyncio.sleep(2.0)
     await chat.say("b", 3, post=True)
     await chat.ended(3, "b")
+    was_accepted = "chat/2" in chat.acknowledged
     chat.heal()
+    await chat.acting()
+    await chat.say("a", 2, post=True)
     await chat.expect([0, 1, 3, 2])
+    assert was_accepted == (chat.options["guard"] == "fenced")  # a minority refuses it
 
 
 async def majority_in_a_long_partition(make):

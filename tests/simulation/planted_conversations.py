@@ -33,7 +33,7 @@ def repeat_acknowledged_at_once(patch):
     patch.setattr(
         TurnIntake,
         "_acknowledge",
-        lambda self, task, reply: acknowledge(self, task, reply) if task.new else reply(task),
+        lambda self, task, turn: acknowledge(self, task, turn) if task.new else turn.reply(task),
     )
 
 

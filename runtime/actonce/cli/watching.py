@@ -30,7 +30,7 @@ slow it down.
 REPORT_PAUSE_S_MAX = 60.0
 """The longest time between two reads of a partition report that keeps changing."""
 AGE = re.compile(
-    r"\b(\d+ (s|minutes|more|tasks?( waits?)?|(times|calls|failures) in a row)"
+    r"\b(\d+ (m?s|minutes|more|tasks?( waits?)?|(times|calls|failures) in a row)"
     r"|[\d,]+ of at most [\d,]+ rows, [\d,]+ MB|\d+ damaged rows?"
     r"|([\d,]+ of )?[\d,]+ large values|[\d,]+ archived rows"
     r"|once|it runs again|it starts again in \d+ s)\b"

@@ -58,6 +58,11 @@ class BlobStore(Protocol):
         """What is stored. Too low for a while after a start, until the store has counted its blobs. Any thread."""
         ...
 
+    @property
+    def busy_s(self) -> float:
+        """The age of the oldest read or write of a blob that is in progress; 0 if there is none."""
+        ...
+
     def identify(self, data: bytes, done: Callable[[BlobRef], None]) -> None:
         """Hash a value."""
         ...

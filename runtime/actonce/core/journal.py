@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from actonce.core.archive import ArchiveBatch
+from actonce.core.stopwatch import Stopwatch
 
 CHECKSUM_BYTES = 8
 
@@ -27,10 +28,13 @@ BOOTSTRAP = "bootstrap"
 TEXT = "text"
 """Kind of a row that holds an update of the texts' document."""
 
+PROBE = "probe"
+"""Kind of a row that is written only to test the disk. Every release skips it when it reads a journal."""
+
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One journal row. `kind` is UPDATE, VIEW, BOOTSTRAP or TEXT; `data` is opaque here."""
+    """One journal row. `kind` is UPDATE, VIEW, BOOTSTRAP, TEXT or PROBE; `data` is opaque here."""
 
     kind: str
     data: bytes
@@ -77,6 +81,11 @@ class Journal(Protocol):
     Not guaranteed: that `durable` is ever called. After a write error, and after `close`, rows are dropped in silence.
     Rows whose `durable` was not yet called may be there at the next start all the same.
     """
+
+    @property
+    def commits(self) -> Stopwatch:
+        """Times the commits that write something."""
+        ...
 
     def append(self, rows: Sequence[Row], durable: Callable[[], None], archive: ArchiveBatch | None = None) -> None:
         """Queue `rows`, and archive changes that are committed with them. Never blocks. Engine's thread.

@@ -155,6 +155,11 @@ class Settings:
     voter_dead_after_s: float = 10.0
     """How long a voter may be absent before it is removed, unless a replacement arrives first."""
 
+    disk_stall_s: float = 4.0
+    """A replica reports its disk as stalled when one operation has taken this long, or when commits that each took over
+    an eighth of it add up to it. Peers with a working disk then exclude the replica.
+    """
+
     def __post_init__(self) -> None:
         for one in fields(self):
             self._check(one.name, one.type)
@@ -165,6 +170,8 @@ class Settings:
         for name in ("document_bytes_max", "open_tasks_max", "waiting_bytes_max", "pending_submissions_max"):
             if not getattr(self, name):
                 raise ConfigError(f"{name} must be above zero")
+        if self.disk_stall_s <= 0:
+            raise ConfigError("disk_stall_s must be above zero")
         if self.inline_bytes_max > INLINE_BYTES_LIMIT:
             raise ConfigError(f"inline_bytes_max ({self.inline_bytes_max}) must be {INLINE_BYTES_LIMIT} at most")
         if self.forget_after_s == math.inf:

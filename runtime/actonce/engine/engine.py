@@ -165,6 +165,7 @@ class Engine(Parts):
         self.engine_stalls.tick()
         self.dissemination.tick()
         self.isolation.tick()
+        self.watchdog.tick()
         self.membership.tick(now)
         self.versions.tick(in_contact=now < self.membership.act_until())
         self.admission.tick()

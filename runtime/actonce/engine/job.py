@@ -55,6 +55,8 @@ async def run_handler(services: HandlerServices, run: Run) -> None:
     """Run the handler of `run` and tell the executor. A revoked run is cancelled from outside."""
     how = CANCELLED
     try:
+        if not run.take_start():  # it went to another replica while this loop was blocked
+            return
         with ObservedAttempt(services.telemetry, run) as observed:
             ended = await _attempt(services, run)
             observed.finished = ended

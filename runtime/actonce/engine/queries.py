@@ -143,6 +143,8 @@ class Queries:
     def is_ready(self) -> bool:
         """Whether the replica is acting, holds all data, and neither its tasks nor a rollout wait for the roster."""
         engine = self._engine
+        if engine.watchdog.is_disk_hung:
+            return False
         return self.is_acting() and (engine.follow or engine.copies.is_complete) and elections.is_ready(engine)
 
     def last_copy_warning(self) -> str | None:

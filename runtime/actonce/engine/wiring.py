@@ -100,6 +100,7 @@ from actonce.tasks.throughput import Throughput
 from actonce.tasks.turn_intake import TurnIntake
 from actonce.tasks.turn_queues import TurnQueues
 from actonce.tasks.values import Values
+from actonce.tasks.watchdog import Watchdog
 from actonce_crdt import PRIORITY_MAX, Claim
 from actonce_transports import Identity
 
@@ -385,6 +386,14 @@ class Parts:
             turns=self.turns,
             holds=self.stall_holds,
         )
+        self.watchdog = Watchdog(
+            world=self.world,
+            settings=self.settings,
+            membership=self.membership,
+            electorate=self.electorate,
+            executor=self.executor,
+            note=self.note,
+        )
         self.census = Census(ledger=self.ledger, sleepers=self.claims.sleepers, turns=self.turns, wall=self.world.wall)
         self.throughput = Throughput(ledger=self.ledger, unfinished=self.claims.open, wall=self.world.wall)
         self.admission = Admission(
@@ -405,8 +414,12 @@ class Parts:
             admission=self.admission,
             turns=self.turns,
         )
-        self.turn_intake = TurnIntake(world=self.world, ledger=self.ledger, membership=self.membership)
-        self.intake = Intake(world=self.world, inbox=self.inbox, blobs=self.blobs, turns=self.turn_intake)
+        self.turn_intake = TurnIntake(
+            world=self.world, ledger=self.ledger, membership=self.membership, guards=self.guards, watchdog=self.watchdog
+        )
+        self.intake = Intake(
+            world=self.world, inbox=self.inbox, blobs=self.blobs, turns=self.turn_intake, watchdog=self.watchdog
+        )
         self.values = Values(world=self.world, blobs=self.blobs, gate=self.gate, executor=self.executor)
         self.commands = TaskCommands(ledger=self.ledger, membership=self.membership, inbox=self.inbox)
         self.control = Control(
@@ -582,6 +595,7 @@ class Parts:
             executor=self.executor,
             controls=self.controls,
             admission=self.admission,
+            guards=self.guards,
         )
         endpoints = EndpointPools()
         return HandlerServices(

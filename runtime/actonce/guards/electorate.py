@@ -10,9 +10,10 @@ restart.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Container
 
 from actonce.core.errors import RosterRefused
+from actonce.core.ownership import Member
 from actonce.core.world import World, nothing
 from actonce.guards import departures, roster
 from actonce.guards.departures import Cause
@@ -109,6 +110,14 @@ class Electorate:
     def has_majority(self) -> bool:
         """Whether a majority of the voters is in reach."""
         return self.version is not None and len(self.in_reach()) >= self.version.majority
+
+    def is_majority(self, members: Container[Member]) -> bool:
+        """Whether these members include a majority of the voters. True while there is no roster."""
+        if self.version is None:
+            return True
+        count = self.me in self.version.voters and self._membership.me in members
+        peers = (self.peer(voter) for voter in self.version.voters)
+        return count + sum(peer is not None and peer.member in members for peer in peers) >= self.version.majority
 
     def hears(self, voter: Voter) -> bool:
         """Whether the replica with this journal is this one, or has just sent a heartbeat. It may be catching up."""

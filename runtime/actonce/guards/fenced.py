@@ -109,6 +109,9 @@ class Fenced:
     def may_ask(self) -> bool:
         return self.session is not None and self.session.live
 
+    def is_cut_off(self) -> bool:
+        return not self.may_ask() and self._membership.misses_somebody
+
     def ask(self, task: str, epoch: int) -> None:
         hold = self.holds_of.get(task)
         if hold is None:
@@ -242,7 +245,8 @@ class Fenced:
             return
         permits = (hold.permit for hold in self.holds_of.values() if hold.permit is not None and hold.permit.calls)
         self.session.extend(max(map(self._overhang_s, permits), default=0.0))
-        self.session.pump()
+        if not self._membership.has_failed:  # or the lease ends, and with it the locks that we cannot give back
+            self.session.pump()
         self._log_service_errors()
         if not self.session.live:
             return

@@ -27,6 +27,10 @@ class Guard(Protocol):
         """Whether a claim made now could be granted. While it is False no claim of the kind is written."""
         ...
 
+    def is_cut_off(self) -> bool:
+        """Whether the guard may be letting replicas act that go on without this one, while it would not let us."""
+        ...
+
     def ask(self, task: str, epoch: int) -> None:
         """We wrote a claim of this epoch. `Granted` is emitted when it may be acted under: at once, later, or never."""
         ...
@@ -83,6 +87,9 @@ class Available:
 
     def may_ask(self) -> bool:
         return True
+
+    def is_cut_off(self) -> bool:
+        return False
 
     def ask(self, task: str, epoch: int) -> None:
         self.granted.emit(task, epoch, epoch)

@@ -64,6 +64,9 @@ class Majority:
     def may_ask(self) -> bool:
         return self._electorate.has_majority
 
+    def is_cut_off(self) -> bool:
+        return not self._electorate.is_majority(self._membership.required() | {self._membership.me})
+
     def ask(self, task: str, epoch: int) -> None:
         self._release_before(task, epoch)
         self._forget(task)

@@ -7,11 +7,13 @@ The same applies if A was only suspended, long enough for B to give it up: a sus
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from enum import Enum
 
 from actonce.core.ownership import Member, View
 from actonce.core.settings import Settings
+from actonce.mesh.condition import UNFIT
 from actonce.mesh.peers import Peer
 
 
@@ -80,8 +82,14 @@ def first_members(me: Member, peers: Iterable[Peer], *, alone: bool) -> set[Memb
     With `alone` (no caught-up peer) it is us and every linked peer. They may catch up at the same moment; having them
     in our view makes each side wait for the other's promise. A peer without a view on disk is left out. It can catch up
     only from a replica that may act, which then admits it, so nobody has to wait for it.
+
+    The view of an unfit peer may be long out of date. If another peer vouches, it is ignored, as if it had no link yet.
     """
     members = {me}
+    peers = list(peers)
+    fit = [peer for peer in peers if not peer.condition & UNFIT]
+    if not alone and any(peer.linked and peer.vouches and peer.contact > -math.inf for peer in fit):
+        peers = fit
     for peer in peers:
         if peer.linked and peer.settled and peer.view is not None:
             members |= {m for m in peer.view.members | peer.view.lingering if m.name != me.name}
@@ -103,11 +111,12 @@ def newcomers(members: frozenset[Member], peers: Iterable[Peer], since: float) -
 
 
 def may_have_acted_alone(
-    me: Member, member: Member, peers: Mapping[str, Peer], members: frozenset[Member], since: float
+    me: Member, member: Member, peers: Mapping[str, Peer], members: frozenset[Member], since: float, lags: bool = False
 ) -> bool:
     """Whether a departing member may know of actions that no remaining member has read.
 
-    That is so if it had not admitted us, or died before we had read everything it knew when it did.
+    That is so if it had not admitted us, or died before we had read everything it knew when it did. It is also so
+    if this replica `lags`: the member may have finished steps without waiting for us.
 
     `members`, our next view, are those remaining: we will need their promises and so read what they know. That excludes
     a member that also fell silent, and an earlier process of ours that may still be in another's last view. A member
@@ -119,5 +128,5 @@ def may_have_acted_alone(
     if peer.view is None:  # we know it from others only: with the last of them goes the last who could tell
         rest = [peers.get(other.name) for other in members - {me}]
         return all(other is None or other.view is None for other in rest)
-    admitted = me in peer.view.members and peer.flushed
+    admitted = ((me in peer.view.members and peer.flushed) or peer.is_unfit_and_flushed) and not lags
     return not admitted and all(other.name == me.name for other in peer.view.members & members)

@@ -279,7 +279,7 @@ class Gossip:
                 membership.heartbeat(name, message, self._ledger.reach, now)
                 if peer.echoed > answered:
                     session.unanswered = 0
-                if first:
+                if first and not peer.is_ignored:
                     self._send_heartbeat(session)
                 self._has_read(peer)
             case Announce():
@@ -520,6 +520,9 @@ class Gossip:
             first=first,
             throttled=tuple(sorted(load.throttled)),
             disk=int(self.disk.get().disk_level),
+            condition=self._membership.condition.value,
+            held_ms=round(1000 * (self._world.now() - peer.beat_at)) if peer.beat_at > -math.inf else 0,
+            round_trip_ms=max(1, round(1000 * self._membership.round_trip_s)),
         )
         if session.send(beat):
             self.anti_entropy.told(session, news)

@@ -20,6 +20,7 @@ from actonce.core.ownership import Member, View, in_play, required
 from actonce.core.settings import Settings
 from actonce.mesh import suspicion
 from actonce.mesh.catch_up import Settled, Waited, first_members, may_have_acted_alone, newcomers, try_settle
+from actonce.mesh.condition import FAILED, UNFIT, Condition, describe
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.peers import Peer
 from actonce.mesh.wire.messages import Announce, Heartbeat
@@ -68,6 +69,14 @@ class Membership:
         self.leaving = False
         self.isolated = False
         """Whether we know that nobody can reach us: see `isolation`."""
+        self.condition = Condition.HEALTHY
+        """What our heartbeats report."""
+        self.has_quick_disk = True
+        """Whether our disk answers promptly. Only then do we exclude a stalled peer."""
+        self.round_trip_s = 0.0
+        """Within which we reach a majority of our view."""
+        self._distant_until = -math.inf
+        """When we stopped reporting that we are distant, until all in play have heard of that; infinite meanwhile."""
         self.view = last if last is not None else View(0, frozenset())
         """Until we have caught up this is the last view on disk, which we announce but do not act under."""
         self.durable = 0
@@ -150,7 +159,11 @@ class Membership:
     def heartbeat(self, name: str, beat: Heartbeat, mine: Mapping[int, int], now: float) -> None:
         """A heartbeat of `name`; `mine` is our state vector."""
         peer = self.hear(name)
+        before = peer.condition
+        peer.is_ignored = bool(before) and peer.member not in self.view.members and self._keeps_out(peer)
         peer.heartbeat(beat, mine, now)
+        if Condition.LOOP_BLOCKED in before ^ peer.condition:
+            self.version += 1
         for other in sorted(peer.refused):
             self._certain(other)
         self._progress(now)
@@ -160,6 +173,93 @@ class Membership:
         for peer in self.peers.values():
             peer.caught_up(clients, mine, now)
         self._progress(now)
+
+    # Conditions
+
+    def report(self, condition: Condition) -> None:
+        """Our own condition has changed."""
+        if Condition.DISTANT in condition:
+            self._distant_until = math.inf
+        elif Condition.DISTANT in self.condition:
+            self._distant_until = self._ticked
+        self.condition = condition
+        self.version += 1
+
+    def condition_of(self, member: Member) -> Condition:
+        """What this member, which may be this replica, last reported."""
+        if member == self.me:
+            return self.condition
+        peer = self.peers.get(member.name)
+        return peer.condition if peer is not None and peer.member == member else Condition.HEALTHY
+
+    def member_peers(self) -> list[Peer]:
+        """The other members of our view, as far as we know them."""
+        return [peer for peer in self.peers.values() if peer.member in self.view.members]
+
+    @property
+    def is_excluded(self) -> bool:
+        """Whether we report that we are unfit, and a member goes on without us."""
+        if not self.condition & UNFIT:
+            return False
+        return any(peer.view is not None and not peer.promises(self.me) for peer in self.member_peers())
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether we are excluded for more than slowness."""
+        return self.is_excluded and bool(self.condition & FAILED)
+
+    @property
+    def suspects_a_peer(self) -> bool:
+        """Whether we are about to exclude a member, if our own disk proves to be quick."""
+        return any(self._shuns(peer) for peer in self._owning_peers())
+
+    def _owning_peers(self) -> list[Peer]:
+        view = self.view
+        return [peer for peer in self.peers.values() if peer.member in view.members or peer.member in view.lingering]
+
+    def _shuns(self, peer: Peer) -> bool:
+        """Whether the peer is unfit, and we are not.
+
+        A replica of an earlier release would keep it in its view, where it would own tasks that it may not run.
+        """
+        if not peer.condition or not peer.condition & UNFIT or self.condition & UNFIT:
+            return False
+        return not any(other.ignores_conditions for other in self.member_peers())
+
+    def _keeps_out(self, peer: Peer) -> bool:
+        """Whether an unfit peer is refused admission. One that does not need us may be acting, so it comes in."""
+        if peer.needs_us_since == math.inf:
+            return False
+        return self._shuns(peer) or suspicion.is_left_out(peer, self.member_peers())
+
+    def _unfit(self) -> set[Member]:
+        """Members to accuse for the condition that they report."""
+        unfit = set()
+        for peer in self._owning_peers():
+            if not self._shuns(peer) or self._silence(peer.member) >= self.settings.suspicion_s:
+                peer.unfit_since = math.inf
+                continue
+            peer.unfit_since = min(peer.unfit_since, self._active) if self.has_quick_disk else math.inf
+            is_due = self._active - peer.unfit_since >= self.settings.suspicion_s + self.settings.grace_s
+            is_due = is_due or suspicion.is_left_out(peer, self.member_peers())
+            if is_due and (peer.flushed or peer.is_unfit_and_flushed):
+                unfit.add(peer.member)
+        return unfit
+
+    def _measure_pace(self) -> None:
+        found = sorted(min(peer.round_trips_s) for peer in self.member_peers() if peer.round_trips_s)
+        needed = found[: len(self.view.members) // 2]
+        self.round_trip_s = needed[-1] if needed else 0.0
+        if math.isfinite(self._distant_until):
+            peers = (self.peers.get(member.name) for member in self.others_in_play())
+            if all(peer is not None and peer.contact > self._distant_until for peer in peers):
+                self._distant_until = -math.inf
+
+    def others_nearby(self) -> frozenset[Member]:
+        """Those in play who must have read a step: all others, but for a single distant one if a third remains."""
+        others = self.others_in_play()
+        distant = {member for member in others if Condition.DISTANT in self.condition_of(member)}
+        return others - distant if len(distant) == 1 and len(others) > 1 else others
 
     # Death
 
@@ -257,8 +357,12 @@ class Membership:
 
     def _is_cut_off_alone(self) -> bool:
         """Nobody's promise is needed here, and somebody who may live needs none of ours."""
-        apart = self._removed - self._dead - self.view.members
-        return bool(apart) and not self.required()
+        return self.misses_somebody and not self.required()
+
+    @property
+    def misses_somebody(self) -> bool:
+        """Whether a replica has left our view that may be alive, on the other side of a partition."""
+        return bool(self._removed - self._dead - self.view.members)
 
     def _in_touch(self) -> float:
         """The date of the oldest promise of a member."""
@@ -279,6 +383,7 @@ class Membership:
     def tick(self, now: float) -> None:
         """Advance failure detection, catch-up and admission."""
         self.observe_clock(now)
+        self._measure_pace()
         if self.settled and not self.isolated:
             self._give_up(now)
         self._progress(now)
@@ -296,13 +401,16 @@ class Membership:
         # Nobody is suspected sooner than `suspicion_s`, so most members need no further check.
         quiet = self.quiet_members(self.settings.suspicion_s)
         silent = {m for m in quiet if self._silence(m) >= self._suspicion_s(m)}
-        late = self._late(now) - silent - self._accused.keys()
+        unfit = self._unfit()
+        late = (self._late(now) | unfit) - silent - self._accused.keys()
         over = {m for m in self.view.lingering if self._is_over(m)}
         if not (silent or late or over):
             return
         for member in sorted(silent):
             self._note(f"{member.name} is silent: it leaves the view, and keeps its tasks for a grace")
-        for member in sorted(late):
+        for member in sorted(late & unfit):
+            self._note(f"{member.name} is excluded until it recovers: it {describe(self.condition_of(member))}")
+        for member in sorted(late - unfit):
             self._note(f"{member.name} answers too late: it leaves the view until it is fast again")
         for member in sorted(over):
             slow = self._accused.pop(member, None) is not None and self._silence(member) < self._suspicion_s(member)
@@ -343,7 +451,8 @@ class Membership:
         heirs = {m for m in self.required() - known if self._know(m) and not self._is_over(m)}  # else: given up before
         members = (self.view.members | heirs) - gone
         since = self._active - self.settings.start_alone_after_s
-        if any(may_have_acted_alone(self.me, member, self.peers, members - self._dead, since) for member in gone):
+        lags = self._distant_until > -math.inf
+        if any(may_have_acted_alone(self.me, one, self.peers, members - self._dead, since, lags) for one in gone):
             self._unsettle(f"{min(gone).name} may have acted without us")
             return
         self._change(members, lingering)
@@ -386,6 +495,7 @@ class Membership:
         for member in sorted(joining):
             self._note(f"{member.name} is a member (incarnation {member.incarnation})")
             self.peers[member.name].admitted = self._active
+            self.peers[member.name].unfit_since = math.inf
             self._removed.discard(member)
         if joining:
             self._change(members | joining, self.view.lingering - joining)
@@ -409,6 +519,8 @@ class Membership:
 
     def _admissible(self, peer: Peer, now: float) -> bool:
         if not peer.linked or not peer.settled or peer.member in self._dead:
+            return False
+        if self._keeps_out(peer):
             return False
         has_tasks = peer.member in self.view.lingering and peer.member not in self._accused
         if not suspicion.may_return(self.settings, peer, now, has_tasks=has_tasks):

@@ -6,10 +6,12 @@ A `Peer` lives as long as this process knows the name; a new incarnation of the 
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from actonce.core.ownership import Member, View
+from actonce.mesh.condition import FAILED, KNOWN, UNFIT, Condition
 from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.wire.messages import Announce, Heartbeat
 from actonce_crdt.updates import DEFAULT_LIMITS
@@ -19,6 +21,8 @@ READ_MAX = DEFAULT_LIMITS.known_clients_max
 
 EARLIER_MAX = 8
 REFUSING_MAX = 64
+ROUND_TRIPS_KEPT = 10
+"""The shortest of this many round trips measures a link, since queues and busy processes only ever add to them."""
 
 
 @dataclass(slots=True)
@@ -79,6 +83,19 @@ class Peer:
     evicted: bool = False
     """It last went out of play by acknowledging that it is too slow, so it gave up its tasks and waits for us."""
 
+    condition: Condition = Condition.HEALTHY
+    reported_at: float = -math.inf
+    """When it sent the heartbeat with that condition, by its clock."""
+    unfit_since: float = math.inf
+    """Our active time since which it has reported that it is unfit, while our own disk was quick."""
+    is_ignored: bool = False
+    """It has failed and is excluded. Its heartbeats get no echo and renew no lease, as if they had not come."""
+    needs_us_since: float = math.inf
+    """Since when we are a member of its newest view, which may not be on its disk and so not announced."""
+    round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS_KEPT))
+    majority_round_trip_s: float = 0.0
+    """As `Heartbeat.round_trip_ms`."""
+
     read: dict[int, int] = field(default_factory=dict)
     """Its state vector as far as it told us: client id -> clock."""
     behind: set[int] = field(default_factory=set)
@@ -122,8 +139,9 @@ class Peer:
 
     def heartbeat(self, beat: Heartbeat, mine: Mapping[int, int], now: float) -> None:
         """Take a heartbeat; `mine` is our own state vector."""
-        self.their_sent = max(self.their_sent, beat.sent)
-        self.beat_at = now
+        if not (self.is_ignored and beat.condition & FAILED.value):
+            self.their_sent = max(self.their_sent, beat.sent)
+            self.beat_at = now
         self.refused = frozenset(beat.refused)
         self.throttled = frozenset(beat.throttled)
         self.has_heard = max(self.has_heard, beat.heard)
@@ -131,7 +149,13 @@ class Peer:
         self.disk = beat.disk
         self.wall_s = beat.wall_s
         self.wall_at = now
+        if beat.sent >= self.reported_at:  # heartbeats may go different ways
+            self.reported_at = beat.sent
+            self.condition = Condition(beat.condition & KNOWN.value)
+            self.needs_us_since = min(self.needs_us_since, now) if beat.heard else math.inf
+            self.majority_round_trip_s = beat.round_trip_ms / 1000
         if self.echoed < beat.echo <= now:
+            self.round_trips_s.append(max(0.0, now - beat.echo - beat.held_ms / 1000))
             self.echoed = beat.echo
             self.round_trips += 1
         if self.view is None or beat.view == self.view.number:  # announcement and heartbeat may go different ways
@@ -231,6 +255,19 @@ class Peer:
     def never_settled(self) -> bool:
         """Whether it reports that it has not caught up and has no view on disk."""
         return not self.settled and self.view is not None and not self.view.members | self.view.lingering
+
+    @property
+    def is_unfit_and_flushed(self) -> bool:
+        """Whether it is unfit, cannot act without us, and we have read all that it knew when that began.
+
+        A replica with a hung disk cannot announce that it has admitted us, so `flushed` would never hold.
+        """
+        return bool(self.condition & UNFIT) and self.contact > self.needs_us_since
+
+    @property
+    def ignores_conditions(self) -> bool:
+        """Whether its heartbeats show a release that excludes no stalled or slow replica."""
+        return self.reported_at > -math.inf and not self.majority_round_trip_s
 
     def promises(self, me: Member) -> bool:
         """Whether its newest view contains us. How old that is, is `contact`."""

@@ -17,6 +17,8 @@ Two replicas in good contact with a third may accuse each other concurrently. Ne
 neither acknowledges. Each runs only its own tasks until one readmits the other, which then abandons its runs before it
 acknowledges.
 
+A member that reports itself as unfit (`condition.py`) is accused in the same way, by any replica that is fit.
+
 Not promised: that all replicas accuse the same member. One whose answers are at the limit may be late for some and not
 for others, who then wait for it.
 """
@@ -24,10 +26,11 @@ for others, who then wait for it.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from actonce.core.ownership import Member
 from actonce.core.settings import Settings
+from actonce.mesh.condition import UNFIT
 from actonce.mesh.peers import Peer
 
 STEADY_S = 30.0
@@ -83,6 +86,12 @@ def may_accuse(in_play: frozenset[Member], late: frozenset[Member]) -> bool:
     """Whether those in good touch with each other, we among them, are the ones to decide."""
     good = in_play - late
     return 2 * len(good) > len(in_play) or (2 * len(good) == len(in_play) and min(in_play) in good)
+
+
+def is_left_out(peer: Peer, members: Iterable[Peer]) -> bool:
+    """Whether the peer is unfit, and a fit member goes on without it. Keeping it would then only strand its tasks."""
+    views = (one.view for one in members if one.settled and not one.condition & UNFIT)
+    return bool(peer.condition & UNFIT) and any(view is not None and peer.member not in view.members for view in views)
 
 
 def is_out(me: Member, required: frozenset[Member], peers: Mapping[str, Peer]) -> bool:

@@ -68,6 +68,19 @@ class Run:
     """The context of its submitter, and once the handler loop has begun a span for the attempt, that of the span."""
     tracer: Tracer | None = None
     """Set by the handler loop if the attempt is traced."""
+    _start: list[bool] = field(default_factory=lambda: [True], init=False, repr=False)
+
+    def take_start(self) -> bool:
+        """True for the first caller only: the handler loop as it begins the handler, or the engine to prevent that."""
+        try:
+            return self._start.pop()  # atomic
+        except IndexError:
+            return False
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether `take_start` was called."""
+        return not self._start
 
     @property
     def is_working(self) -> bool:

@@ -336,8 +336,9 @@ class Replica:
             Draining: the same, because of a drain command, until it is resumed.
             Overloaded: the same, because a limit is reached. Submit it again after `retry_after_s`.
             ValueUnavailable: the payload is large and the disk is full; the task was not submitted.
-            NotSettled: the task was not stored and replicated within `submit_timeout_s`; the message says why. It
-                may still be accepted, so submit it again with the same key.
+            NotSettled: the task was not stored and replicated within `submit_timeout_s`, or this replica is
+                excluded, or is cut off and the task is a guarded turn; the message says why. It may still be accepted,
+                so submit it again with the same key.
         """
         self._check_usable()
         packed = pack_payload("the payload", payload, fits=self._setup.agent.payload_type(kind))

@@ -28,6 +28,7 @@ class _Pending:
     """Client id of another replica -> clock that every member in play must have read too."""
     heard_after: float = -math.inf
     """We must have read all that every member in play had read at this time, on our clock."""
+    skips_distant: bool = False
 
 
 class ReplicationBarrier:
@@ -57,6 +58,13 @@ class ReplicationBarrier:
         Where the kind has a guard: and once whoever may be given the task next will find it.
         """
         self.when_replicated(self._ledger.next_clock, run, reply)
+
+    def when_safe_nearby(self, run: Run, reply: Callable[[], None]) -> None:
+        """Like `when_safe`, without waiting for a distant member. Enough for a step, and never for an effect.
+
+        That member does not go on without one of those who have read it: see `may_have_acted_alone`.
+        """
+        self._wait(_Pending(clock=self._ledger.next_clock, run=run, reply=reply, skips_distant=True))
 
     def when_replicated(self, clock: int, run: Run, reply: Callable[[], None]) -> None:
         """Like `when_safe`, for our entries below `clock` only."""
@@ -93,10 +101,16 @@ class ReplicationBarrier:
             # Lingering members too: one that comes back within its grace may take over from us at once if we die.
             members = self._membership.others_in_play()
             safe = self._safe_clock(members)
+            nearby = self._membership.others_nearby()
+            safe_nearby = safe if nearby is members else self._safe_clock(nearby)
             ready = [
                 pending
                 for pending in self._pending
-                if pending.run.revoked or (pending.clock <= safe and self._is_safe(pending, members))
+                if pending.run.revoked
+                or (
+                    pending.clock <= (safe_nearby if pending.skips_distant else safe)
+                    and self._is_safe(pending, members)
+                )
             ]
             if ready:
                 gone = set(ready)

@@ -11,6 +11,7 @@ from actonce.core.placement import SPREAD
 from actonce.core.world import World
 from actonce.guards.guard import Guards
 from actonce.guards.voting import holder
+from actonce.mesh.condition import Condition
 from actonce.mesh.membership import Membership
 from actonce.mesh.suspicion import is_out
 from actonce.model.agent import TaskSpec
@@ -19,7 +20,7 @@ from actonce.tasks.awaited import AwaitedTasks
 from actonce.tasks.contenders import Contenders, stand_in_s
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.delegation import DELEGATE_TIMEOUT_S, is_any_able, is_delegated_to, may_start, pick
-from actonce.tasks.executor import Executor
+from actonce.tasks.executor import NEVER_BEGAN, Executor
 from actonce.tasks.merge_holds import MergeHolds
 from actonce.tasks.poison import Poison
 from actonce.tasks.readiness import Readiness, waits
@@ -273,13 +274,18 @@ class Claims:
         """Whether we rank first for a `placement_key` among the eligible members, under every declared placement.
 
         A replica on standby keeps owning unguarded tasks and delegates them, because ownership must not depend on who
-        has read the control command. For guarded kinds it may, since the guard decides who acts.
+        has read the control command. For guarded kinds it may, since the guard decides who acts. The same holds for a
+        replica whose handler loop is blocked.
         """
         me = self._membership.me
         placements, able = self._contenders.of(kind)
         if kind in self._kinds and self._kinds[kind].guard != "available":
             able = [member for member in able if not self._controls.is_on_standby(member.name)]
+            able = [member for member in able if not self._is_blocked(member)] or able
         return me in able and all(is_first(me, key, able, placement) for placement in placements)
+
+    def _is_blocked(self, member: Member) -> bool:
+        return Condition.LOOP_BLOCKED in self._membership.condition_of(member)
 
     def controls_changed(self) -> None:
         """Rescan all tasks after the control state changed, and restart those that may continue."""
@@ -299,6 +305,15 @@ class Claims:
             epoch, _ = self._granted.pop(task)
             self._guards.of(self._kind(task)).ended(task, epoch)
             self.hand_over(task)
+
+    def _hand_over_unstarted(self) -> None:
+        """Our handler loop is blocked: give up what has not begun on it, if another replica has room."""
+        if is_any_able(self._membership, self._kinds):
+            self._stand_by()
+            for run in list(self._executor.running.values()):
+                if not run.revoked and is_any_able(self._membership, [run.spec.kind]) and run.take_start():
+                    self.hand_over(run.task)
+                    self._executor.finished(run, NEVER_BEGAN)
 
     def _may_take(self, kind: str) -> bool:
         return self._guards.of(kind).may_ask() and not self._is_held(kind)
@@ -347,6 +362,8 @@ class Claims:
             return
         if self._controls.on_standby:
             self._stand_by()
+        if self._executor.is_blocked:
+            self._hand_over_unstarted()
         apart = self._apart
         self._apart = {}
         due = self._apart_is_due(apart)
@@ -396,7 +413,7 @@ class Claims:
                     self._claim(task, kind)
                 else:
                     self._barred.setdefault(kind, {})[task] = None
-            elif kind in stuck or self._kinds[kind].guard != "available" or (self._poison.deaths(state) and not out):
+            elif kind in stuck or self._needs_our_grant(task, kind) or (self._poison.deaths(state) and not out):
                 kept.append(place)  # guarded tasks need a grant; possible poison tasks are not delegated
             elif not self._delegate(task, kind):
                 kept.append(place)
@@ -405,6 +422,10 @@ class Claims:
                     break
         for place in kept:
             self._ready.restore(place)
+
+    def _needs_our_grant(self, task: str, kind: str) -> bool:
+        """A guarded task is not delegated, unless a blocked loop gave it up: nothing else ends a fenced claim."""
+        return self._kinds[kind].guard != "available" and not (self._executor.is_blocked and task in self._given_up)
 
     def granted(self, task: str, epoch: int, fence: int) -> None:
         """The guard lets our claim of this epoch be acted under."""

@@ -49,6 +49,9 @@ class Finished:
         return not self.again and (self.result is not None or self.final or run.attempt >= run.last_attempt)
 
 
+NEVER_BEGAN = Finished(None, "it never began")
+
+
 class HandlerLauncher(Protocol):
     """Starts handlers on the handler loop."""
 
@@ -121,12 +124,23 @@ class Executor:
         self._left: dict[str, Run] = {}
         """What others are to go on with, as we leave."""
         self._waits_until = 0.0
+        self.is_blocked = False
+        """The handler loop does not run, so no worker slot counts as free."""
 
     @property
     def free(self) -> int:
         """Slots without a handler."""
+        if self.is_blocked:
+            return 0
         waiting = sum(run not in self._parked for run in self._long_waits) if self._long_waits else 0
         return max(0, self._settings.slots - len(self.running) + len(self._parked) + waiting)
+
+    def set_blocked(self, is_blocked: bool) -> None:
+        """The handler loop has stopped running, or runs again."""
+        was_blocked = self.is_blocked
+        self.is_blocked = is_blocked
+        if was_blocked and not is_blocked:
+            self._freed()
 
     def has_room(self, kind: str, awaiting_grant: int = 0) -> bool:
         """Whether a task of this kind may start, with `asking` slots reserved.
@@ -199,7 +213,7 @@ class Executor:
 
     def _begin(self, run: Run) -> None:
         if run.revoked:
-            self.finished(run, Finished(None, "it never began"))
+            self.finished(run, NEVER_BEGAN)
         else:
             self.starting.emit(run)
             run.job = self.launcher.get()(run)

@@ -233,7 +233,7 @@ class Inbox:
         """
         done = self._ledger.task_if_intact(task).done if intact else self.outcome(task)
         if done is not None:
-            self._ledger.when_durable(_telling(reply, done))
+            self._tell(task, done, reply)
             return nothing
         self._waiting.setdefault(task, []).append(reply)
         return lambda: self._forget(task, reply)
@@ -251,7 +251,16 @@ class Inbox:
             for key in keys:
                 if key in self._waiting and (done := self.outcome(key)) is not None:
                     for reply in self._waiting.pop(key):
-                        self._ledger.when_durable(_telling(reply, done))
+                        self._tell(key, done, reply)
+
+    def _tell(self, task: str, done: Done, reply: Callable[[Done], None]) -> None:
+        """While our disk was stalled, another replica may have taken the task over. Its outcome then counts."""
+
+        def durable() -> None:
+            latest = self.outcome(task)
+            reply(latest if latest is not None and latest.author != self._ledger.name else done)
+
+        self._ledger.when_durable(durable)
 
     def pending_count(self) -> int:
         """The number of submissions and commands that wait for their acknowledgement."""
@@ -279,7 +288,3 @@ class Inbox:
         live = [member for member in self._membership.view.members if member != self._membership.me]
         read = [peers[member.name].read.get(client, 0) for member in live if member.name in peers]
         return min(self._ledger.durable_clock, max(read)) if read else self._ledger.durable_clock
-
-
-def _telling(reply: Callable[[Done], None], done: Done) -> Callable[[], None]:
-    return lambda: reply(done)

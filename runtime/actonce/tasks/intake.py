@@ -10,9 +10,11 @@ from actonce.core.refused_payloads import refusal_in
 from actonce.core.world import World
 from actonce.mesh.blobs.service import Blobs
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
+from actonce.mesh.condition import STORAGE_STALLED
 from actonce.tasks.inbox import Inbox, Submitted
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_intake import TurnIntake
+from actonce.tasks.watchdog import Watchdog
 from actonce_crdt import BlobRef, without_notes
 
 _SUBMISSION = UploadTerms(quorum=Quorum.ONE_PEER)
@@ -21,7 +23,8 @@ _SUBMISSION = UploadTerms(quorum=Quorum.ONE_PEER)
 class Intake:
     """Takes submissions on the engine thread."""
 
-    def __init__(self, *, world: World, inbox: Inbox, blobs: Blobs, turns: TurnIntake) -> None:
+    def __init__(self, *, world: World, inbox: Inbox, blobs: Blobs, turns: TurnIntake, watchdog: Watchdog) -> None:
+        self._watchdog = watchdog
         self._turns = turns
         self._world = world
         self._inbox = inbox
@@ -42,14 +45,17 @@ class Intake:
 
         So is one that shows only when a turn is written: see `TurnIntake`.
         """
+        if (refusal := self._watchdog.refusal(STORAGE_STALLED)) is not None:
+            reply(refusal)
+            return
 
         def accept(stored: bytes) -> None:
             write = partial(
                 self._inbox.submit, kind, stored, key, terms=terms, first_counts=first_counts, source=source
             )
             if terms is not None and terms.conversation:
-                self._inbox.is_repeat(kind, key, source=source)  # what can be refused now does not wait
-                self._turns.submit(write, reply)
+                is_repeat = self._inbox.is_repeat(kind, key, source=source)  # what can be refused now does not wait
+                self._turns.submit(write, reply, kind=kind, is_repeat=is_repeat)
             else:
                 write(reply)
 

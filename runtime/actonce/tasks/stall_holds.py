@@ -19,6 +19,7 @@ from collections.abc import Iterator, Mapping
 from actonce.core.ownership import Member, owner
 from actonce.core.settings import Settings
 from actonce.core.world import World
+from actonce.mesh.condition import Condition
 from actonce.mesh.membership import Membership
 from actonce.mesh.peers import Peer
 from actonce.model.agent import TaskSpec
@@ -142,7 +143,7 @@ class StallHolds:
 
     def _is_awake(self, peer: Peer) -> bool:
         """Whether it has answered for long enough to have reported a stall, though it may be too slow to return."""
-        if peer.echoed <= peer.gone_at:
+        if peer.echoed <= peer.gone_at or Condition.LOOP_STUCK in peer.condition:
             return False
         now = self._world.now()
         if self._answers_since.get(peer.member.name, -math.inf) < peer.gone_at:

@@ -14,6 +14,7 @@ from actonce.engine.status import (
     archive,
     blobs,
     bootstrap,
+    conditions,
     control,
     copies,
     counts,
@@ -41,6 +42,7 @@ from actonce.engine.status.states import EFFECT_STATES, TASK_STATES, effect_stat
 from actonce.engine.status.steps import Steps, finish
 from actonce.features.sources.scheduler import mesh_wall
 from actonce.features.steps.recorded import describe_step
+from actonce.mesh.condition import UNFIT
 from actonce.mesh.peers import Peer
 from actonce.model.schedule import slot_text
 from actonce.tasks.readiness import Wait, waits
@@ -84,7 +86,7 @@ DOUBT_WORDS = {"sending": "was about to send again", "open": "is in doubt about"
 def degraded(engine: Engine) -> list[str]:
     """All health warnings; empty when the replica is healthy."""
     membership = engine.membership
-    facts = [*engine.isolation.warnings(), *followers.degraded(engine)]
+    facts = [*conditions.warnings(membership), *engine.isolation.warnings(), *followers.degraded(engine)]
     peers = membership.peers
     if engine.follow:
         return [*facts, *troubles(engine)]
@@ -238,6 +240,8 @@ def _peer_facts(engine: Engine, peer: Peer) -> ReplicaRow:
         state = "member"
     elif peer.member in membership.view.lingering:
         state = "silent"
+    elif peer.linked and peer.condition & UNFIT:
+        state = "excluded"
     elif peer.linked:  # a process that hangs keeps its links
         state = "joining" if age < engine.settings.contact_window_s else "silent"
     return {

@@ -15,7 +15,15 @@ from actonce_crdt import Claim, Record, TaskState, stamp_wall_s
 
 AROUND_S = 2.0
 """Notes from this long before a task was accepted, and after it ended, may concern it."""
-NOTED = (" is gone: ", " is silent: ", " stayed silent ", " answers too late", " knows that it is out", " is a member ")
+NOTED = (
+    " is gone: ",
+    " is silent: ",
+    " stayed silent ",
+    " answers too late",
+    " knows that it is out",
+    " is a member ",
+    " is excluded ",
+)
 """Words of the notes on other replicas; they begin with a name."""
 OURS = ("settled: ", "slept for ")
 
@@ -62,6 +70,11 @@ def waits(engine: Engine, task: str, state: TaskState, owner: Member | None) -> 
         return (
             "other tasks of its kind wait for a quota here, or for a sink. It starts when half of them have "
             "continued. Check `actonce quota` and the sink."
+        )
+    if engine.executor.is_blocked:
+        return (
+            "the handler loop is blocked here, and no other replica has a free worker slot. It starts when either "
+            "changes. If this lasts, restart this replica."
         )
     if not engine.executor.free:
         return (

@@ -24,6 +24,7 @@ import anyio
 from actonce.core.durations import Duration
 from actonce.core.errors import (
     ActonceError,
+    NotSettled,
     Overloaded,
     PayloadInvalid,
     PayloadTooLarge,
@@ -179,6 +180,8 @@ class SourceContext:
                 return raise_if_error(answer)
             except Overloaded as overloaded:
                 await anyio.sleep(overloaded.retry_after_s)
+            except NotSettled:  # this replica is cut off, or excluded
+                await anyio.sleep(services.settings.contact_window_s)
             except ValueUnavailable:  # the disk is full
                 await anyio.sleep(RETRY_AFTER_S[Limit.DISK])
 

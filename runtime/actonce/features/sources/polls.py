@@ -29,6 +29,7 @@ from typing import Any
 from actonce.core.ownership import owner
 from actonce.core.world import World, nothing
 from actonce.features.sources.backoff import AGAIN_S_MAX, pause_s
+from actonce.guards.guard import Guards
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent
 from actonce.model.run import Run
@@ -74,7 +75,9 @@ class Polls:
         executor: Executor,
         controls: ActiveControls,
         admission: Admission,
+        guards: Guards,
     ) -> None:
+        self._guards = guards
         self._admission = admission
         self._world = world
         self._agent = agent
@@ -167,7 +170,7 @@ class Polls:
             reply(False)
             return
         for index, (task, kind, payload) in enumerate(batch.items):
-            if self._must_wait(task):
+            if self._must_wait(task) or (task in batch.turns and self._guards.of(kind).is_cut_off()):
                 self._held.append((run, poll, replace(batch, items=batch.items[index:]), reply))
                 return
             self._inbox.add(task, kind, payload, batch.turns.get(task) or Terms())

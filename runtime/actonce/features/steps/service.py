@@ -223,7 +223,7 @@ class Steps:
         self._write_errors(memory, name)
         memory.results[name] = self._record(memory, name, before, result)
         self.recorded.emit(run, memory.results[name])
-        self._barrier.when_safe(run, reply)
+        self._barrier.when_safe_nearby(run, reply)
 
     def raised(self, run: Run, label: str, before: str, error: bytes) -> None:
         """The step raised this error, or `RELEASED` for one that must not be replayed. Nothing is written yet."""

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from actonce.core.blob_store import BlobSlice, BlobStatus, BlobUsage, WriteFailed
 from actonce.core.world import nothing
-from actonce.lab.sim.process import Process
+from actonce.lab.sim.process import Hold, Process
 from actonce.storage.blobs.files import digest_of
 from actonce_crdt import BlobRef
 
@@ -46,11 +46,16 @@ class SimBlobStore:
         self._process = process
         self._disk = disk
         self._sync_s = sync_s
+        self.hang = Hold(process)
         self._queues: dict[bytes, deque[tuple[float, Callable[[], None]]]] = {}
 
     @property
     def usage(self) -> BlobUsage:
         return BlobUsage(len(self._disk.files), sum(map(len, self._disk.files.values())))
+
+    @property
+    def busy_s(self) -> float:
+        return self.hang.held_s
 
     def identify(self, data: bytes, done: Callable[[BlobRef], None]) -> None:
         self._submit(b"", READ_S, partial(BlobRef.of, data), done)
@@ -111,13 +116,16 @@ class SimBlobStore:
         queue = self._queues.setdefault(name, deque())
         queue.append((takes_s, lambda: done(job())))
         if len(queue) == 1:
-            self._process.call_later(takes_s, partial(self._run_next, name))
+            self._schedule(name, takes_s)
+
+    def _schedule(self, name: bytes, takes_s: float) -> None:
+        self._process.call_later(takes_s, partial(self.hang.run, partial(self._run_next, name)))
 
     def _run_next(self, name: bytes) -> None:
         queue = self._queues[name]
         _, run = queue.popleft()
         if queue:
-            self._process.call_later(queue[0][0], partial(self._run_next, name))
+            self._schedule(name, queue[0][0])
         else:
             del self._queues[name]
         run()

@@ -314,6 +314,20 @@ def longest_wait(cluster: Cluster) -> float:
     return max((ended[task] - at for task, at in asked.items() if task in ended), default=0.0)
 
 
+def no_long_wait(cluster: Cluster, limit_s: float) -> Iterator[str]:
+    """Within the limit after its acknowledgement, a task's outcome has left the replica that wrote it.
+
+    A handler's end would prove nothing: on a hung disk its outcome reaches nobody.
+    """
+    asked: dict[str, float] = {}
+    for event in cluster.history.of("acknowledged"):
+        asked.setdefault(str(event.facts[1]), event.at)
+    for task, at in asked.items():
+        wait_s = cluster.history.shared.get(task, cluster.loop.time()) - at
+        if wait_s > limit_s:
+            yield f"{task}: waited {wait_s:.1f} s for its outcome since {at:.3f}, and the limit is {limit_s:g} s"
+
+
 def effect_tasks(cluster: Cluster) -> dict[str, str]:
     """Effect key -> task, from the intents."""
     found: dict[str, str] = {}

@@ -10,7 +10,15 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
-from actonce.core.errors import ActonceError, Draining, JournalTooNew, Overloaded, ValueUnavailable, raise_if_error
+from actonce.core.errors import (
+    ActonceError,
+    Draining,
+    JournalTooNew,
+    NotSettled,
+    Overloaded,
+    ValueUnavailable,
+    raise_if_error,
+)
 from actonce.core.events import Event
 from actonce.core.payloads import pack_payload
 from actonce.core.placement import NO_TRAITS, Traits
@@ -205,6 +213,7 @@ class Cluster:
         """Drop what was recorded of each task for the checkers, so that a long run does not fill the memory."""
         self.history.events.clear()
         self.history.outcomes.clear()
+        self.history.shared.clear()
         self.history.commits.clear()
         self.turns.clear()
         self.feed.posts.clear()
@@ -247,6 +256,9 @@ class Cluster:
             world.kill()
 
     async def _handle(self, world: SimWorld, services: HandlerServices, run: Run) -> None:
+        if run.has_begun:  # the engine has taken its start away, so it only reports its end
+            await run_handler(services, run)
+            return
         pid = world.process.pid
         self.history.add("begin", pid, world.name, run.task, run.epoch, run.attempt)
         try:
@@ -374,7 +386,7 @@ class Cluster:
         intake = node.engine.intake
 
         def acknowledged(submitted: Submitted | ActonceError) -> None:
-            if isinstance(submitted, Draining | Overloaded | ValueUnavailable):
+            if isinstance(submitted, Draining | NotSettled | Overloaded | ValueUnavailable):
                 return
             submitted = raise_if_error(submitted)
             self.acknowledged.append(submitted.task)

@@ -8,9 +8,10 @@ from dataclasses import dataclass, field
 
 from actonce.core.archive import ArchiveBatch
 from actonce.core.journal import BOOTSTRAP, TEXT, UPDATE, VIEW, Recovered, Row
+from actonce.core.stopwatch import Stopwatch
 from actonce.lab.sim.archive import SimArchive
 from actonce.lab.sim.blobs import BlobDisk
-from actonce.lab.sim.process import Process
+from actonce.lab.sim.process import Hold, Process
 from actonce.storage.recovery import SNAPSHOT, StoredRow, only_own, salvaged, verify_rows
 
 
@@ -145,6 +146,8 @@ class SimJournal:
         self._syncing = False
         self._pruned = 0
         self.full = False
+        self.commits = Stopwatch(world.loop.time)
+        self.hang = Hold(world)
         self.on_error: Callable[[], None] = lambda: None
         self.unsynced: set[bytes] = set()
         """Rows that a loss of power may still take."""
@@ -178,7 +181,8 @@ class SimJournal:
             upto = len(self._disk.rows) + self._pruned
             unsynced = set(self.unsynced)
             sync_s = self._disk.rng.uniform(*self._disk.sync_s)
-            self._world.call_later(sync_s, lambda: self._synced(upto, unsynced, waiting))
+            self.commits.start()
+            self._world.call_later(sync_s, lambda: self.hang.run(lambda: self._synced(upto, unsynced, waiting)))
 
     def _synced(self, upto: int, unsynced: set[bytes], waiting: list[Callable[[], None]]) -> None:
         self._world.point()
@@ -187,6 +191,7 @@ class SimJournal:
         self._disk.mark = self._disk.synced
         self.unsynced -= unsynced
         self._syncing = False
+        self.commits.stop()
         for durable in waiting:
             durable()
         self._sync()

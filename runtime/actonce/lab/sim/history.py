@@ -38,6 +38,8 @@ class History:
         """How often a rare branch was reached: a batch of seeds that never gets there proves nothing about it."""
         self.outcomes: dict[str, tuple[float, str, int]] = {}
         """Task -> when, by whom (name, pid) its outcome was first known, also if everybody has forgotten it since."""
+        self.shared: dict[str, float] = {}
+        """Task -> when a replica first read an outcome of it that another one wrote."""
         self.commits: dict[Done, Sequence[Write]] = {}
         """Each outcome that was written with memory writes, also if its process died before anybody read it."""
         self.uncorrected: set[str] = set()

@@ -131,6 +131,21 @@ class SlowDisk:
 
 
 @dataclass(frozen=True, slots=True)
+class HungDisk(_ReplicaFault):
+    """No commit of the journal and no operation on a blob returns for `for_s`. The process keeps running."""
+
+
+@dataclass(frozen=True, slots=True)
+class HungBlobs(_ReplicaFault):
+    """Only the operations on blobs hang, so the replica's transfers stand still."""
+
+
+@dataclass(frozen=True, slots=True)
+class BlockedLoop(_ReplicaFault):
+    """The handler loop is blocked for `for_s`. The engine keeps running."""
+
+
+@dataclass(frozen=True, slots=True)
 class DiskFull(_ReplicaFault):
     """The next write of a replica fails: it stops on its own, and is started again after `for_s`."""
 
@@ -221,6 +236,9 @@ Fault = (
     | Skew
     | Drift
     | SlowDisk
+    | HungDisk
+    | HungBlobs
+    | BlockedLoop
     | DiskFull
     | Leave
     | Join
@@ -273,6 +291,9 @@ class Mix:
     order_s: tuple[float, float] = (0.1, 4.0)
     """How long a control command stays in force. None is drawn by default."""
 
+    hang_s: tuple[float, float] = (1.0, 25.0)
+    """How long a disk hangs or a handler loop is blocked. Neither is drawn by default."""
+
     def without(self, *kinds: str) -> Mix:
         """The same with some kinds of fault left out."""
         weights = tuple((kind, 0 if kind in kinds else weight) for kind, weight in self.weights)
@@ -321,6 +342,9 @@ def _draw_one(rng: random.Random, kind: str, names: Sequence[str], at: float, mi
             return Drift(at, name, rng.choice([0.98, 0.99, 1.01, 1.02]))
         case "SlowDisk":
             return SlowDisk(at, name, some((0.005, 0.3)), some((0.5, 5.0)))
+        case "HungDisk" | "HungBlobs" | "BlockedLoop":
+            hang: Callable[..., Fault] = KINDS[kind]
+            return hang(at, name, some(mix.hang_s))
         case "LockDown":
             return LockDown(at, some(mix.locks_s))
         case "LockCut":

@@ -33,6 +33,43 @@ class Timer:
         self._cancelled = True
 
 
+class Hold:
+    """A part of a process that can hang while the rest goes on, such as its disk."""
+
+    def __init__(self, process: Process) -> None:
+        self._process = process
+        self._held: deque[Callable[[], None]] = deque()
+        self._faults = 0
+        self._since = 0.0
+
+    def run(self, call: Callable[[], None]) -> None:
+        """Run `call` now, or in order once the part works again."""
+        if not self._faults and not self._held:
+            call()
+            return
+        if not self._held:
+            self._since = self._process.loop.time()
+        self._held.append(call)
+
+    @property
+    def held_s(self) -> float:
+        """For how long a call has been waiting."""
+        return self._process.loop.time() - self._since if self._held else 0.0
+
+    def begin(self) -> None:
+        """A fault begins. Several may overlap."""
+        self._faults += 1
+
+    def end(self) -> None:
+        """A fault ends."""
+        self._faults -= 1
+        self._process.call_soon(self._release)
+
+    def _release(self) -> None:
+        while self._held and not self._faults:
+            self._held.popleft()()
+
+
 class Process:
     """Runs calls unless it is dead, later when it is paused, and counts the points where it can be killed."""
 

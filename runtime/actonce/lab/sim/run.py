@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import random
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
@@ -20,7 +21,7 @@ from actonce.core.settings import LAN, Settings
 from actonce.lab.sim import ordering, watching
 from actonce.lab.sim import plan as faults
 from actonce.lab.sim.archive_checkers import whole_state
-from actonce.lab.sim.checkers import MISSING, longest_wait, never_posted
+from actonce.lab.sim.checkers import MISSING, longest_wait, never_posted, no_long_wait
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.disk_faults import Damage
 from actonce.lab.sim.elections import ELECTIONS
@@ -78,6 +79,8 @@ class Scenario:
     """The highest version that the replicas speak. With 1 the mesh keeps the rules of release 0.1.0."""
     signals: dict[str, Json] = field(default_factory=dict, hash=False)
     """What a handler that waits for a signal is sent, by a glob pattern for the name."""
+    wait_s_max: float = math.inf
+    """The longest that a task may take from its acknowledgement to its outcome, even during the faults."""
 
 
 @dataclass(slots=True)
@@ -183,6 +186,7 @@ class Run:
         violations = [] if formed else ["the mesh did not form"]
         checkers = (*SAFETY, *ELECTIONS, limits_kept, *ordering.SAFETY, *LIVENESS, permits_return)
         violations += [text for checker in checkers for text in checker(cluster)]
+        violations += no_long_wait(cluster, self.scenario.wait_s_max)
         violations = [text for text in violations if not self._excused(text) and not self._waits.excuses(text)]
         if not finished and not violations:
             violations.append(f"{NOT_IN_TIME}: {'; '.join(self._unfinished())}")
@@ -353,6 +357,8 @@ class Run:
                 disk.sync_s = (0.0, fault.sync_s)
                 await asyncio.sleep(fault.for_s)
                 disk.sync_s = usual
+            case faults.HungDisk() | faults.HungBlobs() | faults.BlockedLoop():
+                await self._hang(fault)
             case faults.Join():
                 if self.cluster.nodes[fault.replica].world is None:
                     self.cluster.start(fault.replica)
@@ -434,6 +440,19 @@ class Run:
         await asyncio.sleep(fault.for_s)
         if world.paused and not world.dead:
             self.cluster.resume(fault.replica)
+
+    async def _hang(self, fault: faults.HungDisk | faults.HungBlobs | faults.BlockedLoop) -> None:
+        world = self.cluster.nodes[fault.replica].world
+        if world is None or world.dead:
+            return
+        parts = [world.runner.block] if isinstance(fault, faults.BlockedLoop) else [world.blobs.hang]
+        if isinstance(fault, faults.HungDisk):
+            parts.append(world.journal.hang)
+        for part in parts:
+            part.begin()
+        await self.cluster.until(lambda: self.healing, fault.for_s)
+        for part in parts:
+            part.end()
 
     async def _cut(self, pairs: set[tuple[str, str]], *, both: bool, for_s: float) -> None:
         pairs = pairs | {(b, a) for a, b in pairs} if both else pairs

@@ -19,6 +19,7 @@ NOTED = {
     "takeovers": "takes ",
     "suspicions": "is silent",
     "given up": "stayed silent",
+    "replicas excluded": "is excluded",
     "certain deaths": "is gone",
     "settled alone": Settled.ALONE.value,
     "settled by reunion": Settled.REUNION.value,
@@ -114,6 +115,8 @@ def outcomes(history: History, world: SimWorld, engine: Engine) -> None:
             state = engine.ledger.state.tasks.get(key)
             if state is not None and state.done is not None and key not in engine.ledger.state.late:
                 history.outcomes.setdefault(key, (world.loop.time(), world.name, world.process.pid))
+                if state.done.author != world.name:
+                    history.shared.setdefault(key, world.loop.time())
 
     engine.inbox.changed = looked  # type: ignore[method-assign]
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any
 
 from actonce.core.errors import ConfigError
@@ -14,7 +15,7 @@ from actonce.lab.sim.disk import Disk, SimJournal
 from actonce.lab.sim.locks import LockStore, SimLocks, SimLockService
 from actonce.lab.sim.network import Network, SimTransport
 from actonce.lab.sim.plain import hand_over
-from actonce.lab.sim.process import Process
+from actonce.lab.sim.process import Hold, Process
 
 EPOCH_S = 1_700_000_000.0
 BOOTED_S = 1_000.0
@@ -23,12 +24,16 @@ BOOTED_S = 1_000.0
 class _Job:
     """A handler in the virtual loop."""
 
-    def __init__(self, process: Process, job: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    def __init__(self, process: Process, job: Callable[[], Coroutine[Any, Any, None]], block: Hold) -> None:
         async def run() -> None:
+            unblocked = asyncio.Event()
+            block.run(unblocked.set)
+            await unblocked.wait()
             self._began = True
             await job()
 
         self._process = process
+        self._block = block
         self._began = False
         self.task = process.loop.create_task(run())
 
@@ -39,7 +44,7 @@ class _Job:
         if self._began:
             self.task.cancel()
         else:  # like the real runner: a task cancelled before its first step would never report its end
-            self._process.call_soon(self._cancel)
+            self._process.call_soon(partial(self._block.run, self._cancel))
 
 
 class SimRunner:
@@ -50,9 +55,11 @@ class SimRunner:
         self.loop = process.loop
         self._jobs: set[_Job] = set()  # the loop itself keeps only weak references to tasks
         self._lazy: list[Callable[[], None]] = []
+        self.block = Hold(process)
+        """While it holds, no handler begins, and none gets an answer from the engine."""
 
     def start(self, job: Callable[[], Coroutine[Any, Any, None]]) -> Cancel:
-        handle = _Job(self._process, job)
+        handle = _Job(self._process, job, self.block)
         self._jobs.add(handle)
         handle.task.add_done_callback(lambda task: self._ended(handle, task))
         return handle
@@ -70,7 +77,7 @@ class SimRunner:
         raise ConfigError("a simulation cannot run calls from a thread that the handler started")
 
     def post(self, call: Callable[[], None]) -> None:
-        self._process.call_soon(call)
+        self._process.call_soon(partial(self.block.run, call))
 
     def engine(self, call: Callable[[], None]) -> None:
         for earlier in self._lazy:

@@ -7,6 +7,7 @@ different blobs overlap. Hashing and listing have a worker each, so that they ne
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -16,6 +17,7 @@ from queue import SimpleQueue
 from typing import TypeVar
 
 from actonce.core.blob_store import BlobSlice, BlobStatus, BlobUsage, WriteFailed
+from actonce.core.stopwatch import Stopwatch
 from actonce.core.world import nothing
 from actonce.storage.blobs.files import SHARDS, BlobFiles, digest_of
 from actonce_crdt import BlobRef
@@ -33,6 +35,7 @@ class _Worker:
         self._post = post
         self._jobs = SimpleQueue[Callable[[], None] | None]()
         self._thread = threading.Thread(name="actonce-blobs", target=self._run, daemon=True)
+        self.stopwatch = Stopwatch(time.monotonic)
         self._closed = False
 
     def submit(self, job: Callable[[], _Result], done: Callable[[_Result], None]) -> None:
@@ -50,7 +53,9 @@ class _Worker:
 
     def _run(self) -> None:
         while (job := self._jobs.get()) is not None and not self._closed:
+            self.stopwatch.start()
             job()
+            self.stopwatch.stop()
             del job  # it may hold a whole blob
 
     def close(self) -> None:
@@ -91,6 +96,10 @@ class FileBlobStore:
     @property
     def usage(self) -> BlobUsage:
         return BlobUsage(*map(sum, zip(*self._usage, strict=True)))
+
+    @property
+    def busy_s(self) -> float:
+        return max(worker.stopwatch.running_s for worker in self._shard_workers)
 
     def identify(self, data: bytes, done: Callable[[BlobRef], None]) -> None:
         self._hasher.submit(partial(BlobRef.of, data), done)

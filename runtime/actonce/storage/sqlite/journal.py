@@ -26,6 +26,7 @@ from actonce.core.archive import ArchiveBatch
 from actonce.core.errors import JournalDamaged, JournalError, JournalFailed, JournalInUse, JournalUnreadable
 from actonce.core.files import lock_file, require_posix
 from actonce.core.journal import Recovered, Row
+from actonce.core.stopwatch import Stopwatch
 from actonce.core.world import nothing
 from actonce.storage.archive_head import ArchiveHead
 from actonce.storage.sqlite import damage_marker, quarantine
@@ -86,6 +87,7 @@ class SqliteJournal:
         """Something waits for an item of the queue, so its commit is due at once."""
         self._closing = False
         self._is_last_group = False
+        self.commits = Stopwatch(time.monotonic)
         self.archive = SqliteArchive(folder / FILE_NAME)
         self._thread = threading.Thread(name="actonce-journal", daemon=True, target=self._run)
         self._opened = SimpleQueue[Recovered | BaseException]()
@@ -189,8 +191,12 @@ class SqliteJournal:
         rows: list[Row] = []
         batches: list[ArchiveBatch] = []
         durables: list[Durable] = []
+        writes = False
         while self._queue:
             item = self._queue.popleft()
+            if not writes and (item.content or item.archive is not None):
+                writes = True
+                self.commits.start()
             if isinstance(item.content, PendingSnapshot):
                 store.append(rows, batches=batches)
                 store.snapshot(item.content.update, item.content.beside)
@@ -205,6 +211,8 @@ class SqliteJournal:
         if rows or batches:
             store.append(rows, batches=batches)
         store.record_durable()
+        if writes:
+            self.commits.stop()
         if durables:
             self._notify(partial(call_each, durables))
 

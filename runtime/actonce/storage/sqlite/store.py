@@ -6,6 +6,7 @@
       "update", "view", "text"    what the replica appended
       "bootstrap"                 the founder set that it accepted; a snapshot keeps the last, if there is no view
       "archived"                  empty; stands for a commit that changed only the archive
+      "probe"                     a test of the disk, which readers skip
       "snapshot"                  follows row 1, with a gap in seq: the incarnation number. All rows between were
                                   replaced by the "view", the "update" and the "text" after it, in one transaction
     head(one, seq, state, sum)    the last seq, and "open" or "closed": a row that damage hides is missed

@@ -23,6 +23,7 @@ function condition(row, status) {
   if (row.state === "gone") return { label: "unreachable", tone: "bad", isReached: false };
   if (row.state === "silent") return { label: "silent", tone: "bad", isReached: false };
   if (!row.linked) return { label: "no link", tone: "bad", isReached: false };
+  if (row.state === "excluded") return { label: row.state, tone: "bad", isReached: true };
   if (row.state === "member") return { label: "active", tone: "good", isReached: true };
   return { label: row.state, tone: "info", isReached: true };
 }

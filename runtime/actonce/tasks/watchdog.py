@@ -1,0 +1,163 @@
+"""Finds out whether this replica makes progress, and gives `Membership` the `Condition` that its heartbeats report.
+
+Time is counted in our own ticks, so a process that was paused or starved does not blame its disk or its handlers.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+from actonce.core.errors import NotSettled
+from actonce.core.journal import PROBE, Row
+from actonce.core.placement import Way
+from actonce.core.settings import Settings
+from actonce.core.world import World
+from actonce.guards.electorate import Electorate
+from actonce.mesh.condition import STORAGE_STALLED, UNFIT, Condition, describe
+from actonce.mesh.membership import Membership
+from actonce.mesh.pace import Pace
+from actonce.mesh.peers import Peer
+from actonce.tasks.executor import Executor
+
+SLOW_SHARE = 1 / 8
+"""Of `disk_stall_s`: a commit that takes longer is slow."""
+PROBE_S = 0.2
+"""The pause between two test commits, and between two test calls on the handler loop."""
+BLOCKED_WINDOWS = 5
+"""Contact windows for which the handler loop may be blocked before new tasks go to other replicas."""
+STUCK_S_MIN = 60.0
+"""A blocked loop is not given up sooner, however short the timeouts of its handlers are."""
+
+
+class Watchdog:
+    """Watches the disk, the handler loop and the links of one replica."""
+
+    def __init__(
+        self,
+        *,
+        world: World,
+        settings: Settings,
+        membership: Membership,
+        electorate: Electorate,
+        executor: Executor,
+        note: Callable[[str], None],
+    ) -> None:
+        self._world = world
+        self._settings = settings
+        self._membership = membership
+        self._electorate = electorate
+        self._executor = executor
+        self._note = note
+        self._pace = Pace(membership=membership, can_do_without_us=self._can_do_without_us)
+        self._ticked = world.now()
+        self._slow_commits_s = 0.0
+        """The time spent in slow commits since the last quick one."""
+        self._quick_commits_s = 0.0
+        """The time since the last slow commit."""
+        self._slow_blob_s = 0.0
+        self._blocked_s = 0.0
+        self._probe_disk_at = -math.inf
+        self._probe_loop_at = -math.inf
+        """Infinite while a test call is on its way. The handler loop resets it."""
+
+    @property
+    def is_disk_hung(self) -> bool:
+        """Whether a disk operation has not returned for `disk_stall_s`. A disk that is only slow still serves."""
+        if not self._membership.condition & STORAGE_STALLED:
+            return False
+        return max(self._world.journal.commits.running_s, self._world.blobs.busy_s) >= self._settings.disk_stall_s
+
+    def refusal(self, causes: Condition = UNFIT) -> NotSettled | None:
+        """The error for a submission, if this replica is excluded for one of these causes."""
+        membership = self._membership
+        if not membership.condition & causes or not membership.is_excluded:
+            return None
+        return NotSettled(
+            f"replica {membership.me.name} {describe(membership.condition)}, and is excluded. "
+            "Submit the task to another replica, with the same key."
+        )
+
+    def tick(self) -> None:
+        """Take readings. Call it before `Membership.tick`."""
+        now = self._world.now()
+        is_punctual = now - self._ticked <= 2 * self._settings.tick_s
+        passed_s = min(now - self._ticked, 2 * self._settings.tick_s)
+        self._ticked = now
+        membership = self._membership
+        condition = self._judge_journal(passed_s) | self._judge_blobs(passed_s) | self._judge_loop(passed_s)
+        condition |= self._pace.judge(passed_s if is_punctual else 0.0)  # a starved process answers late too
+        if condition != membership.condition:
+            self._note(f"this replica {describe(condition)}")
+            membership.report(condition)
+            self._executor.set_blocked(Condition.LOOP_BLOCKED in condition)
+        membership.has_quick_disk = not (self._slow_commits_s or self._slow_blob_s)
+
+    # The disk
+
+    def _judge_journal(self, passed_s: float) -> Condition:
+        commits = self._world.journal.commits
+        running_s = commits.running_s
+        slow_s = SLOW_SHARE * self._settings.disk_stall_s
+        if max(running_s, commits.last_s) < slow_s:
+            self._slow_commits_s = 0.0
+            self._quick_commits_s += passed_s
+        else:
+            self._slow_commits_s += passed_s if running_s else 0.0
+            self._quick_commits_s = 0.0
+        if Condition.DISK_STALLED in self._membership.condition:
+            is_stalled = self._quick_commits_s < self._settings.contact_window_s
+        else:
+            is_stalled = slow_s + self._slow_commits_s > self._settings.disk_stall_s
+        # An idle disk says nothing: neither that it has recovered, nor that it is better than that of a stalled peer.
+        if is_stalled or self._membership.suspects_a_peer:
+            self._probe_disk()
+        return Condition.DISK_STALLED if is_stalled else Condition.HEALTHY
+
+    def _probe_disk(self) -> None:
+        def committed() -> None:
+            self._probe_disk_at = self._world.now() + PROBE_S
+
+        if self._world.now() >= self._probe_disk_at:
+            self._probe_disk_at = math.inf
+            self._world.journal.append([Row(PROBE, PROBE.encode())], committed)
+
+    def _judge_blobs(self, passed_s: float) -> Condition:
+        """A large blob takes long on any disk, so slow operations do not add up."""
+        busy_s = self._world.blobs.busy_s
+        slow_s = SLOW_SHARE * self._settings.disk_stall_s
+        self._slow_blob_s = min(self._slow_blob_s + passed_s, busy_s - slow_s) if busy_s > slow_s else 0.0
+        is_stalled = slow_s + self._slow_blob_s > self._settings.disk_stall_s
+        return Condition.BLOBS_STALLED if is_stalled else Condition.HEALTHY
+
+    # The handler loop
+
+    def _judge_loop(self, passed_s: float) -> Condition:
+        if not self._membership.kinds:
+            return Condition.HEALTHY
+        self._blocked_s = self._blocked_s + passed_s if self._probe_loop_at == math.inf else 0.0
+        if self._world.now() >= self._probe_loop_at:
+            self._probe_loop_at = math.inf
+            self._world.runner.post(self._loop_answered)
+        if self._blocked_s < BLOCKED_WINDOWS * self._settings.contact_window_s:
+            return Condition.HEALTHY
+        if Condition.LOOP_STUCK in self._membership.condition or self._blocked_s >= self._longest_timeout_s():
+            return Condition.LOOP_BLOCKED | Condition.LOOP_STUCK
+        return Condition.LOOP_BLOCKED
+
+    def _loop_answered(self) -> None:
+        self._probe_loop_at = self._world.now() + PROBE_S
+
+    def _longest_timeout_s(self) -> float:
+        """Any handler that has begun may be the one that blocks the loop, which it may do until its timeout."""
+        specs = (run.spec for run in self._executor.running.values() if not run.revoked and run.has_begun)
+        return max([STUCK_S_MIN, *(spec.timeout_s or math.inf for spec in specs if spec.poll is None)])
+
+    # The links
+
+    def _can_do_without_us(self, peers: list[Peer]) -> bool:
+        handled = {kind for peer in peers if peer.metadata and not peer.leaving for kind in peer.metadata.kinds}
+        kinds = self._membership.kinds
+        if not kinds.keys() <= handled or Way.LOCAL.value in kinds.values():
+            return False
+        return self._electorate.is_majority({peer.member for peer in peers})
