@@ -313,6 +313,22 @@ def test_a_joiner_that_copies_gets_its_vote_when_a_voter_is_lost():
     run(scenario)
 
 
+def test_a_joiner_that_restarts_is_not_ready_while_the_roster_lists_the_voter_that_it_replaces():
+    async def scenario():
+        studio = await Studio(guard="majority").form("bcd")
+        await studio.leave("d")
+        studio.add("a")
+        await studio.sure(lambda: studio.voters("b") == list("abcd"))
+        studio.kill("a")
+        await asyncio.sleep(5)
+        assert studio.voters("b") == list("abcd")
+        studio.restart("a")
+        await studio.sure(lambda: studio.is_ready("a"))
+        assert studio.voters("a") == list("abc")
+
+    run(scenario)
+
+
 def test_a_single_voter_hands_over_to_a_member_whose_name_sorts_first():
     async def scenario():
         studio = await Studio(guard="majority").form("ba")

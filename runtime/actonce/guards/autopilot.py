@@ -128,11 +128,19 @@ class Autopilot:
         is_due = change is not None and change.due_at <= now
         if is_in_contact and electorate.is_stable and not is_due:
             is_ours = (change is not None or self._is_held_back(electorate.me)) and self._is_candidate(electorate.me)
-            self._has_joined = self._has_joined or not is_ours
+            restores_margin = change is not None and change.voter in self._absent and not self._survives_a_loss
+            self._has_joined = self._has_joined or not (is_ours or restores_margin)
         if change is None or not is_due:
             electorate.withdraw()
         elif is_in_contact and self._proposes(change) and self._keeps_majority(change):
             electorate.steer(change.voter)
+
+    @property
+    def _survives_a_loss(self) -> bool:
+        """Whether the roster keeps its majority if a rollout stops one more voter."""
+        version = self._electorate.version
+        assert version is not None
+        return 2 * (len(version.voters) - len(self._absent) - 1) > len(version.voters)
 
     def _proposes(self, change: Change) -> bool:
         """A single voter that hands over proposes its own removal, because only it knows of the handover."""
