@@ -520,7 +520,7 @@ class Gossip:
             first=first,
             throttled=tuple(sorted(load.throttled)),
             disk=int(self.disk.get().disk_level),
-            condition=self._membership.condition.value,
+            condition=int(self._membership.condition),
             held_ms=round(1000 * (self._world.now() - peer.beat_at)) if peer.beat_at > -math.inf else 0,
             round_trip_ms=max(1, round(1000 * self._membership.round_trip_s)),
         )

@@ -160,10 +160,11 @@ class Membership:
         """A heartbeat of `name`; `mine` is our state vector."""
         peer = self.hear(name)
         before = peer.condition
-        peer.is_ignored = bool(before) and peer.member not in self.view.members and self._keeps_out(peer)
+        peer.is_ignored = self._keeps_out(peer) and peer.member not in self.view.members
         peer.heartbeat(beat, mine, now)
-        if Condition.LOOP_BLOCKED in before ^ peer.condition:
+        if peer.condition != before:  # a blocked loop changes who owns guarded tasks
             self.version += 1
+            peer.unfit_since = math.inf
         for other in sorted(peer.refused):
             self._certain(other)
         self._progress(now)
@@ -176,12 +177,12 @@ class Membership:
 
     # Conditions
 
-    def report(self, condition: Condition) -> None:
+    def report(self, condition: Condition, now: float) -> None:
         """Our own condition has changed."""
         if Condition.DISTANT in condition:
             self._distant_until = math.inf
         elif Condition.DISTANT in self.condition:
-            self._distant_until = self._ticked
+            self._distant_until = now
         self.condition = condition
         self.version += 1
 
@@ -211,31 +212,32 @@ class Membership:
     @property
     def suspects_a_peer(self) -> bool:
         """Whether we are about to exclude a member, if our own disk proves to be quick."""
-        return any(self._shuns(peer) for peer in self._owning_peers())
+        return any(self._shuns(peer) for peer in self._ailing_peers())
 
-    def _owning_peers(self) -> list[Peer]:
-        view = self.view
-        return [peer for peer in self.peers.values() if peer.member in view.members or peer.member in view.lingering]
+    def _ailing_peers(self) -> list[Peer]:
+        """The members, lingering or not, that report any condition."""
+        ailing = [peer for peer in self.peers.values() if peer.condition]
+        return [peer for peer in ailing if peer.member in self.view.members | self.view.lingering]
 
     def _shuns(self, peer: Peer) -> bool:
         """Whether the peer is unfit, and we are not.
 
         A replica of an earlier release would keep it in its view, where it would own tasks that it may not run.
         """
-        if not peer.condition or not peer.condition & UNFIT or self.condition & UNFIT:
+        if not peer.condition & UNFIT or self.condition & UNFIT:
             return False
         return not any(other.ignores_conditions for other in self.member_peers())
 
     def _keeps_out(self, peer: Peer) -> bool:
         """Whether an unfit peer is refused admission. One that does not need us may be acting, so it comes in."""
-        if peer.needs_us_since == math.inf:
+        if not peer.condition or peer.needs_us_since == math.inf:
             return False
         return self._shuns(peer) or suspicion.is_left_out(peer, self.member_peers())
 
     def _unfit(self) -> set[Member]:
         """Members to accuse for the condition that they report."""
         unfit = set()
-        for peer in self._owning_peers():
+        for peer in self._ailing_peers():
             if not self._shuns(peer) or self._silence(peer.member) >= self.settings.suspicion_s:
                 peer.unfit_since = math.inf
                 continue
@@ -246,7 +248,8 @@ class Membership:
                 unfit.add(peer.member)
         return unfit
 
-    def _measure_pace(self) -> None:
+    def measure_pace(self) -> None:
+        """Update `round_trip_s`, and see whether all know that we are no longer distant."""
         found = sorted(min(peer.round_trips_s) for peer in self.member_peers() if peer.round_trips_s)
         needed = found[: len(self.view.members) // 2]
         self.round_trip_s = needed[-1] if needed else 0.0
@@ -258,7 +261,7 @@ class Membership:
     def others_nearby(self) -> frozenset[Member]:
         """Those in play who must have read a step: all others, but for a single distant one if a third remains."""
         others = self.others_in_play()
-        distant = {member for member in others if Condition.DISTANT in self.condition_of(member)}
+        distant = {p.member for p in self.peers.values() if p.condition and Condition.DISTANT in p.condition} & others
         return others - distant if len(distant) == 1 and len(others) > 1 else others
 
     # Death
@@ -383,7 +386,6 @@ class Membership:
     def tick(self, now: float) -> None:
         """Advance failure detection, catch-up and admission."""
         self.observe_clock(now)
-        self._measure_pace()
         if self.settled and not self.isolated:
             self._give_up(now)
         self._progress(now)

@@ -50,6 +50,7 @@ class Pace:
     def judge(self, passed_s: float) -> Condition:
         """The verdict, `passed_s` after the last one."""
         membership = self._membership
+        membership.measure_pace()
         round_trip_s = membership.round_trip_s
         window_s = membership.settings.contact_window_s
         verdict = Condition.HEALTHY

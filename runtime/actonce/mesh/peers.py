@@ -151,7 +151,8 @@ class Peer:
         self.wall_at = now
         if beat.sent >= self.reported_at:  # heartbeats may go different ways
             self.reported_at = beat.sent
-            self.condition = Condition(beat.condition & KNOWN.value)
+            if beat.condition != self.condition:
+                self.condition = Condition(beat.condition & KNOWN.value)
             self.needs_us_since = min(self.needs_us_since, now) if beat.heard else math.inf
             self.majority_round_trip_s = beat.round_trip_ms / 1000
         if self.echoed < beat.echo <= now:

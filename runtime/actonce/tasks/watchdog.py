@@ -22,8 +22,8 @@ from actonce.tasks.executor import Executor
 
 SLOW_SHARE = 1 / 8
 """Of `disk_stall_s`: a commit that takes longer is slow."""
-PROBE_S = 0.2
-"""The pause between two test commits, and between two test calls on the handler loop."""
+READING_S = 0.12
+"""The shortest time between two readings. Each may start a test commit, and a test call on the handler loop."""
 BLOCKED_WINDOWS = 5
 """Contact windows for which the handler loop may be blocked before new tasks go to other replicas."""
 STUCK_S_MIN = 60.0
@@ -57,9 +57,9 @@ class Watchdog:
         """The time since the last slow commit."""
         self._slow_blob_s = 0.0
         self._blocked_s = 0.0
-        self._probe_disk_at = -math.inf
-        self._probe_loop_at = -math.inf
-        """Infinite while a test call is on its way. The handler loop resets it."""
+        self._awaits_disk = False
+        self._awaits_loop = False
+        """A test call is on its way. The handler loop resets this."""
 
     @property
     def is_disk_hung(self) -> bool:
@@ -79,17 +79,20 @@ class Watchdog:
         )
 
     def tick(self) -> None:
-        """Take readings. Call it before `Membership.tick`."""
+        """Take readings, if they are due. Call it before `Membership.tick`."""
         now = self._world.now()
-        is_punctual = now - self._ticked <= 2 * self._settings.tick_s
-        passed_s = min(now - self._ticked, 2 * self._settings.tick_s)
+        if now - self._ticked < READING_S:
+            return
+        on_time_s = READING_S + 2 * self._settings.tick_s
+        is_punctual = now - self._ticked <= on_time_s
+        passed_s = min(now - self._ticked, on_time_s)
         self._ticked = now
         membership = self._membership
         condition = self._judge_journal(passed_s) | self._judge_blobs(passed_s) | self._judge_loop(passed_s)
         condition |= self._pace.judge(passed_s if is_punctual else 0.0)  # a starved process answers late too
         if condition != membership.condition:
             self._note(f"this replica {describe(condition)}")
-            membership.report(condition)
+            membership.report(condition, now)
             self._executor.set_blocked(Condition.LOOP_BLOCKED in condition)
         membership.has_quick_disk = not (self._slow_commits_s or self._slow_blob_s)
 
@@ -116,10 +119,10 @@ class Watchdog:
 
     def _probe_disk(self) -> None:
         def committed() -> None:
-            self._probe_disk_at = self._world.now() + PROBE_S
+            self._awaits_disk = False
 
-        if self._world.now() >= self._probe_disk_at:
-            self._probe_disk_at = math.inf
+        if not self._awaits_disk:
+            self._awaits_disk = True
             self._world.journal.append([Row(PROBE, PROBE.encode())], committed)
 
     def _judge_blobs(self, passed_s: float) -> Condition:
@@ -135,9 +138,11 @@ class Watchdog:
     def _judge_loop(self, passed_s: float) -> Condition:
         if not self._membership.kinds:
             return Condition.HEALTHY
-        self._blocked_s = self._blocked_s + passed_s if self._probe_loop_at == math.inf else 0.0
-        if self._world.now() >= self._probe_loop_at:
-            self._probe_loop_at = math.inf
+        if self._awaits_loop:
+            self._blocked_s += passed_s
+        else:
+            self._blocked_s = 0.0
+            self._awaits_loop = True
             self._world.runner.post(self._loop_answered)
         if self._blocked_s < BLOCKED_WINDOWS * self._settings.contact_window_s:
             return Condition.HEALTHY
@@ -146,7 +151,7 @@ class Watchdog:
         return Condition.LOOP_BLOCKED
 
     def _loop_answered(self) -> None:
-        self._probe_loop_at = self._world.now() + PROBE_S
+        self._awaits_loop = False
 
     def _longest_timeout_s(self) -> float:
         """Any handler that has begun may be the one that blocks the loop, which it may do until its timeout."""
