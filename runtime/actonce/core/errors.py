@@ -59,6 +59,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from actonce.core.durations import Duration, read_seconds
+from actonce.core.url_keys import mask_url_keys
 
 _Answer = TypeVar("_Answer")
 
@@ -317,10 +318,15 @@ def printable(text: str) -> str:
     return text.encode("utf-8", "replace").decode()
 
 
+def storable(text: str) -> str:
+    """An error's text as it may be stored: printable, and without the keys in URLs."""
+    return mask_url_keys(printable(text))
+
+
 def told(error: BaseException) -> str:
-    """Return an error's type and message, even if its `__str__` raises."""
+    """Return an error's type and storable message, even if its `__str__` raises."""
     try:
-        return printable(f"{type(error).__name__}: {error}")
+        return storable(f"{type(error).__name__}: {error}")
     except Exception as other:
         return f"{type(error).__name__}, whose message cannot be had: {type(other).__name__}"
 

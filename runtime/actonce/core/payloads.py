@@ -14,14 +14,15 @@ from actonce_crdt import ValueInvalid, add_notes, pack_value, unpack_value, vers
 PACKED_NONE = pack_value(None)
 
 
-def pack_typed(value: object, *, name: str, with_notes: bool) -> bytes:
+def pack_typed(what: str, value: object, *, with_notes: bool) -> bytes:
     """Like `pack_value`, for a value that may be or hold typed values."""
-    if isinstance(value, Packed):
-        return value.data if with_notes else without_notes(value.data)
     try:
-        return pack_value(value, name=name)
+        return pack_value(value)
     except ValueInvalid:
         pass
+    if isinstance(value, Packed):
+        return value.data if with_notes else without_notes(value.data)
+    name = root_name(what)
     packed = pack_value(to_plain(value, name), name=name)
     return add_notes(packed, write_notes(value, unpack_value(packed))) if with_notes else packed
 
@@ -38,7 +39,7 @@ def pack_payload(what: str, value: object, *, fits: Any = None, with_notes: bool
         PayloadTooLarge: it has more than PAYLOAD_BYTES_MAX bytes.
     """
     try:
-        packed = pack_typed(value, name=root_name(what), with_notes=with_notes or has_model(fits))
+        packed = pack_typed(what, value, with_notes=with_notes or (fits is not None and has_model(fits)))
     except ValueInvalid as error:
         raise PayloadInvalid(f"{what} cannot be stored: {error}") from None
     if len(packed) > PAYLOAD_BYTES_MAX:

@@ -6,7 +6,7 @@ outside can imitate, and release 0.1.0 can show it.
 
 from __future__ import annotations
 
-from actonce.core.errors import printable
+from actonce.core.errors import printable, storable
 from actonce_crdt import pack_value, unpack_value
 
 ITEM_BYTES_MAX = 8_192
@@ -20,7 +20,7 @@ _PREFIX = pack_value({_MARK: b"", "item": None, "reason": None}).partition(pack_
 def pack_refused(*, reason: str, item: str) -> bytes:
     """The stand-in for an item, which is given as text."""
     beginning = printable(item[:ITEM_BYTES_MAX]).encode()[:ITEM_BYTES_MAX].decode(errors="ignore")
-    return pack_value({_MARK: b"", "item": beginning, "reason": printable(reason[:REASON_CHARS_MAX])})
+    return pack_value({_MARK: b"", "item": beginning, "reason": storable(reason[:REASON_CHARS_MAX])})
 
 
 def refusal_in(payload: bytes) -> str | None:

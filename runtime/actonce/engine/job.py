@@ -15,7 +15,7 @@ from actonce.core.errors import (
     PayloadTooLarge,
     StepsChanged,
     WaitTimeout,
-    printable,
+    storable,
     told,
 )
 from actonce.core.logs import LogScope
@@ -29,7 +29,7 @@ from actonce.features.effects.resends import is_resend
 from actonce.features.memory.merge_runner import resolve
 from actonce.features.sources.poll_runner import poll_forever
 from actonce.features.steps.api import is_cancelled
-from actonce.features.steps.errors import is_non_retryable
+from actonce.features.steps.errors import is_non_retryable, related
 from actonce.features.telemetry.api import ObservedAttempt
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
@@ -44,6 +44,10 @@ log = logging.getLogger("actonce.handlers")
 CANCELLED = Finished(None, "the handler was cancelled")
 READ_AGAIN = Finished(None, again=True, keeps_steps=True)
 """Replaces the end of an attempt in which a read lacked its blob, whatever the handler made of that."""
+WAS_A_MODEL = (
+    ". A model arrives as a dict unless its type is declared: add a return annotation to the step's function, or pass "
+    "Step(name, returns=TheModel). Annotate a payload too, and pass returns= to read a signal or memory."
+)
 MISSING_BLOB_WAIT_S = 30.0
 """After this long the handler reads again, since the value may have been replaced. A download goes on meanwhile."""
 LEAVES_S = 5.0
@@ -192,12 +196,19 @@ def _tell_where(run: Run, error: BaseException, *, late: bool) -> None:
     """Where a handler stood when its time was up, or when what it awaited was cancelled. Whoever cancels it knows."""
     if late or not is_cancelled():
         why = f"timed out after {run.spec.timeout_s:g} s" if late else "awaits what was cancelled"
-        log.warning("task %s, attempt %d %s: %s", run.task, run.attempt, why, printable(trace(error)))
+        log.warning("task %s, attempt %d %s: %s", run.task, run.attempt, why, storable(trace(error)))
 
 
 def _describe(run: Run, error: BaseException) -> str:
     expected = isinstance(error, ActonceError)
-    text = printable(str(error) if expected else trace(error))
+    text = storable(str(error) if expected else trace(error))
     level = logging.DEBUG if run.unloaded else logging.WARNING  # its cleanup code was refused, which is no failure
-    log.log(level, "task %s, attempt %d failed: %s", run.task, run.attempt, text)
-    return told(error)
+    advice = _advice(error)
+    log.log(level, "task %s, attempt %d failed: %s", run.task, run.attempt, text.rstrip() + advice if advice else text)
+    return told(error) + advice
+
+
+def _advice(error: BaseException) -> str:
+    """Nothing marks a dict that was a model, since it must stay a plain dict, and may come from an earlier release."""
+    causes = (one for one in related(error, implicit=False) if isinstance(one, AttributeError))
+    return WAS_A_MODEL if any("'dict' object has no attribute" in told(one) for one in causes) else ""

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from actonce.core.errors import printable
+from actonce.core.errors import storable
 from actonce.core.events import Event, Port
 from actonce.core.ownership import Member
 from actonce.core.settings import Settings
@@ -457,7 +457,7 @@ class Executor:
     def _retry(self, run: Run, error: str) -> None:
         wait_s = self._backoff_s(run.attempt)
         at_ms = int((self._world.wall() + wait_s) * 1000)
-        told = printable(error[:ERROR_CHARS_MAX])
+        told = storable(error)[:ERROR_CHARS_MAX]
         self._ledger.write(Try(run.task, self._ledger.stamp(), self._me.name, run.epoch, run.attempt, at_ms, told))
         if self.leaving:
             self._left[run.task] = run
@@ -481,5 +481,5 @@ class Executor:
 
     def _write_done(self, task: str, epoch: int, how: Finished, why: str = "") -> None:
         ok = how.result is not None
-        result = how.result if how.result is not None else pack_value(printable(how.error[:ERROR_CHARS_MAX]))
+        result = how.result if how.result is not None else pack_value(storable(how.error)[:ERROR_CHARS_MAX])
         self._ledger.write(Done(task, self._ledger.stamp(), self._me.name, epoch, ok, result, why))

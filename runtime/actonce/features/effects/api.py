@@ -20,6 +20,7 @@ from actonce.core.errors import (
     SinkRefused,
     SinkUnknown,
     raise_if_error,
+    storable,
 )
 from actonce.core.payloads import pack_payload
 from actonce.core.settings import Settings
@@ -183,8 +184,9 @@ class Effect:
         """Back off exponentially with full jitter, on top of the sink's requested delay, or record the final
         failure.
         """
+        reason = storable(error.reason)
         log.warning(
-            "effect %s, try %d, sink %s: %s", self.key, attempt, self.sink_name, error.reason, exc_info=error.__cause__
+            "effect %s, try %d, sink %s: %s", self.key, attempt, self.sink_name, reason, exc_info=error.__cause__
         )
         self._observed.count_error()
         settings = self.services.settings

@@ -29,8 +29,8 @@ from actonce.core.errors import (
     PayloadInvalid,
     PayloadTooLarge,
     ValueUnavailable,
-    printable,
     raise_if_error,
+    storable,
     told,
 )
 from actonce.core.naming import Key, key_text
@@ -244,7 +244,7 @@ async def run_listener(services: SourceServices, replica: str, source: Source, e
         await SourceContext(services, replica, source.name)._listen(source.listen)
         how = "it returned; a listener that has nothing to do waits for ever"
     except (Exception, SystemExit) as error:  # every replica hears what made it call sys.exit()
-        log.warning("source %s on %s: %s", source.name, replica, printable(traceback.format_exc()))
+        log.warning("source %s on %s: %s", source.name, replica, storable(traceback.format_exc()))
         how = told(error)[:ERROR_CHARS_MAX]
     finally:
         services.tell(lambda: ended(how))

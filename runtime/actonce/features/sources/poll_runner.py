@@ -10,7 +10,7 @@ from typing import Any
 
 import anyio
 
-from actonce.core.errors import PayloadInvalid, PayloadTooLarge, PollInvalid, printable, told
+from actonce.core.errors import PayloadInvalid, PayloadTooLarge, PollInvalid, storable, told
 from actonce.core.payloads import pack_payload
 from actonce.core.placement import Way
 from actonce.core.refused_payloads import refusal_in
@@ -109,8 +109,8 @@ async def _turns(services: SourceServices, returned: Sequence[object], items: Se
 
 async def _failed(services: SourceServices, poll: Poll, error: BaseException) -> float:
     expected = isinstance(error, PollInvalid)
-    log.warning("source %s: %s", poll.name, error if expected else printable(traceback.format_exc()))
-    text = (printable(str(error)) if expected else told(error))[:ERROR_CHARS_MAX]
+    log.warning("source %s: %s", poll.name, error if expected else storable(traceback.format_exc()))
+    text = (storable(str(error)) if expected else told(error))[:ERROR_CHARS_MAX]
     wait_s: float = await services.ask(lambda reply: reply(services.polls.failed(poll, text)))
     return wait_s
 

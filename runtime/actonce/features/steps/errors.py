@@ -26,8 +26,9 @@ from actonce.core.errors import (
     ReplicaFailed,
     StepsChanged,
     ValueUnavailable,
-    printable,
+    storable,
 )
+from actonce.core.url_keys import mask_url_keys
 from actonce_crdt import ValueInvalid, pack_value, unpack_value
 
 ERROR_BYTES_MAX = 96 * 1024
@@ -113,7 +114,7 @@ def pack_error(error: Exception) -> bytes:
 def _outline(error: Exception) -> dict[str, Any]:
     """The class and the message alone."""
     try:
-        text = printable(str(error))[:TEXT_CHARS_MAX]
+        text = storable(str(error))[:TEXT_CHARS_MAX]
     except Exception:
         text = ""
     classes = [cls for cls in type(error).__mro__ if issubclass(cls, Exception) and _STAND_IN not in vars(cls)]
@@ -125,7 +126,7 @@ def _describe(error: Exception, depth: int) -> dict[str, Any]:
     record = _outline(error)
     record["complete"] = True
     if isinstance(error, ExceptionGroup):
-        record["group"] = [printable(error.message), [_encode(one, depth + 1) for one in error.exceptions]]
+        record["group"] = [storable(error.message), [_encode(one, depth + 1) for one in error.exceptions]]
     if tuple(record["classes"][0]) == _VALIDATION_ERROR:
         record["validation"] = _describe_validation(error, depth)
     found = {name: value for name, value in _slots(error) if value is not None} | vars(error)
@@ -169,8 +170,10 @@ def _slots(error: Exception) -> Iterator[tuple[str, object]]:
 def _encode(value: Any, depth: int) -> Any:
     """A scalar as it is, and anything else as [tag, content]."""
     if isinstance(value, str):
-        return printable(value)
-    if value is None or isinstance(value, bytes) or (isinstance(value, int) and abs(value) < 2**63):
+        return storable(value)
+    if isinstance(value, bytes):
+        return _masked_bytes(value)
+    if value is None or (isinstance(value, int) and abs(value) < 2**63):
         return value
     if isinstance(value, float) and math.isfinite(value):
         return value
@@ -179,7 +182,7 @@ def _encode(value: Any, depth: int) -> Any:
     if isinstance(value, list | tuple):
         return ["list" if isinstance(value, list) else "tuple", [_encode(item, depth + 1) for item in value]]
     if isinstance(value, dict) and all(isinstance(key, str) for key in value):
-        return ["dict", {printable(key): _encode(item, depth + 1) for key, item in value.items()}]
+        return ["dict", {storable(key): _encode(item, depth + 1) for key, item in value.items()}]
     if isinstance(value, Exception):
         return ["error", _describe(value, depth + 1)]
     for package in _HTTP_PACKAGES:
@@ -193,15 +196,22 @@ def _encode(value: Any, depth: int) -> Any:
 
 def _encode_request(package: str, request: Any) -> list[str]:
     """Without its headers, query and body, which hold credentials."""
-    return [package, request.method, str(request.url.copy_with(userinfo=b"", query=None))]
+    return [package, request.method, storable(str(request.url.copy_with(userinfo=b"", query=None)))]
+
+
+def _masked_bytes(content: bytes) -> bytes:
+    """Error pages quote the URL."""
+    return mask_url_keys(content.decode("latin-1")).encode("latin-1")
 
 
 def _encode_response(package: str, response: Any) -> list[Any]:
-    headers = [[name, value] for name, value in response.headers.multi_items() if name not in _DROPPED_HEADERS]
+    headers = [
+        [name, storable(value)] for name, value in response.headers.multi_items() if name not in _DROPPED_HEADERS
+    ]
     content = b""
     request = None
     with suppress(RuntimeError):  # a stream that was not read
-        content = response.content[: ERROR_BYTES_MAX // 3]
+        content = _masked_bytes(response.content[: ERROR_BYTES_MAX // 3])
     with suppress(RuntimeError):  # made by hand
         request = _encode_request(package, response.request)
     return [package, response.status_code, headers, content, request]
@@ -259,7 +269,7 @@ class _Builder:
         if len(found[0]) == 1 and all(issubclass(found[0][0], tuple(classes)) for classes in found if classes):
             with suppress(Exception):
                 error = self._instantiate(found[0][0], record)
-                if printable(str(error))[:TEXT_CHARS_MAX] == record["text"]:
+                if storable(str(error))[:TEXT_CHARS_MAX] == storable(record["text"]):
                     return error
         self.is_complete &= bool(found[0])
         loaded = [classes for classes in found if classes]

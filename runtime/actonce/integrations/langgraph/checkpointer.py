@@ -19,6 +19,7 @@ from langgraph.checkpoint.base import (
 from langgraph.checkpoint.base import Checkpoint as CheckpointData
 
 from actonce import ConfigError
+from actonce.integrations.langgraph.failures import without_url_keys
 from actonce.integrations.langgraph.journal import left
 from actonce.integrations.langgraph.records import Checkpoint, Drop, Leaf, ThreadRecord, Writes
 from actonce.integrations.langgraph.run import RUN_KEY, current_run
@@ -166,7 +167,11 @@ class Checkpointer(BaseCheckpointSaver[int]):
                 task=task,
                 path=path,
                 writes=[
-                    (WRITES_IDX_MAP.get(channel, index), channel, session.values.add(value, self.serde))
+                    (
+                        WRITES_IDX_MAP.get(channel, index),
+                        channel,
+                        session.values.add(without_url_keys(value), self.serde),
+                    )
                     for index, (channel, value) in enumerate(writes)
                 ],
             )
