@@ -231,6 +231,23 @@ async def test_a_caught_error_is_raised_again_in_a_rerun(lg, turn):
     assert calls == {"a": 1, "flaky": 2}
 
 
+async def test_a_key_in_the_url_of_a_nodes_error_is_not_stored(lg, turn, tmp_path):
+    key = "made-up-key-0123456789"
+
+    def fetch(state):
+        raise ConnectionResetError(f"https://example.org/forecast?api_key={key}")
+
+    graph = lg.durable(chain(lg, Counter(), "a", ("fetch", fetch)))
+
+    async def body(ctx):
+        with pytest.raises(ConnectionResetError):
+            await graph.ainvoke({"log": []})
+        return (await graph.aget_state({})).tasks[0].error
+
+    assert await turn(body) == "ConnectionResetError('https://example.org/forecast?api_key=***')"
+    assert not [file for file in tmp_path.rglob("*") if file.is_file() and key.encode() in file.read_bytes()]
+
+
 @pytest.mark.parametrize("mode", ["values", "updates", ["custom", "updates"]])
 @pytest.mark.parametrize("crashes", ["b", "c"])
 async def test_a_resumed_stream_has_the_chunks_of_an_undisturbed_one(lg, turn, mode, crashes):

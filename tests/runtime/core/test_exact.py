@@ -78,6 +78,20 @@ def test_generated_values_come_back_equal_and_keep_their_plain_form():
         assert without_notes(pack(value)) == pack_payload("the value", value), f"seed {seed}"
 
 
+def test_stored_notes_stay_readable():
+    """The bytes were written by the first code that had notes. Never record them again."""
+    packed = bytes.fromhex(
+        "c9000000f60200929494a643686172676591cebaf96cf0ceef560abd9293a6616d6f756e74a0ceaca9584493a46e6f7465a0ce059f87"
+        "ad94a442696c6c91ce4dda9dc6ce61b07e669293a763686172676573a0ce0b4ae4cc93a26964a0cea6e0c2d594a750726f66696c6591"
+        "ce7a385ce3ce520a067e9393a46e616d65a0ce7f3bb1aa93a5656d61696ca0ce059f87ad93a468617368a0cedd70a37f94a652656a65"
+        "637491cec408b53fce61b07e669193a56f72646572a0ce73a0f142930200939704010192930200919704000292c0c0028080c0008080"
+        "9704020393c0c09300a178c0028081a75f766973697473930000c09704030491c00080809382a7636861726765739182a6616d6f756e"
+        "74cd01f4a46e6f7465c0a26964a082a46e616d65a3416461a5656d61696cc081a56f7264657201"
+    )
+    found = unpack_typed(packed, list[Bill | Profile | Approve | Reject], what="the value")
+    assert anatomy(found) == anatomy([Bill([Charge(amount=5)]), Profile(name="Ada", hash="x"), Reject(1)])
+
+
 def test_plain_values_have_no_notes():
     for value in ({"a": [1, (2,)]}, date(2026, 1, 2), None):
         assert not notes_of(pack(value))

@@ -64,9 +64,10 @@ async def travel(ctx, parcel: Parcel) -> list[str]:
         "effect": await ctx.effect("send", make_parcel, size),
         "child": (await ctx.gather(await ctx.spawn(f"echo{suffix}", expected)))[0],
         "signal": await ctx.wait_for("parcel", returns=Parcel),
-        "message": await ctx.next_message(),
         "memory": ctx.memory.get("parcel", returns=Parcel),
     }
+    ctx.emit("asking")
+    found["message"] = await ctx.next_message()
     changed = [path for path, one in found.items() if not is_intact(one, size)]
     if ctx.attempt == 1 and not changed:
         raise RuntimeError("once more")

@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+from contextlib import aclosing
 from dataclasses import replace
 
 import httpx
@@ -35,9 +36,8 @@ async def http(replica):
 
 
 async def asks_for_a_message(replica, task):
-    async with asyncio.timeout(WAIT_S):
-        while not any(one["type"] == "message" for one in (await replica.explain(task)).get("waiting_for") or ()):  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+    async with asyncio.timeout(WAIT_S), aclosing(replica.handle(task).stream()) as events:
+        assert await anext(events) == "asking"
 
 
 @pytest.mark.parametrize("suffix", ["", WORKER])
