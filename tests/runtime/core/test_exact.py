@@ -3,13 +3,15 @@
 import dataclasses
 import re
 import threading
-from collections.abc import Sequence
+from collections import defaultdict, deque
+from collections.abc import Iterable, Sequence
 from dataclasses import InitVar, dataclass, field
-from datetime import date
+from datetime import date, datetime
 from fractions import Fraction
 from functools import cached_property
 from typing import Annotated, Any, Generic, TypeVar
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import msgspec
 import numpy
@@ -157,6 +159,15 @@ def test_generic_classes():
     assert back(Page(items=[charge]), Page[Charge]).items == [charge]
     assert back(Box(Page[Charge](items=[charge])), Box[Page[Charge]]).item.items == [charge]
     assert back(pydantic.RootModel[list[Cents]]([5])).root == [500]
+
+
+def test_values_keep_the_settings_that_equality_ignores():
+    twice = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
+    fields = {"at": datetime, "groups": defaultdict[str, list[int]], "last": deque[int], "numbers": Iterable[int]}
+    cls = model("Plan", **{name: (annotation, ...) for name, annotation in fields.items()})
+    found = back(cls(at=twice, groups={}, last=deque([1], 1), numbers=[1, 2]))
+    assert (repr(found.at), found.groups["new"], found.last.maxlen) == (repr(twice), [], 1)
+    assert list(found.numbers) == [1, 2]
 
 
 def test_attributes_that_are_no_fields():

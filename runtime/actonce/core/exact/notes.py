@@ -24,6 +24,7 @@ SCALARS: tuple[type, ...] = (
 """As a note, the index of one of these says that the plain text stands for it. A subclass comes before its base."""
 SEQUENCES: tuple[type, ...] = (list, tuple, set, frozenset, deque)
 MAPPINGS: tuple[type, ...] = (dict, OrderedDict, Counter, defaultdict)
+FACTORIES: tuple[type | None, ...] = (None, list, dict, set, int, float, str)
 
 ROOT = "\0"
 """The alias of the field of a pydantic `RootModel`, whose plain form is that of the field."""
@@ -54,6 +55,8 @@ class Items(_Note, frozen=True, tag=2):
 
     kind: int | str
     items: list[Note]
+    maxlen: int | None = None
+    """Of a deque."""
 
 
 class Pairs(_Note, frozen=True, tag=3):
@@ -62,6 +65,8 @@ class Pairs(_Note, frozen=True, tag=3):
     kind: int
     keys: list[Note]
     items: list[Note]
+    factory: int = 0
+    """Of a defaultdict: one of `FACTORIES`."""
 
 
 class Model(_Note, frozen=True, tag=4):
@@ -99,7 +104,14 @@ class Lost(_Note, frozen=True, tag=8):
     reason: str
 
 
-Note: TypeAlias = int | Own | Named | Items | Pairs | Model | Same | Absent | Derived | Lost | None
+class Zoned(_Note, frozen=True, tag=9):
+    """A datetime in the time zone of this name."""
+
+    zone: str
+    fold: int
+
+
+Note: TypeAlias = int | Own | Zoned | Named | Items | Pairs | Model | Same | Absent | Derived | Lost | None
 
 
 class Field(_Note, frozen=True):

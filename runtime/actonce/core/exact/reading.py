@@ -9,11 +9,14 @@ from __future__ import annotations
 import copy
 import dataclasses
 import sys
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from datetime import datetime
 from enum import Enum
+from functools import cached_property
 from typing import Any, TypeVar, Union, get_args, get_origin
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
 
@@ -21,7 +24,21 @@ from actonce.core.annotations import bare, field_types, is_model, is_named_tuple
 from actonce.core.errors import told
 from actonce.core.exact import notes
 from actonce.core.exact.classes import ModelClass, model_class
-from actonce.core.exact.notes import Absent, Derived, Field, Items, Lost, Model, Named, Note, Outline, Own, Pairs, Same
+from actonce.core.exact.notes import (
+    Absent,
+    Derived,
+    Field,
+    Items,
+    Lost,
+    Model,
+    Named,
+    Note,
+    Outline,
+    Own,
+    Pairs,
+    Same,
+    Zoned,
+)
 from actonce.core.plain_values import to_plain
 from actonce.core.restoring import MAPPINGS, SEQUENCES, Misfit, build, conforms, item_type
 from actonce_crdt.values import field_path
@@ -82,6 +99,8 @@ class _Reader:
                 return self.read(note.note, note.plain, annotations, path)
             case int() if self._depth:
                 return _scalar(notes.SCALARS[note], plain, path)
+            case Zoned() if self._depth:
+                return _in_zone(build(plain, datetime, path), note) if self.is_trusted else build(plain, datetime, path)
             case Named() if self._depth and (cls := _class_named(note.name, _options(annotations))) is not None:
                 return _instance_of(cls, plain, path)
             case Same() if self.is_trusted and note.number in self.instances:
@@ -98,6 +117,8 @@ class _Reader:
             part if one is None else self.read(one, part, [item_type(x, at) for x in options], f"{path}[{at}]")
             for at, (one, part) in enumerate(zip(note.items, parts, strict=True))
         ]
+        if note.maxlen is not None:
+            return deque(items, note.maxlen)
         if isinstance(note.kind, int):
             return notes.SEQUENCES[note.kind](items)
         cls = _class_named(note.kind, options)
@@ -112,7 +133,8 @@ class _Reader:
             key = self.read(key_note, plain_key, [one[0] for one in arguments], path)
             annotations = [one[1] for one in arguments] + [one[key] for one in by_key if key in one]
             found[key] = self.read(item_note, part, annotations, field_path(path, plain_key or str(key)))
-        return MAPPINGS[notes.MAPPINGS[note.kind]](found)
+        cls = notes.MAPPINGS[note.kind]
+        return defaultdict(notes.FACTORIES[note.factory], found) if cls is defaultdict else cls(found)
 
     def _model(self, note: Model, plain: Any, options: list[Any], path: str) -> Any:
         outline = self.outlines[note.outline]
@@ -198,7 +220,7 @@ class _Instance:
     def _derived(self, value: Any, field: Field, place: str) -> Any:
         """Accept a value that validation made, if it still has the stored plain form."""
         part = notes.part_of(self._plain, field)
-        if part is not None and part != notes.part_of(to_plain(self._validate(), self._path), field):
+        if part is not None and part != notes.part_of(self._validated_form, field):
             raise Misfit(place, "it can be restored only by validating it again, and that changes it")
         return value
 
@@ -245,12 +267,20 @@ class _Instance:
     def _validate(self) -> Any:
         """The instance that the class makes of the plain form. Only the parts that notes cannot give are taken."""
         if self._validated is _MISSING:
-            given = copy.deepcopy(self._plain)
-            for field, note in zip(self._outline.fields, self._note.fields, strict=True):
-                if isinstance(note, Own) and type(given) is dict and not given.keys() & {field.name, field.alias}:
-                    given[field.alias or field.name] = copy.deepcopy(note.plain)  # it is excluded
-            self._validated = build(given, self._annotation, self._path)
+            self._validated = self._build()
         return self._validated
+
+    @cached_property
+    def _validated_form(self) -> Any:
+        """Of another instance, since serializing may use up an iterator."""
+        return to_plain(self._build(), self._path)
+
+    def _build(self) -> Any:
+        given = copy.deepcopy(self._plain)
+        for field, note in zip(self._outline.fields, self._note.fields, strict=True):
+            if isinstance(note, Own) and type(given) is dict and not given.keys() & {field.name, field.alias}:
+                given[field.alias or field.name] = copy.deepcopy(note.plain)  # it is excluded
+        return build(given, self._annotation, self._path)
 
 
 # Finding classes
@@ -320,6 +350,15 @@ def _scalar(cls: type, plain: Any, path: str) -> Any:
     if cls is msgspec.UnsetType:
         return msgspec.UNSET
     return cls(plain) if cls.__module__ == "ipaddress" else build(plain, cls, path)
+
+
+def _in_zone(moment: datetime, note: Zoned) -> datetime:
+    """The moment keeps only its offset if this machine lacks the zone, or has other rules for it."""
+    with suppress(ZoneInfoNotFoundError):
+        zoned = moment.replace(tzinfo=ZoneInfo(note.zone), fold=note.fold)
+        if zoned.utcoffset() == moment.utcoffset():
+            return zoned
+    return moment
 
 
 def _instance_of(cls: Any, plain: Any, path: str) -> Any:

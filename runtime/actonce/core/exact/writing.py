@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Mapping
+from datetime import datetime
 from enum import Enum
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import msgspec
 
@@ -12,7 +15,7 @@ from actonce.core.annotations import is_model, is_named_tuple
 from actonce.core.errors import told
 from actonce.core.exact import notes
 from actonce.core.exact.classes import ModelClass, model_class
-from actonce.core.exact.notes import Absent, Derived, Items, Lost, Model, Named, Note, Notes, Own, Pairs, Same
+from actonce.core.exact.notes import Absent, Derived, Items, Lost, Model, Named, Note, Notes, Own, Pairs, Same, Zoned
 from actonce.core.plain_values import is_numpy_scalar, member_order, to_plain
 from actonce_crdt import VALUE_DEPTH_MAX, ValueInvalid, pack_value, unpack_value
 
@@ -79,7 +82,8 @@ class _Writer:
         items = [self._describe(one, part, depth) for one, part in zip(members, parts, strict=True)]
         if cls is list and parts is plain and _are_none(items):
             return None
-        return Items(notes.SEQUENCES.index(cls) if cls in notes.SEQUENCES else cls.__name__, items)
+        kind = notes.SEQUENCES.index(cls) if cls in notes.SEQUENCES else cls.__name__
+        return Items(kind, items, value.maxlen if cls is deque else None)
 
     def _mapping(self, value: Mapping[Any, Any], plain: Any, depth: int) -> Note:
         pairs = notes.pairs_of(plain, len(value))
@@ -88,7 +92,10 @@ class _Writer:
         is_aligned = type(plain) is dict and len(plain) == len(value)
         if type(value) is dict and is_aligned and _are_none(keys) and _are_none(items):
             return None
-        return Pairs(notes.MAPPINGS.index(type(value)), keys, items)
+        factory = getattr(value, "default_factory", None)
+        if factory not in notes.FACTORIES:
+            raise _Unstorable("the factory of a defaultdict cannot be stored")
+        return Pairs(notes.MAPPINGS.index(type(value)), keys, items, notes.FACTORIES.index(factory))
 
     def _model(self, instance: Any, plain: Any, depth: int) -> Note:
         model = model_class(type(instance))
@@ -136,6 +143,8 @@ def _scalar(value: Any, plain: Any) -> Note:
         note = None
     elif isinstance(value, Enum | str | int | float | bytes) or _is_pydantic_scalar(cls):
         note = Named(cls.__name__)
+    elif isinstance(value, datetime) and isinstance(value.tzinfo, ZoneInfo) and value.tzinfo.key:
+        note = Zoned(value.tzinfo.key, value.fold)
     elif isinstance(value, notes.SCALARS):
         note = next(index for index, kind in enumerate(notes.SCALARS) if isinstance(value, kind))
     else:
@@ -145,7 +154,8 @@ def _scalar(value: Any, plain: Any) -> Note:
 
 
 def _is_pydantic_scalar(cls: type) -> bool:
-    return cls.__module__.startswith("pydantic") and not hasattr(cls, "model_validate")
+    """Such as a URL. An `Iterable` field holds an iterator, which reading would use up."""
+    return cls.__module__.startswith("pydantic") and not hasattr(cls, "model_validate") and not hasattr(cls, "__next__")
 
 
 def _plain_form(value: Any) -> Any:
