@@ -7,7 +7,16 @@ README.md.
 import importlib
 from typing import TYPE_CHECKING
 
-from .blobs import BLOB_DIGEST_BYTES, BlobRef, blob_refs, distinct_cells, parse_ref, same_value, value_size
+from .blobs import (
+    BLOB_DIGEST_BYTES,
+    BlobRef,
+    blob_refs,
+    distinct_cells,
+    parse_ref,
+    same_value,
+    value_digest,
+    value_size,
+)
 from .chains import Entry
 from .compaction import Rules, is_forgotten, rewrite
 from .control.entries import Shut, Switch
@@ -81,7 +90,7 @@ from .rank import order, rank
 from .roster import RosterState
 from .stamps import HybridClock, stamp_wall_s
 from .state import State, fold_task
-from .step import NO_BASE, ClaimId, Note, lineage, note_fields, read_note, step_key
+from .step import LOOSE_EPOCH, NO_BASE, ClaimId, Note, lineage, note_fields, read_note, step_key
 from .task import TaskState, claim_order
 from .text_updates import CLIENTS_MAX as TEXT_CLIENTS_MAX
 from .text_updates import TextDelta
@@ -135,6 +144,7 @@ __all__ = [
     "EMPTY_UPDATE",
     "ENTRY_BYTES_MAX",
     "FIRST_VERSION",
+    "LOOSE_EPOCH",
     "MODES",
     "NAME_BYTES_MAX",
     "NOBODY",
@@ -279,6 +289,7 @@ __all__ = [
     "step_key",
     "token_is_obsolete",
     "unpack_value",
+    "value_digest",
     "value_size",
     "version_1_form",
     "without_notes",

@@ -85,7 +85,7 @@ def same_value(one: bytes, other: bytes) -> bool:
     if one == other:
         return True
     may_be_same = value_size(one) == value_size(other) or _may_have_notes(one) or _may_have_notes(other)
-    return may_be_same and _identity(one) == _identity(other)
+    return may_be_same and value_digest(one) == value_digest(other)
 
 
 def distinct_cells(cells: Iterable[Cell]) -> list[Cell]:
@@ -99,7 +99,7 @@ def distinct_cells(cells: Iterable[Cell]) -> list[Cell]:
         return list(by_bytes.values())
     by_identity: dict[bytes, Cell] = {}
     for stored, cell in by_bytes.items():
-        by_identity.setdefault(_identity(stored), cell)
+        by_identity.setdefault(value_digest(stored), cell)
     return list(by_identity.values())
 
 
@@ -109,6 +109,7 @@ def _may_have_notes(stored: bytes) -> bool:
     return has_notes(stored) if ref is None else bool(ref.sorted_digest)
 
 
-def _identity(stored: bytes) -> bytes:
+def value_digest(stored: bytes) -> bytes:
+    """A digest that is equal for the value fields of which `same_value` holds."""
     ref = parse_ref(stored)
     return sha256(sorted_form(stored)).digest() if ref is None else ref.sorted_digest or ref.digest

@@ -9,7 +9,8 @@ mixed. Steps of losing sides stay in the document and are ignored. Receipts are 
 really happened.
 
 A *note* is a `Step` entry that holds something other than a result. Its name and fingerprint are ones that no step can
-have, so a replica that knows nothing of notes carries them along and never uses them.
+have, so a replica that knows nothing of notes carries them along and never uses them. A *loose* note has the epoch
+0, and so belongs to no lineage: like a receipt, it holds for every later run. Its `base_epoch` is its writer's epoch.
 """
 
 from collections.abc import Iterable
@@ -24,6 +25,7 @@ ClaimId: TypeAlias = tuple[int, str]
 """(epoch, author)"""
 
 NO_BASE: ClaimId = (0, "")
+LOOSE_EPOCH = 0
 _NOTE_MARK = "\0"
 
 
@@ -36,8 +38,31 @@ class Note(Enum):
     """Which call a step's label was given to."""
     EFFECT_RAISED = "effect-raised"
     """The error of an effect's function; nothing, if the function is called again."""
+    RESTARTED = "restarted"
+    """The outcomes up to the last question are kept by name, and the later ones are void."""
+    REWOUND = "rewound"
+    """Begins a claim that only shortens the lineage, for an operator who has the task run again from a step."""
+    MADE = "made"
+    """Loose: where the handler made an operation without a key, and with which input."""
+    ENDED = "ended"
+    """Loose: a parallel operation without a result of its own ended at this point."""
+    AHEAD = "ahead"
+    """Loose: a rerun went on to new work before it had reached this post or child."""
+    PINNED = "pinned"
+    """Loose: a rerun took another post or child for this one, which only its own input may match from now on."""
+    REPEATED = "repeated"
+    """Loose: an operator wants this effect made again, under a new key."""
+    PATCHED = "patched"
+    """Loose: the answer of `ctx.patched`."""
+    THREAD_WROTE = "thread-wrote"
+    """Loose: a thread that may belong to this step wrote to memory."""
+    DIFFERENCE = "difference"
+    """Loose: a line for the operator, about something that a run left out."""
     UNKNOWN = "unknown"
     """Something of a later version."""
+
+
+_NOTES = {note.value: note for note in Note}
 
 
 def note_fields(note: Note, subject: str, before: str) -> tuple[str, str]:
@@ -50,8 +75,7 @@ def read_note(step: Step) -> tuple[Note | None, str, str]:
     subject, mark, kind = step.name.rpartition(_NOTE_MARK)
     if not mark:
         return None, step.name, step.before
-    note = next((note for note in Note if note.value == kind), Note.UNKNOWN)
-    return note, subject, step.before.removeprefix(_NOTE_MARK)
+    return _NOTES.get(kind, Note.UNKNOWN), subject, step.before.removeprefix(_NOTE_MARK)
 
 
 def join(a: Step, b: Step) -> Step:
@@ -74,7 +98,8 @@ def lineage(steps: Iterable[Step], mine: ClaimId) -> list[Step]:
     """
     claims: dict[ClaimId, dict[int, Step]] = {}
     for step in steps:
-        claims.setdefault((step.epoch, step.author), {})[step.number] = step
+        if step.epoch != LOOSE_EPOCH:
+            claims.setdefault((step.epoch, step.author), {})[step.number] = step
     tip = mine if mine in claims else max(claims, key=lambda claim: _tip_order(claims[claim], claim), default=NO_BASE)
     last = max(claims.get(tip, {0: None}))
     found: list[Step] = []

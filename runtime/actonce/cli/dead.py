@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import click
 
 from actonce.cli.client import Client, Refused, part
+from actonce.cli.confirmation import confirm
 from actonce.cli.failure import Failure
 from actonce.cli.filters import filter_options, filter_query
 from actonce.cli.options import client_options
@@ -73,14 +75,59 @@ def list_dead(
 @dead.command(epilog="Example: actonce dead retry reply/message-1")
 @tasks_argument
 @all_option
+@click.option("--from", "step", metavar="STEP", help="Run this finished step again, and all that finished after it.")
+@click.option(
+    "--void-answers", is_flag=True, help="With --from: ask again the questions behind the step, and void their answers."
+)
+@click.option("--repeat", multiple=True, metavar="EFFECT", help="Make this effect or child again. Repeatable.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_options
-def retry(tasks: tuple[str, ...], everything: bool, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Run dead tasks again.
+def retry(
+    tasks: tuple[str, ...],
+    everything: bool,
+    step: str | None,
+    void_answers: bool,
+    repeat: tuple[str, ...],
+    yes: bool,
+    at: str,
+    secret_file: Path | None,
+    as_json: bool,
+) -> None:
+    """Run dead or held tasks again.
 
     Each TASK gets all its attempts back. Effects that it posted are not posted again. --all skips cancelled tasks,
     and late ones, which may have run already: name those explicitly.
+
+    --from and --repeat take one TASK. They first list the effects and children that are concerned, and ask.
     """
-    _apply("retry", tasks, everything, Client(at, secret_file), as_json)
+    if void_answers and step is None:
+        raise click.UsageError("--void-answers needs --from")
+    if step is None and not repeat:
+        _apply("retry", tasks, everything, Client(at, secret_file), as_json)
+        return
+    if everything or len(tasks) != 1:
+        raise click.UsageError("--from and --repeat take exactly one task")
+    body = {"step": step, "void_answers": void_answers, "repeat": list(repeat)}
+    _rewind(tasks[0], body, Client(at, secret_file), yes=yes, as_json=as_json)
+
+
+def _rewind(task: str, body: dict[str, Any], client: Client, *, yes: bool, as_json: bool) -> None:
+    path = f"/rewind/{part(task)}"
+    plan = client.post(path, {**body, "dry_run": True}, repeatable=True)
+    lines = [f"step {label!r} runs again" for label in plan["steps"]]
+    lines += [f"{label!r} waits again, and its answer is void" for label in plan["questions"]]
+    for one in plan["behind"]:
+        fate = "is MADE AGAIN" if one["repeats"] else "stays as it was made, even if the steps now give other content"
+        lines.append(f"{one['id']!r} ({one['target']!r}) {fate}")
+    if (plan["behind"] or plan["questions"]) and not yes:
+        confirm(risk=lines, question=f"Run {task!r} again?")
+    else:
+        click.echo("\n".join(lines), err=True)
+    answer = client.post(path, body)
+    if as_json:
+        print_json([answer])
+    else:
+        click.echo(f"{answer['task']} was {answer['state']}")
 
 
 @dead.command(epilog="Example: actonce dead drop reply/message-1")

@@ -176,7 +176,7 @@ class WaitTimeout(ActonceError, TimeoutError):
 
 
 class StepsChanged(ActonceError):
-    """A task's recorded steps do not match its handler: the code changed, or it is not deterministic."""
+    """A task's recorded operations do not match its handler: the code changed, or it is not deterministic."""
 
 
 class StepTimeout(ActonceError, TimeoutError):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from actonce.core.errors import ActonceError, raise_if_error
 from actonce.core.trace_context import Tracer
@@ -12,6 +13,7 @@ from actonce.engine.retirement import Retired
 from actonce.features.conversations.deletion import Deleted
 from actonce.features.memory.edits import MemoryEdit, plan_edit
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text, shape_of
+from actonce.features.steps.rewinds import Rewind, RewindRequest, plan_rewind, write_rewind
 from actonce.features.streams.readers import Position, Reading
 from actonce.features.tokens.service import NewToken
 from actonce.guards.recovery import recover
@@ -111,6 +113,17 @@ class Commands:
     def retry(self, task: str, reply: Callable[[str], None]) -> None:
         """Reopen a dead task."""
         self._engine.commands.retry(task, reply)
+
+    def plan_rewind(self, task: str, request: RewindRequest) -> Rewind:
+        """What `rewind` would do now. It changes nothing."""
+        self._engine.commands.retryable(task)
+        return plan_rewind(self._engine.ledger, task, request)
+
+    def rewind(self, task: str, request: RewindRequest, reply: Callable[[Rewind], None]) -> None:
+        """Reopen a dead or held task, and have it run again from one of its steps."""
+        rewind = self.plan_rewind(task, request)
+        write = partial(write_rewind, self._engine.ledger, rewind)
+        self._engine.commands.retry(task, lambda state: reply(rewind), prepare=write)
 
     def drop(self, task: str, reply: Callable[[str], None]) -> None:
         """Remove a task from the dead letters."""

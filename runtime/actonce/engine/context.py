@@ -3,24 +3,23 @@
 from __future__ import annotations
 
 import inspect
-from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from typing import Any, TypeVar
 
 from actonce.core.durations import Duration
-from actonce.core.errors import ConfigError, EffectFailed, KeyReused, PayloadInvalid, TaskFailed
+from actonce.core.errors import ConfigError, PayloadInvalid, TaskFailed
 from actonce.core.naming import Key, parse_duration_s
 from actonce.core.placement import Way
-from actonce.core.sink import is_stamping
 from actonce.core.world import RunAsync
+from actonce.engine.actions import Actions
+from actonce.engine.eager import eager
 from actonce.engine.services import HandlerServices
 from actonce.features.conversations.api import Conversation, message_spec
-from actonce.features.effects.api import Effect as Post
 from actonce.features.effects.functions import FunctionEffects
 from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
@@ -28,23 +27,21 @@ from actonce.features.quotas.api import Spending, SyncSpending
 from actonce.features.quotas.pool import Pool
 from actonce.features.steps import entropy
 from actonce.features.steps.api import StepRunner, awaited, inside
-from actonce.features.steps.calls import is_on_loop
+from actonce.features.steps.calls import Caller, is_on_loop
 from actonce.features.steps.entropy import UUID, Random
-from actonce.features.steps.functions import check_has_position, may_be_skipped, run_from_thread
-from actonce.features.steps.options import Step
+from actonce.features.steps.functions import may_be_skipped, run_from_thread
+from actonce.features.steps.options import Step, check_step_name
 from actonce.features.steps.timeouts import has_timed_out
 from actonce.features.streams.api import CHECKPOINT, Emitter
 from actonce.features.telemetry.api import context_for_child
 from actonce.features.waits.api import SyncWaitRunner, Until, WaitRunner
 from actonce.model.agent import unpack_result
 from actonce.model.run import Run
-from actonce.tasks.children import check_run, child_key
 from actonce.tasks.deadline import AttemptDeadline
-from actonce.tasks.inbox import check_kind, task_id
+from actonce.tasks.inbox import check_kind
 from actonce.tasks.readiness import make_terms
 from actonce.tasks.turn_terms import with_conversation
-from actonce.tasks.values import Hold, check_reads
-from actonce_crdt import Done, same_value, sorted_form, unpack_value
+from actonce_crdt import unpack_value
 
 _Result = TypeVar("_Result")
 
@@ -66,19 +63,12 @@ class Context:
         self._steps = StepRunner(services=services.for_steps, run=run, deadline=self.deadline, on_retry=self._restart)
         self._steps.lead()
         self._emitter = Emitter(runner=services.world.runner, streams=services.streams, run=run)
-        self._waits = WaitRunner(services=services.for_waits, run=run, deadline=self.deadline, step=self.step)
+        self._waits = WaitRunner(services=services.for_waits, steps=self._steps, step=self.step)
         self._effects = FunctionEffects(services.for_effects, self._steps)
+        self._actions = Actions(services, self._steps)
         self._sync: SyncContext | None = None
-        self._children = Counter[str]()
-        self._asked: dict[str, bytes] = {}
-        """Children of this attempt -> their payloads."""
-        self._posts = Counter[str]()
-        self._posting = set[str | None]()
-        self._keys: dict[str, str | None] = {}
-        """Keys of this attempt's posts -> the step that made each."""
-        self._raised: dict[tuple[str | None, str, bytes], str] = {}
-        """(step or effect, sink, body) -> effect key, for posts that raised. Repeating such a post reuses its key."""
         self._memory = MemoryView(services.memory, run, services.world.wall, services.agent.merges)
+        self._memory._transaction.check_thread_write = self._steps.check_thread_write
 
     def _is_on_loop(self) -> bool:
         return is_on_loop(self._services.world.runner.loop)
@@ -158,7 +148,7 @@ class Context:
         Raises:
             PayloadInvalid, PayloadTooLarge: the result cannot be stored or does not fit its type; the limit is 32 MiB.
             StepTimeout: the last call of `fn` exceeded the step's `timeout`.
-            StepsChanged: the recorded steps differ, and the task's `on_changed` applies. Do not catch it.
+            StepsChanged: the handler does not fit the task's history. `on_changed` applies, even if it is caught.
             KeyReused: a step that cannot be told from this one is already running.
             GateClosed: another replica has the task; this handler is being cancelled.
         """
@@ -178,7 +168,22 @@ class Context:
         Args:
             what: names the code in those errors, such as "a node of a graph".
         """
+        self._steps.replay.may_skip_steps = True
         return may_be_skipped(what)
+
+    def patched(self, name: str) -> bool:
+        """Whether this task takes the new code of a change: `if ctx.patched("audit"): await ctx.spawn(...)`.
+
+        It is False for a task whose history had passed this point before the change was deployed, and True for any
+        other. The answer is recorded, and holds for the whole task. It does not block, so do not await it.
+
+        Raises:
+            ConfigError: the name is invalid, or a step encloses the call.
+        """
+        check_step_name(name, what="a patch")
+        if self.in_step:
+            raise ConfigError(f"ctx.patched({name!r}) is inside a step, whose function may change freely: leave it out")
+        return self._steps.replay.patched(name)
 
     def effect(
         self, name: str | Effect, fn: Callable[..., Any], /, *args: Any, **kwargs: Any
@@ -219,12 +224,8 @@ class Context:
     def _restart(self, step: str) -> None:
         """The step's function is called again: its events are withdrawn, and its posts and children keep their keys."""
         self._emitter.withdraw(step)
-        self._posts.pop(step, None)
-        self._children.pop(step, None)
+        self._actions.restart(step)
         self._effects.restart(step)
-        for key in [key for key, where in self._keys.items() if where == step and key not in self._run.doing]:
-            del self._keys[key]
-        self._raised = {post: key for post, key in self._raised.items() if key in self._keys}
 
     async def sleep(self, duration: Until, *, name: str | None = None) -> None:
         """Sleep durably. The deadline is recorded, so the sleep survives restarts and does not start over.
@@ -272,7 +273,8 @@ class Context:
         """
         return await self._waits.wait(message_spec(self._services.for_messages, self._run, self.deadline, timeout))
 
-    async def spawn(
+    @eager
+    def spawn(
         self,
         kind: str,
         payload: object,
@@ -282,48 +284,37 @@ class Context:
         delay: Duration | None = None,
         after: Sequence[Child | str] = (),
         conversation: Key | None = None,
-    ) -> Child:
+    ) -> Coroutine[Any, Any, Child]:
         """Submit a child task, which may run on any replica. A rerun of the handler gets the same child.
 
         The first recorded payload wins. The child keeps running whatever happens to its parent.
 
         Args:
-            key: the child's name within the task. It defaults to the child's position, as with `post`.
+            key: the child's name within the task. Without one, a rerun finds it as it finds a `post`.
             priority, delay, after, conversation: as in `Replica.submit`.
 
         Raises:
             UnknownKind, PayloadInvalid, PayloadTooLarge: refused; nothing was stored.
             ConfigError: the kind has "local" placement, which is only for tasks submitted from outside.
             KeyReused: this handler has used the key with another payload.
+            StepsChanged: as for a step.
             GateClosed: another replica has the task, or it was cancelled.
         """
-        services = self._services
-        run = self._run
-        check_kind(services.agent, kind)
-        if services.agent.tasks[kind].placement.way is Way.LOCAL:
-            raise ConfigError(f"{kind!r} has placement='local', and nobody receives a child: use 'spread' or 'primary'")
-        ids = _ids("after", [after] if isinstance(after, str | Child) else after)
-        terms = make_terms(
-            services.world.wall(), priority=priority, delay=delay, after=ids, trace=context_for_child(run)
-        )
-        name = self._place(self._children) if key is None else f"{key}"
-        task = task_id(kind, child_key(self.task, name))
-        packed = services.values.pack("the payload", payload, fits=services.agent.payload_type(kind))
-        terms = with_conversation(terms, services.agent, kind, packed, conversation)
 
-        def add(stored: bytes, reply: Callable[[int], None]) -> None:
-            check_run(run)
-            services.inbox.check_begun(kind)
-            reply(services.inbox.add(task, kind, stored, replace(terms, parent=self.task)))
+        async def perform(caller: Caller) -> Child:
+            services = self._services
+            check_kind(services.agent, kind)
+            if services.agent.tasks[kind].placement.way is Way.LOCAL:
+                why = "and nobody receives a child: use 'spread' or 'primary'"
+                raise ConfigError(f"{kind!r} has placement='local', {why}")
+            ids = _ids("after", [after] if isinstance(after, str | Child) else after)
+            trace = context_for_child(self._run)
+            terms = make_terms(services.world.wall(), priority=priority, delay=delay, after=ids, trace=trace)
+            packed = services.values.pack("the payload", payload, fits=services.agent.payload_type(kind))
+            terms = with_conversation(terms, services.agent, kind, packed, conversation)
+            return Child(await self._actions.spawn(kind, packed, key, terms, caller))
 
-        with Hold() as hold:
-            stored = await services.values.store(packed, run, self.deadline, hold=hold)
-            if not same_value(self._asked.setdefault(task, stored), stored):
-                raise KeyReused(f"key {name!r} names another child of this handler: give each its own key")
-            if terms.conversation:
-                await services.wait(partial(services.conversations.when_writable, run))
-            await services.ask(partial(add, stored))
-        return Child(task)
+        return self._actions.declare(f"a child of kind {kind!r}", perform)
 
     async def gather(self, *tasks: Child | str, return_exceptions: bool = False) -> list[Any]:
         """Wait until all these tasks have finished, and return their results in order.
@@ -337,28 +328,20 @@ class Context:
             TaskFailed: a task failed, was cancelled or was quarantined. With `return_exceptions` the error is
                 returned in place of that result.
         """
+        return await self._gather(tasks, self._steps.replay.caller(has_site=False), return_exceptions)
+
+    async def _gather(self, tasks: Sequence[Child | str], caller: Caller, return_exceptions: bool) -> list[Any]:
         ids = _ids("gather", tasks)
-        if self.task in ids:
-            raise PayloadInvalid(f"task {self.task!r} waits for itself: it would never end")
-        if self._run.turn is not None:
-            await self._services.wait(partial(self._services.conversations.check_gather, self._run, ids))
-        check_run(self._run)
-        check_reads(self._run)
-        with self.deadline.waiting():
-            done: list[Done] = await self._services.ask_unless(
-                lambda reply: self._services.children.gather(self._run, ids, reply)
-            )
-        check_run(self._run)
         results: list[Any] = []
-        for task, outcome in zip(ids, done, strict=True):
-            packed = await self._services.values.load(outcome.result, self._run, self.deadline)
-            failure = None if outcome.ok else TaskFailed(f"task {task!r} failed: {unpack_value(packed)!s}")
+        for task, (ok, packed) in zip(ids, await self._actions.gather(ids, caller), strict=True):
+            failure = None if ok else TaskFailed(f"task {task!r} failed: {unpack_value(packed)!s}")
             if failure is not None and not return_exceptions:
                 raise failure
             results.append(unpack_result(self._services.agent, task, packed) if failure is None else failure)
         return results
 
-    async def post(self, sink: str, body: object, *, key: Key | None = None) -> Any:
+    @eager
+    def post(self, sink: str, body: object, *, key: Key | None = None) -> Coroutine[Any, Any, Any]:
         """Send an effect to a sink once, and return the sink's receipt.
 
         A rerun of the handler, on any replica, gets the receipts of its earlier posts. Only the first recorded body is
@@ -368,37 +351,16 @@ class Context:
         Args:
             sink: the name of one of the agent's sinks.
             body: JSON-like or typed, at most 32 MiB as msgpack.
-            key: the effect's name within the task. It defaults to the post's position in the handler or in the
-                enclosing step, so posts without a key must be sequential and in the same order in every attempt.
+            key: the effect's name within the task. Without one, a rerun finds the post by its body, or else by its
+                place in the handler's code.
 
         Raises:
             EffectFailed: the sink refused it permanently, or it did not succeed within the attempt limit.
             KeyReused: the key was already used in this attempt, or for another sink in an earlier one.
             PayloadInvalid, PayloadTooLarge: the body cannot be stored.
-            GateClosed: another replica has the task; this handler is being cancelled.
+            StepsChanged, GateClosed: as for a step.
         """
-        if sink not in self._services.agent.sinks:
-            known = ", ".join(sorted(self._services.agent.sinks)) or "none"
-            raise ConfigError(f"agent {self._services.agent.name!r} has no sink {sink!r}; it has: {known}")
-        target = self._services.agent.sinks[sink]
-        self._steps.note_branch()
-        packed = self._services.values.pack("the body", body)
-        asked = sorted_form(packed)
-        if is_stamping(target):
-            stamped = target.stamped(unpack_value(packed), self._services.world.wall())
-            packed = self._services.values.pack("the body", stamped)
-        if key is not None:
-            effect = task_id(self.task, key)
-            return await self._perform((effect, sink, asked), packed, effect)
-        step = inside.get()
-        if step in self._posting:
-            raise EffectFailed("two posts at once need a key each: positions would depend on which comes first")
-        self._posting.add(step)
-        try:
-            effect = self._raised.get((step, sink, asked)) or f"{self.task}/{self._place(self._posts)}"
-            return await self._perform((step, sink, asked), packed, effect)
-        finally:
-            self._posting.discard(step)
+        return self._actions.declare(f"a post to {sink!r}", partial(self._actions.post, sink, body, key))
 
     def emit(self, event: object) -> Awaitable[None]:
         """Send an event to the readers of this task's stream: see `Handle.stream`.
@@ -489,35 +451,6 @@ class Context:
         result: _Result = run_from_thread(runner.from_thread, lambda: awaited(step, fn(*args)))
         return result
 
-    def _place(self, counts: Counter[str]) -> str:
-        """The default key of a post or child: its position in the handler or in the enclosing step."""
-        step = inside.get()
-        if step is None:
-            raise ConfigError("a post or a child needs a key in a thread that the handler started: it knows of no step")
-        check_has_position("a post or a child")
-        counts[step] += 1
-        return f"{step}#{counts[step]}"
-
-    async def _perform(self, post: tuple[str | None, str, bytes], packed: bytes, key: str) -> Any:
-        if key in self._keys and self._raised.pop(post, None) != key:
-            raise KeyReused(f"effect {key!r} was already posted by this handler: give each post its own key")
-        self._keys[key] = inside.get()
-        _, sink, _ = post
-        target = self._services.agent.sinks[sink]
-        try:
-            return await Post(
-                services=self._services.for_effects,
-                run=self._run,
-                key=key,
-                sink_name=sink,
-                sink=target,
-                body=packed,
-                deadline=self.deadline,
-            ).perform()
-        except BaseException:
-            self._raised[post] = key
-            raise
-
 
 class SyncContext:
     """The first argument of a sync handler, which runs in a worker thread. See `Context`."""
@@ -582,6 +515,10 @@ class SyncContext:
         """As `Context.skippable`."""
         return self._context.skippable(what)
 
+    def patched(self, name: str) -> bool:
+        """As `Context.patched`."""
+        return self._context.patched(name)
+
     def effect(self, name: str | Effect, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """As `Context.effect`; blocks this thread. A sync `fn` runs in another one."""
         return self._finish(self._context.effect(name, fn, *args, **kwargs))
@@ -632,21 +569,20 @@ class SyncContext:
         conversation: Key | None = None,
     ) -> Child:
         """As `Context.spawn`."""
-        child: Child = self._ask(
-            lambda: self._context.spawn(
+        return self._finish(
+            self._context.spawn(
                 kind, payload, key=key, priority=priority, delay=delay, after=after, conversation=conversation
             )
         )
-        return child
 
     def gather(self, *tasks: Child | str, return_exceptions: bool = False) -> list[Any]:
         """As `Context.gather`; blocks this thread."""
-        results: list[Any] = self._run(lambda: self._context.gather(*tasks, return_exceptions=return_exceptions))
-        return results
+        context = self._context
+        return self._finish(context._gather(tasks, context._steps.replay.caller(has_site=False), return_exceptions))
 
     def post(self, sink: str, body: object, *, key: Key | None = None) -> Any:
         """As `Context.post`; blocks this thread until the effect is done."""
-        return self._ask(lambda: self._context.post(sink, body, key=key))
+        return self._finish(self._context.post(sink, body, key=key))
 
     def emit(self, event: object) -> Awaitable[None]:
         """As `Context.emit`."""

@@ -22,6 +22,7 @@ from actonce.core.logs import LogScope
 from actonce.core.refused_payloads import refusal_in
 from actonce.core.typed import unpack_typed
 from actonce.engine.calling import ReplayAttempt, call_handler, trace
+from actonce.engine.conclusion import conclude
 from actonce.engine.context import Context
 from actonce.engine.resending import resend
 from actonce.engine.services import HandlerServices
@@ -30,6 +31,7 @@ from actonce.features.memory.merge_runner import resolve
 from actonce.features.sources.poll_runner import poll_forever
 from actonce.features.steps.api import is_cancelled
 from actonce.features.steps.errors import is_non_retryable, related
+from actonce.features.steps.matching import Divergence
 from actonce.features.telemetry.api import ObservedAttempt
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
@@ -37,12 +39,12 @@ from actonce.model.writes import Put
 from actonce.tasks.executor import Finished
 from actonce.tasks.turn_terms import conversation_of
 from actonce.tasks.values import check_reads
-from actonce_crdt import unpack_value
+from actonce_crdt import Note, pack_value, unpack_value
 
 log = logging.getLogger("actonce.handlers")
 
 CANCELLED = Finished(None, "the handler was cancelled")
-READ_AGAIN = Finished(None, again=True, keeps_steps=True)
+READ_AGAIN = Finished(None, again=True)
 """Replaces the end of an attempt in which a read lacked its blob, whatever the handler made of that."""
 WAS_A_MODEL = (
     ". A model arrives as a dict unless its type is declared: add a return annotation to the step's function, or pass "
@@ -87,14 +89,17 @@ def _finish(services: HandlerServices, run: Run, how: Finished, until: float) ->
         # It closed on the way from over there, where other handlers may block the loop for long, or while we slept.
         services.barrier.when_open(run, lambda: _finish(services, run, how, until))
         return
-    if how.again and not how.keeps_steps:
-        services.steps.start_over(run)
-    elif how is CANCELLED and not run.revoked:
+    if how.holds and not run.revoked:
+        services.for_waits.waits.holds.hold(run, how.error, lambda: _finish(services, run, how, until))
+        return
+    if how is CANCELLED and not run.revoked:
         if services.executor.leaving:
             how = Finished(None, again=True)
         elif services.world.now() < until:
             services.world.call_later(services.settings.tick_s, lambda: _finish(services, run, how, until))
             return
+    if how.result is None and not how.again:
+        services.steps.release_tentative(run)
     services.steps.forget(run)
     if how.result is None and how.ends(run) and not run.revoked:
         again = f"`actonce dead list` shows it, `actonce dead retry {run.task}` tries it again"
@@ -139,8 +144,7 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
         log.warning("task %s failed, and is not tried again: %s", run.task, error)
         return Finished(None, str(error), final=True)
     except StepsChanged as error:
-        again = run.spec.on_changed == "restart" or run.reopened  # whoever asks for it again, has seen the outcome
-        return Finished(None, _describe(run, error), final=True, again=again)
+        return _diverged(services, run, error)
     except WaitTimeout as error:  # it is recorded, so every retry would end the same way
         return Finished(None, _describe(run, error), final=True)
     except TimeoutError as error:
@@ -154,6 +158,22 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
         if run.missing_blob is not None:
             return READ_AGAIN
         return Finished(None, _describe(run, error), final=is_non_retryable(error))
+
+
+def _diverged(services: HandlerServices, run: Run, error: StepsChanged) -> Finished:
+    """Apply `on_changed`. An operator who retries a task has seen its failure, which counts as "restart"."""
+    why = _describe(run, error)
+    divergence = error.__cause__
+    if isinstance(divergence, Divergence) and divergence.is_accepted:
+        if divergence.pin is None:
+            services.tell(partial(services.steps.restart, run))
+        else:
+            record, pin = divergence.pin
+            services.tell(partial(services.steps.write_note, run, Note.PINNED, record, pack_value(int(pin))))
+        return READ_AGAIN
+    if run.spec.on_changed == "hold" and services.values.blobs.enabled:  # release 0.1.0 knows no waits
+        return Finished(None, str(error), holds=True)
+    return Finished(None, why, final=True)
 
 
 async def _store_writes(services: HandlerServices, run: Run) -> None:
@@ -170,6 +190,16 @@ async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio
         return await resend(services, run, context, unpack_value(packed))
     if (refusal := refusal_in(packed)) is not None:
         raise PayloadInvalid(refusal)
+    try:
+        value = await _call_declared(services, run, context, packed)
+    except Exception:
+        context._steps.replay.check()  # whatever the handler has made of a divergence
+        raise
+    await conclude(services, context._steps, context._actions)
+    return value
+
+
+async def _call_declared(services: HandlerServices, run: Run, context: Context, packed: bytes) -> object:
     if services.call_in_process is not None:
         return await services.call_in_process(context, packed)
     payload = unpack_typed(packed, services.agent.payload_type(run.spec.kind), what="the payload")

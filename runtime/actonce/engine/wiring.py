@@ -49,6 +49,7 @@ from actonce.features.streams.service import Streams
 from actonce.features.telemetry.service import Telemetry
 from actonce.features.tokens.service import Tokens
 from actonce.features.waits.api import WaitServices
+from actonce.features.waits.holds import Holds
 from actonce.features.waits.service import Waits
 from actonce.features.waits.signals import SIGNAL, Signals
 from actonce.guards.autopilot import Autopilot
@@ -513,7 +514,7 @@ class Parts:
             note=self.note,
         )
         self._build_streams()
-        self.steps = Steps(ledger=self.ledger, membership=self.membership, barrier=self.barrier)
+        self.steps = Steps(ledger=self.ledger, membership=self.membership, barrier=self.barrier, note=self.note)
         self.waits = Waits(
             world=self.world,
             settings=self.settings,
@@ -524,6 +525,14 @@ class Parts:
             controls=self.controls,
             sleepers=self.claims.sleepers,
             steps=self.steps,
+            holds=Holds(
+                world=self.world,
+                ledger=self.ledger,
+                membership=self.membership,
+                barrier=self.barrier,
+                executor=self.executor,
+                sleepers=self.claims.sleepers,
+            ),
         )
         self.messages = Messages(ledger=self.ledger, queues=self.turns, waits=self.waits)
         self.signals = Signals(
@@ -607,7 +616,9 @@ class Parts:
             executor=self.executor,
             steps=steps,
             inbox=self.inbox,
-            children=Children(inbox=self.inbox, executor=self.executor, awaited=self.claims.awaited),
+            children=Children(
+                ledger=self.ledger, inbox=self.inbox, executor=self.executor, awaited=self.claims.awaited
+            ),
             conversations=self.conversations,
             quotas=self.quotas,
             memory=self.memory,

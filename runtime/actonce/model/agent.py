@@ -28,7 +28,7 @@ from actonce.model.webhooks import Webhook
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 OnDoubt = Literal["resend", "skip", "ask"]
-OnChanged = Literal["fail", "restart", "keep"]
+OnChanged = Literal["fail", "hold", "restart", "keep"]
 ExecutorName = Literal["inline", "process"]
 GuardName = Literal["available", "majority", "fenced"]
 GUARDS: tuple[GuardName, ...] = ("available", "majority", "fenced")
@@ -199,9 +199,10 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 again if the sink still rejects repeated keys (its `dedupe_window_s`), and skips it if not; "skip" never
                 sends again; "ask" is like "resend", but instead of skipping, the handler waits until an operator
                 resolves the effect (`actonce doubts`). In every case the effect is listed as in doubt.
-            on_changed: what to do if the handler runs again and the names or order of its steps differ from the
-                recorded ones, as after a code update. "fail" fails the task, and its outcome names the step; "restart"
-                discards the recorded steps and runs all of them again (effects already performed are still not
+            on_changed: what to do if the handler runs again and its steps, posts or children differ from the recorded
+                ones, as after a code update. "fail" fails the task, and its outcome names the place; "hold" keeps it
+                open until a rollback, a fix or an operator lets it continue; "restart" runs the steps again, except
+                those up to its last wait for a signal or a message (effects already performed are still not
                 repeated); "keep" uses the result recorded under each name, wherever that step now comes.
             placement: which replica takes the tasks. "spread": all replicas share them. "primary": the replica with the
                 highest --priority takes all, and the others stand by. "local": the replica that received the task, so
@@ -266,8 +267,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
             raise ConfigError(f"retries={retries!r}: the number of further attempts is a whole number, 0 or more")
         if on_doubt not in ("resend", "skip", "ask"):
             raise ConfigError(f"on_doubt={on_doubt!r}: use 'resend', 'skip' or 'ask'")
-        if on_changed not in ("fail", "restart", "keep"):
-            raise ConfigError(f"on_changed={on_changed!r}: use 'fail', 'restart' or 'keep'")
+        if on_changed not in ("fail", "hold", "restart", "keep"):
+            raise ConfigError(f"on_changed={on_changed!r}: use 'fail', 'hold', 'restart' or 'keep'")
         if guard not in GUARDS:
             raise ConfigError(f"guard={guard!r}: use {' or '.join(map(repr, GUARDS))}")
         if executor not in ("inline", "process"):

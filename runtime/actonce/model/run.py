@@ -8,7 +8,7 @@ older than the previous instruction.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from actonce.core.errors import GateClosed
@@ -16,7 +16,7 @@ from actonce.core.trace_context import TraceContext, Tracer
 from actonce.core.world import Cancel
 from actonce.model.agent import TaskSpec
 from actonce.model.writes import Write
-from actonce_crdt import BlobRef, Turn
+from actonce_crdt import BlobRef, EffectState, State, Step, Turn
 
 
 @dataclass(slots=True, eq=False)
@@ -38,8 +38,11 @@ class Run:
     """On our clock: until when the guard of its kind lets effects leave."""
     last_attempt: int = 1
     """The attempt after which a failure is the outcome."""
-    reopened: bool = False
-    """An operator asked for a retry."""
+    reopened_epoch: int = -1
+    """An operator asked for a retry after the claims up to this epoch."""
+    steps: Sequence[Step] = field(default=(), kw_only=True)
+    effects: Sequence[EffectState] = field(default=(), kw_only=True)
+    """With `steps`: what earlier runs had recorded when this one began."""
     turn: Turn | None = field(default=None, kw_only=True)
     """Set if the task belongs to a conversation."""
     revoked: bool = False
@@ -81,6 +84,16 @@ class Run:
     def has_begun(self) -> bool:
         """Whether `take_start` was called."""
         return not self._start
+
+    @property
+    def reopened(self) -> bool:
+        """Whether an operator asked for a retry."""
+        return self.reopened_epoch >= 0
+
+    def inherit(self, state: State) -> None:
+        """Take what earlier runs have recorded. Call it on the engine thread."""
+        self.steps = state.steps_of(self.task)
+        self.effects = [state.effects[key] for key in state.effects_of(self.task)]
 
     @property
     def is_working(self) -> bool:

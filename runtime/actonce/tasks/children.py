@@ -14,19 +14,29 @@ from actonce.core.errors import GateClosed
 from actonce.core.settings import KEY_BYTES_MAX
 from actonce.core.world import nothing
 from actonce.model.run import Run
+from actonce.storage.ledger import Ledger
 from actonce.tasks.awaited import AwaitedTasks
 from actonce.tasks.executor import Executor
 from actonce.tasks.inbox import Inbox
-from actonce_crdt import Done
+from actonce_crdt import Done, Task
 
 
 class Children:
     """Children of the tasks that run here."""
 
-    def __init__(self, inbox: Inbox, executor: Executor, awaited: AwaitedTasks) -> None:
+    def __init__(self, ledger: Ledger, inbox: Inbox, executor: Executor, awaited: AwaitedTasks) -> None:
+        self._ledger = ledger
         self._awaited = awaited
         self._inbox = inbox
         self._executor = executor
+
+    def submission(self, task: str) -> Task | None:
+        """The entry that created a task, if it is known."""
+        return self._ledger.task(task).task
+
+    def have_ended(self, tasks: Sequence[str]) -> bool:
+        """Whether `gather` would reply at once."""
+        return all(self._inbox.outcome(task) is not None for task in tasks)
 
     def gather(self, run: Run, tasks: Sequence[str], reply: Callable[[list[Done]], None]) -> Callable[[], None]:
         """Reply with the outcomes of these tasks, in their order, once all have one and a slot is free.

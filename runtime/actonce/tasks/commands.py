@@ -15,6 +15,7 @@ from actonce.mesh.membership import Membership
 from actonce.model.sources import POLLER
 from actonce.storage.ledger import Ledger
 from actonce.tasks.inbox import Inbox
+from actonce.tasks.sleepers import is_held
 from actonce_crdt import Cancel, Done, Record, Reopen, TaskState, pack_value
 
 Reply = Callable[[str], None]
@@ -53,21 +54,36 @@ class TaskCommands:
             command = Done(task, stamp, me, epoch, False, pack_value("it was cancelled"), "cancelled")
         self._write(command, "cancelled", reply)
 
-    def retry(self, task: str, reply: Reply) -> None:
-        """Give a failed, quarantined, cancelled or dropped task a fresh set of attempts.
+    def retry(self, task: str, reply: Reply, *, prepare: Callable[[int], None] | None = None) -> None:
+        """Give a failed, quarantined, cancelled, dropped or held task a fresh set of attempts.
 
         Its effects are not posted again. Its finished steps are reused unless they no longer match the handler.
 
+        Args:
+            prepare: writes entries under the given epoch, which no claim has, before the task can start.
+
         Raises:
-            NoSuchTask: not known here.
-            WrongState: it did not fail.
+            NoSuchTask, WrongState: see `retryable`.
         """
-        state, done = self._failed(task)  # the last failure of a handler is its outcome, and no attempt of its own
-        epoch = max(state.epoch, done.epoch, state.cancel.epoch if state.cancel else 0)
-        attempts = state.attempt + (not done.how)
+        state = self.retryable(task)
+        done = state.done
+        epoch = max(state.epoch, done.epoch if done else 0, state.cancel.epoch if state.cancel else 0)
+        if prepare is not None:
+            epoch += 1
+            prepare(epoch)
+        attempts = state.attempt + (done is not None and not done.how)  # the last failure is recorded as the outcome
         deaths = state.passed.deaths if state.passed else 0
         command = Reopen(task, self.ledger.stamp(), self.membership.me.name, epoch, attempts, deaths)
         self._write(command, "retried", reply)
+
+    def retryable(self, task: str) -> TaskState:
+        """
+        Raises:
+            NoSuchTask: not known here.
+            WrongState: it did not fail, and is not held.
+        """
+        state = self._state(task)
+        return state if is_held(state) else self._failed(task)[0]
 
     def drop(self, task: str, reply: Reply) -> None:
         """A task that failed is not listed among the dead any more.

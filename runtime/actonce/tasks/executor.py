@@ -41,12 +41,14 @@ class Finished:
     """Another attempt could not end differently."""
     again: bool = False
     """The same attempt starts over at once, and does not count as another."""
-    keeps_steps: bool = False
-    """With `again`: the recorded steps are replayed, not voided."""
+    holds: bool = False
+    """The handler does not fit the task's history, and the task is to wait for other code."""
 
     def ends(self, run: Run) -> bool:
         """Whether there is no further attempt, unless another replica has the task."""
-        return not self.again and (self.result is not None or self.final or run.attempt >= run.last_attempt)
+        return not (self.again or self.holds) and (
+            self.result is not None or self.final or run.attempt >= run.last_attempt
+        )
 
 
 NEVER_BEGAN = Finished(None, "it never began")
@@ -178,7 +180,7 @@ class Executor:
         last = state.reopen.attempts if state.reopen else 0
         run = Run(task, spec, state.task.payload, epoch, attempt, self._world.now(), fence)
         run.last_attempt = last + spec.retries + 1
-        run.reopened = state.reopen is not None
+        run.reopened_epoch = state.reopen.epoch if state.reopen else -1
         run.turn = state.turn
         run.until = self._guards.of(spec.kind).until(run)
         before = self.running.get(task)
@@ -215,6 +217,7 @@ class Executor:
         if run.revoked:
             self.finished(run, NEVER_BEGAN)
         else:
+            run.inherit(self._ledger.state)
             self.starting.emit(run)
             run.job = self.launcher.get()(run)
 

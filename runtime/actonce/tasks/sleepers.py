@@ -18,8 +18,16 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.alarms import Alarms
 from actonce_crdt import Condition, TaskState
 
+DEPLOY = "deploy"
+"""The type of the wait of a task that `on_changed="hold"` has parked."""
 MEASURE_EVERY_S = 5.0
 """The least time between two updates of `Sleepers.archived_bytes`."""
+
+
+def is_held(state: TaskState) -> bool:
+    """Whether an open task waits for other code."""
+    waiting = state.current_wait
+    return waiting is not None and any(condition.source == DEPLOY for condition in waiting.waits)
 
 
 class WakeCheck(Protocol):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Literal
 
 from actonce.core.durations import Duration
@@ -11,6 +11,7 @@ from actonce.core.naming import Key, parse_duration_s
 from actonce.core.payloads import pack_payload
 from actonce.engine.status.reporting import task_state
 from actonce.engine.status.states import effect_state, outcome_state
+from actonce.features.steps.rewinds import RewindRequest
 from actonce.features.streams.readers import Batch, Position
 from actonce.model.agent import unpack_result
 from actonce.testing import progress
@@ -113,10 +114,11 @@ class Task:
         self._replica.command(lambda commands, reply: commands.cancel(self.id, reply))
         self._replica.run()
 
-    def retry(self) -> None:
-        """Run a failed or cancelled task again, as `actonce dead retry` does."""
+    def retry(self, *, from_step: str | None = None, void_answers: bool = False, repeat: Sequence[str] = ()) -> None:
+        """Run a failed, cancelled or held task again, as `actonce dead retry` does with the options of these names."""
         __tracebackhide__ = True
-        self._replica.command(lambda commands, reply: commands.retry(self.id, reply))
+        request = RewindRequest(step=from_step, void_answers=void_answers, repeat=repeat)
+        self._replica.command(lambda commands, reply: commands.rewind(self.id, request, reply))
         self._replica.run()
 
     def resolve(self, answer: Literal["posted", "resend", "skip"]) -> None:

@@ -75,6 +75,7 @@ REQUESTS = [
     request("POST /memory/note", {"remove": True}),
     request("POST /cancel/echo/1", {}),
     request("POST /retry/echo/1", {}),
+    request("POST /rewind/echo/1", {"step": "model", "void_answers": True, "repeat": ["echo/1/#1"], "dry_run": False}),
     request("POST /drop/echo/1", {}),
     request("POST /doubts/echo/1/post", {"answer": "skip"}),
     request("POST /roster", {"add": "a"}),

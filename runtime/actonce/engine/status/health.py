@@ -56,6 +56,7 @@ def troubles(engine: Engine) -> Iterator[str]:
     yield from schedules(engine)
     yield from placements(engine.agent, engine.membership)
     yield from handlers(engine)
+    yield from held(engine)
     yield from engine.engine_stalls.warnings()
     yield from engine.stall_holds.warnings()
     yield from engine.listeners.warnings()
@@ -280,6 +281,16 @@ def handlers(engine: Engine) -> Iterator[str]:
                 f"no live replica has a handler for kind {kind!r}. {count} tasks wait for one. Start a replica "
                 "that has it, or cancel them."
             )
+
+
+def held(engine: Engine) -> Iterator[str]:
+    """Tasks that do not fit the deployed code, and wait for other code."""
+    if tasks := engine.waits.holds.held():
+        count = "1 task is" if len(tasks) == 1 else f"{len(tasks):,} tasks are"
+        yield (
+            f"{count} held because the deployed code does not fit what was recorded, such as {min(tasks)}. Roll back "
+            "or deploy a fix. `actonce tasks --waiting-for deploy` lists them; `actonce dead retry` runs one anyway."
+        )
 
 
 def about(seconds: float) -> str:

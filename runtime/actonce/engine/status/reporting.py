@@ -41,7 +41,7 @@ from actonce.engine.status.results import (
 from actonce.engine.status.states import EFFECT_STATES, TASK_STATES, effect_state, outcome_state
 from actonce.engine.status.steps import Steps, finish
 from actonce.features.sources.scheduler import mesh_wall
-from actonce.features.steps.recorded import describe_step
+from actonce.features.steps.recorded import describe_step, is_bookkeeping, moment_of
 from actonce.mesh.condition import UNFIT
 from actonce.mesh.peers import Peer
 from actonce.model.schedule import slot_text
@@ -372,7 +372,7 @@ def explain(engine: Engine, task: str) -> Explanation | None:
         "waits": wait_reasons.waits(engine, task, state, first) if held is None else None,
         "waiting_for": wait_report.rows(engine, state),
         "views": wait_reasons.views(engine) if state.done is None and not engine.follow else [],
-        "story": [_story_line(record) for record in records],
+        "story": [_story_line(record) for record in records if not is_bookkeeping(record)],
         "notes": [f"{moment(at)} {text}" for at, text in sorted([*notes, *quota_report.waits(engine, task)])],
     }
 
@@ -474,7 +474,7 @@ def _words(record: Record) -> Iterator[str]:
             yield f"{DOUBT_WORDS.get(record.settled, 'resolved the in-doubt effect')} {record.key}: {record.settled}"
             yield f"(epoch {record.epoch})"
         case Step():
-            yield f"{describe_step(record)} (epoch {record.epoch})" if record.name else "forgot all steps"
+            yield f"{describe_step(record)} (epoch {moment_of(record)[0]})" if record.name else "forgot all steps"
         case Waiting() | Signal():
             yield wait_report.story(record)
         case Passed():

@@ -12,7 +12,7 @@ TASK_STATES = (*OPEN_STATES, "done", "skipped", *DEAD, "dropped")
 """Open: unclaimed. Held: until a time, for a signal or other tasks, or by a control command. Waiting: for another
 attempt. The states after that have an outcome.
 """
-WAIT_TYPES = ("sleep", "signal", "message")
+WAIT_TYPES = ("sleep", "signal", "message", "deploy")
 """What a handler can wait for."""
 ARCHIVED_STATES = {DONE: "done", FAILED: "failed"} | {how: name for how, name in HOWS.items() if how}
 """The task state for each state of a finished task's archive row."""

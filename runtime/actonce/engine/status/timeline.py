@@ -11,6 +11,7 @@ from actonce.engine.status.reporting import describe_record, task_state
 from actonce.engine.status.states import outcome_state
 from actonce.engine.status.steps import Steps
 from actonce.features.conversations.api import NEXT_MESSAGE
+from actonce.features.steps.recorded import is_bookkeeping
 from actonce_crdt import (
     Cancel,
     Claim,
@@ -78,7 +79,7 @@ def timeline(engine: Engine, task: str, *, only: str | None = None) -> Steps[Tim
     if state.task is None:
         return None
     state_name = task_state(engine, task, state)
-    found = list(_classify(engine.ledger.view_of(task).history(task)))
+    found = list(_classify([one for one in engine.ledger.view_of(task).history(task) if not is_bookkeeping(one)]))
     if only is not None:
         found = [one for one in found if _event_id(one[0]) == only]
     omitted = max(0, len(found) - EVENTS_MAX)

@@ -8,6 +8,7 @@ from actonce.core.times import LATEST_S
 from actonce.engine.engine import Engine
 from actonce.engine.status.results import WaitRow
 from actonce.features.waits.service import SLEEP
+from actonce.tasks.sleepers import DEPLOY
 from actonce_crdt import Condition, Signal, TaskState, Waiting
 
 
@@ -53,6 +54,8 @@ def _describe(condition: Condition) -> str:
     until = f" until {_iso(condition.until_ms)}" if condition.until_ms else ""
     if condition.source == SLEEP:
         return f"sleeps{until}"
+    if condition.source == DEPLOY:
+        return f"is held until a rollback, a fix or `actonce dead retry`, because {condition.name}"
     subject = f"{condition.source} {condition.name!r}" if condition.name else f"a {condition.source}"
     return f"waits for {subject}{until}"
 

@@ -29,6 +29,7 @@ from actonce.features.steps.api import StepRunner
 from actonce.features.steps.calls import Call, current_task
 from actonce.features.steps.errors import pack_error, rebuild_error
 from actonce.features.steps.functions import call, inside, result_type, within
+from actonce.features.steps.history import Flow
 from actonce.features.steps.options import Step, bounded, keyed_name
 from actonce.features.telemetry.meters import Outcome
 from actonce_crdt import Json
@@ -93,14 +94,19 @@ class FunctionEffects:
                 if step.label:
                     steps.if_uncaught(error, partial(self._reopen, self._key(made.label(step.label))))
                 raise
+            perform = partial(self._perform, made, made.label(step.label), step.caller.flow)
+            if known is not None:
+                with steps.replay.order.ticket(known.moment, is_alone=step.operation.is_alone) as ticket:
+                    result = await perform()
+                    await steps.replay.order.turn(ticket)
+                return made.restore(result)
             try:
-                result = await self._perform(made, made.label(step.label))
+                result = await perform()
             except BaseException as error:
-                if known is None:
-                    steps.raised(step, error)
+                steps.raised(step, error)
+                await steps.deliver_error(step, error)
                 raise
-            if known is None:
-                await steps.remember(step.label, step.before, None)
+            await steps.remember(step, None)
         return made.restore(result)
 
     async def _perform_in_step(self, made: _Made) -> Any:
@@ -113,15 +119,15 @@ class FunctionEffects:
         self._running.add(place)
         try:
             label = made.label(bounded(place if count == 1 else f"{place}#{count}"))
-            return made.restore(await self._perform(made, label))
+            return made.restore(await self._perform(made, label, self._steps.replay.flow()))
         finally:
             self._running.discard(place)
 
     def _key(self, label: str) -> str:
         """Position 0 of its own step, where no post can be."""
-        return f"{self._steps.run.task}/{label}#0"
+        return self._steps.replay.history.current_key(f"{self._steps.run.task}/{label}#0")
 
-    async def _perform(self, made: _Made, label: str) -> Json:
+    async def _perform(self, made: _Made, label: str, flow: Flow) -> Json:
         steps = self._steps
         key = self._key(label)
         if label in self._used or key in self._running:
@@ -156,6 +162,7 @@ class FunctionEffects:
             pool=endpoint_pool(sink),
             policy=made.options.on_doubt or ("ask" if steps.run.spec.on_doubt == "ask" else "raise"),
         )
+        steps.replay.matcher.effect_comes(key, flow, body=send.body)
         self._running.add(key)
         try:
             result = await send.outcome()

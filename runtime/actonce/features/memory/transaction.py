@@ -13,6 +13,7 @@ from actonce.core.durations import Duration
 from actonce.core.errors import ArchiveDamaged, MemoryFull, MemoryInvalid
 from actonce.core.naming import parse_duration_s
 from actonce.core.typed import unpack_typed
+from actonce.core.world import nothing
 from actonce.features.memory.scopes import local_name
 from actonce.features.memory.service import COUNT_MAX, VALUES_MAX, Memory, Value, check_shape, shape_of
 from actonce.features.memory.store import without
@@ -47,6 +48,8 @@ class Transaction:
         self._seen: dict[str, Context] = {}
         self._last_members: dict[str, str] = {}
         self._drafts: dict[str, tuple[Version, Draft]] = {}
+        self.check_thread_write: Callable[[str], None] = nothing
+        """Asked before a thread that knows of no step writes to a name. It may raise."""
         self.lock = RLock()
         """Held across each read-modify-write of the pending writes, because a sync handler may use threads."""
 
@@ -69,6 +72,8 @@ class Transaction:
             raise MemoryInvalid(f"step {inside.get()!r} cannot write to memory: return the value, and write it after")
         if skippable.get():
             raise MemoryInvalid(f"{skippable.get()} cannot write to memory: a rerun of the handler may skip it")
+        if inside.get() is None and write is not None:
+            self.check_thread_write(write.name)
         writes = self._writes.copy()  # another thread may be reading the old one
         for dropped in (*drop, key):
             writes.pop(dropped, None)

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import threading
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
 import anyio
 
-from actonce.core.errors import ConfigError, GateClosed, KeyReused, StepsChanged, StepTimeout, told
+from actonce.core.errors import ConfigError, GateClosed, KeyReused, MemoryInvalid, StepTimeout, told
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.typed import has_model, unpack_typed
 from actonce.core.world import RunAsync, nothing
@@ -23,22 +24,37 @@ from actonce.features.steps.functions import call as call
 from actonce.features.steps.functions import check_has_position, result_type
 from actonce.features.steps.functions import inside as inside
 from actonce.features.steps.functions import within as within
+from actonce.features.steps.history import EFFECT, STEP, Group
 from actonce.features.steps.labels import PLAIN, LabelForecast, Signature
 from actonce.features.steps.options import Step, keyed_name, wants_retry
-from actonce.features.steps.recorded import BESIDE, NOTHING_BEFORE, RELEASED, fingerprint
+from actonce.features.steps.recorded import (
+    BESIDE,
+    CANCELLED,
+    MESSAGES,
+    NOTHING_BEFORE,
+    NOW,
+    RELEASED,
+    Moment,
+    fingerprint,
+    start_of_wait,
+)
+from actonce.features.steps.replay import Replay
 from actonce.features.steps.service import Begin, Changed, Known, Plan, Raised, Refused, Steps
 from actonce.features.steps.timeouts import time_limit
-from actonce.features.telemetry.api import ObservedStep
+from actonce.features.steps.timers import Timer, Timers
+from actonce.features.telemetry.api import BUILT_IN, ObservedStep
 from actonce.features.telemetry.service import Telemetry
 from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.values import Hold, Values, check_reads
-from actonce_crdt import Json
+from actonce_crdt import Json, Note, pack_value, stamp_wall_s
 
 log = logging.getLogger("actonce.handlers")
 
 BACKOFF_S_MAX = 60.0
+TIMER_GRACE_S = 1.0
+"""What a resumed wait keeps of its handler's timer, to find an answer that came while no replica had the task."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,6 +71,8 @@ class StepServices(ThreadBridge):
     finished", the run and the step's label; and with "effect called" or "effect may repeat" and an effect's key."""
     on_call: Callable[[Run, Call], None] = nothing
     """Called on the handler loop with a step that has no recorded outcome, just before it runs."""
+    before_new: Callable[[Run], Coroutine[Any, Any, None]] | None = None
+    """Awaited before any operation without a record, and before the task succeeds. A dry run ends there."""
 
 
 class StepRunner:
@@ -78,6 +96,19 @@ class StepRunner:
         self._draws: dict[str, int] = {}
         self._calls = OpenCalls()
         self._forecast = LabelForecast()
+        self.replay = Replay(
+            bridge=services,
+            steps=services.steps,
+            run=run,
+            is_main_flow=self.is_main_flow,
+            before_new=services.before_new,
+        )
+        self.replayed: set[str] = set()
+        """The labels of the steps that have returned a recorded result."""
+        self.has_waited_for_message = any(step.name.startswith(MESSAGES) for step in self.replay.history.lineage)
+        self._stepping_threads: set[int] = set()
+        self._thread_writes: set[tuple[str, str]] = set()
+        self._timers_counted: dict[Timer, float] = {}
         self._errors: list[tuple[BaseException, Callable[[], None]]] = []
         """Errors that steps raised, and what the engine does if one ends the attempt."""
 
@@ -126,14 +157,16 @@ class StepRunner:
         if label is not None and signature is PLAIN and not self.run.revoked:
             services.world.runner.engine_lazily(partial(services.steps.begun, self.run, name, before, label))
             return Begin(label, once_raised=False)
-        with self.deadline.for_others(services.gate, self.run):
+        is_rerun = not self.replay.history.is_empty
+        with self.deadline.for_others(services.gate, self.run), self.replay.order.busy() if is_rerun else nullcontext():
             plan: Plan = await services.ask(
                 lambda reply: services.steps.begin(self.run, name, before, signature, reply)
             )
         self._check()
         match plan:
-            case Changed(why):
-                raise StepsChanged(why)
+            case Changed(divergence):
+                with self.replay.checking():
+                    raise divergence
             case Refused(why):
                 raise KeyReused(why)
             case Begin(is_fresh=True):
@@ -145,22 +178,66 @@ class StepRunner:
     async def is_recorded(self, step: str | Step) -> bool:
         """See `Context.has_step`."""
         label = keyed_name(step if isinstance(step, Step) else Step(step))
-        found: bool = await self.services.ask(lambda reply: reply(self.services.steps.has_result(self.run, label)))
+        self.replay.may_skip_steps = True
+        with self.replay.order.busy():
+            found: bool = await self.services.ask(lambda reply: reply(self.services.steps.has_result(self.run, label)))
         return found
 
-    async def _obey(self, plan: Known | Raised | Begin) -> Known | None:
-        """Load the recorded result, or wait until the step may begin."""
+    async def _replay_result(self, step: Call, plan: Known) -> Known:
+        """Load the recorded result, and wait for its turn. An effect does that when it has its receipt too."""
         services = self.services
-        if isinstance(plan, Known):
+        with self.replay.order.ticket(plan.moment, is_alone=step.operation.is_alone) as ticket:
             packed = await services.values.load(plan.result, self.run, self.deadline)
-            self._check()
-            services.watch("step finished", self.run, plan.label)
-            return replace(plan, result=packed)
+            if not step.is_effect:
+                await self.replay.order.turn(ticket)
+        self._check()
+        self.replayed.add(plan.label)
+        self._delivered(step, plan.moment, raised=False)
+        services.watch("step finished", self.run, plan.label)
+        return replace(plan, result=packed)
+
+    async def _begin(self, step: Call, plan: Raised | Begin) -> None:
+        """Wait until the step may run."""
+        services = self.services
+        replay = self.replay
+        if not replay.history.is_empty:
+            await self._resume_timers(step.label)
+        await replay.before_new(step.operation)
         await self._await_gate()  # it may have closed on the way from the engine to here
+        replay.matcher.goes_on(step.caller.flow)
+        if step.made is not None and step.made.id != step.label and not step.is_identified:
+            step.made.id = step.label
+            replay.matcher.add_new(step.made, step.caller.flow)
+        if not step.name.startswith(BUILT_IN):
+            step.threads_before = threading.enumerate()
         if isinstance(plan, Raised) or plan.once_raised:
             services.watch("step rerun", self.run, plan.label)
         services.watch("step begun", self.run, plan.label)
-        return None
+
+    async def _resume_timers(self, label: str) -> None:
+        """Let the handler's own timers around a wait go on, and have them end again what they have ended before."""
+        recorded = self.replay.history.recorded
+        began = recorded.results.get(start_of_wait(label))
+        cancelled = recorded.cancelled.get(label)
+        if began is None and cancelled is None:
+            return
+        timers = await self.timers()
+        if began is not None:
+            until_s = self.services.world.wall() if cancelled is None else stamp_wall_s(cancelled.stamp)
+            keep_s = TIMER_GRACE_S if cancelled is None else 0.0
+            timers.advance(until_s - stamp_wall_s(began.stamp), keep_s=keep_s, counted=self._timers_counted)
+        if cancelled is not None and timers.left_s() < math.inf:
+            with self.deadline.waiting():
+                await anyio.sleep(max(0.0, timers.left_s()) + TIMER_GRACE_S)
+
+    async def timers(self) -> Timers:
+        """The time limits that the handler has put around the code that runs here."""
+        return await Timers.around(self._main)
+
+    def _delivered(self, step: Call, moment: Moment, *, raised: bool) -> None:
+        caller = step.caller
+        is_awaited = step.operation.is_awaited
+        self.replay.matcher.step_delivered(step.anchor, moment, caller.flow, is_awaited=is_awaited, raised=raised)
 
     async def _await_gate(self) -> None:
         services = self.services
@@ -169,17 +246,28 @@ class StepRunner:
                 await services.wait(lambda reply: services.barrier.when_open(self.run, reply))
             self._check()
 
-    async def remember(self, label: str, before: str, value: Json, returns: Any = None) -> Any:
+    async def remember(self, step: Call, value: Json, returns: Any = None) -> Any:
         """Record the value, and return it as a replay would. One that does not fit `returns` is not recorded."""
         services = self.services
+        order = self.replay.order
+        label = step.label
+        step.threads_before = None
         services.watch("step ran", self.run, label)
         packed = services.values.pack(f"the result of step {label!r}", value, with_notes=has_model(returns))
         result = _restore(packed, returns, label)
-        with Hold() as hold:
-            stored = await services.values.store(packed, self.run, self.deadline, hold=hold)
-            with self.deadline.for_others(services.gate, self.run):
-                await services.wait(lambda reply: services.steps.finish(self.run, label, before, stored, reply))
+        try:
+            with Hold() as hold:
+                stored = await services.values.store(packed, self.run, self.deadline, hold=hold)
+                with order.ticket(None, is_alone=step.operation.is_alone) as ticket:
+                    with self.deadline.for_others(services.gate, self.run):
+                        await services.wait(partial(services.steps.finish, self.run, label, step.before, stored))
+                    await order.turn(ticket)
+        except asyncio.CancelledError as error:
+            if not step.is_effect:  # the handler goes on without the result, and so must a replay
+                self.raised(step, error)
+            raise
         self._check()
+        self._delivered(step, NOW, raised=False)
         services.watch("step finished", self.run, label)
         return result
 
@@ -211,6 +299,9 @@ class StepRunner:
         if options.key is None:
             check_has_position(f"step {name!r}")
         is_ordered = self.is_main_flow()
+        is_positional = is_ordered and options.key is None and not name.startswith(BUILT_IN)
+        self.has_waited_for_message |= name.startswith(MESSAGES)
+        self._stepping_threads.add(threading.get_ident())
         if options.key is not None or not is_ordered:
             before = fingerprint(BESIDE, name)
         elif is_draw:
@@ -226,11 +317,23 @@ class StepRunner:
             args=args,
             kwargs=kwargs,
             returns=result_type(fn) if options.returns is None else options.returns,
+            caller=self.replay.caller(has_site=is_positional),
             is_effect=is_effect,
             is_per_branch=is_draw,
         )
         self._calls.add(made, is_ordered=is_ordered)
+        if is_positional and not made.is_identified:
+            self._describe(made)
         return made
+
+    def _describe(self, step: Call) -> None:
+        """Record a call's site and arguments where name and position say too little.
+
+        That is so for an effect, in a function that several places may call, and after parallel work.
+        """
+        if step.is_effect or len(step.caller.site.frames) > 1 or self.replay.is_parallel:
+            group = Group(EFFECT if step.is_effect else STEP, step.name, "")
+            step.made = self.replay.describe(group, bytes.fromhex(step.identity.digest), step.caller)
 
     async def perform(self, step: Call) -> Any:
         """The step's recorded or new result."""
@@ -246,10 +349,11 @@ class StepRunner:
                     break
                 except BaseException as error:
                     if not self._is_retried(step, error, retries):
+                        await self.deliver_error(step, error)
                         raise
                 retries += 1
                 await self._back_off(step, retries)
-            return await self.remember(step.label, step.before, value, step.returns)
+            return await self.remember(step, value, step.returns)
 
     def perform_in_thread(self, step: Call, run_async: RunAsync) -> Any:
         """As `perform`, for a sync handler. The function runs in this thread, unless it must be given up in time."""
@@ -270,10 +374,12 @@ class StepRunner:
                     break
                 except BaseException as error:
                     if not self._is_retried(step, error, retries):
+                        if not is_control(error):
+                            run_async(partial(self.deliver_error, step, error))
                         raise
                 retries += 1
                 run_async(partial(self._back_off, step, retries))
-            return run_async(lambda: self.remember(step.label, step.before, value, step.returns))
+            return run_async(lambda: self.remember(step, value, step.returns))
 
     @contextmanager
     def under_way(self, step: Call) -> Iterator[None]:
@@ -282,7 +388,8 @@ class StepRunner:
         if not step.is_effect:
             self.run.doing.add(activity)
         try:
-            yield
+            with self.replay.operation(step.caller) as step.operation:
+                yield
         finally:
             self.run.doing.discard(activity)
             self._calls.remove(step)
@@ -298,21 +405,33 @@ class StepRunner:
         if step.refusal is not None:
             raise step.refusal
         _check_outside(step.name)
-        plan = await self._ask(step.name, step.before, step.signature)
+        replay = self.replay
+        flow = step.caller.flow
+        signature = step.signature
+        with replay.checking():
+            if step.made is not None and not step.is_identified:
+                signature = replay.matcher.match_call(step.made, flow, signature)
+        replay.let_others_begin(step.operation)
+        plan = await self._ask(step.name, step.before, signature)
         step.label = plan.label
+        with replay.checking():
+            replay.matcher.check_question(step.label, flow, may_skip_steps=replay.may_skip_steps)
         if isinstance(plan, Raised) or plan.once_raised:
             self._calls.failed(step)
+        if isinstance(plan, Known):
+            return await self._replay_result(step, plan)
         if isinstance(plan, Raised):
             rebuilt = rebuild_error(plan.error, self.home)
             if not rebuilt.is_complete:
                 self.services.tell(partial(self.services.steps.distrust, self.run, step.label))
             if rebuilt.is_catchable:
+                await replay.deliver_recorded(step.operation, replay.history.ended.get(step.label, plan.moment))
+                self._delivered(step, plan.moment, raised=True)
                 self.if_uncaught(rebuilt.error, partial(self.services.steps.release, self.run, step.label))
                 raise rebuilt.error
-        known = await self._obey(plan)
-        if known is None:
-            self.services.on_call(self.run, step)
-        return known
+        await self._begin(step, plan)
+        self.services.on_call(self.run, step)
+        return None
 
     @property
     def home(self) -> str:
@@ -349,6 +468,32 @@ class StepRunner:
             raise
         self.on_retry(step.label)
 
+    def unfinished_effects(self) -> list[str]:
+        """Describes the calls of `ctx.effect` that have not returned."""
+        return [f"effect {call.name!r}" for call in self._calls.all() if call.is_effect]
+
+    def check_thread_write(self, name: str) -> None:
+        """A thread that knows of no step writes to memory. If a step has started it, a rerun would lose the write.
+
+        Where that is not certain, the write is noted, and a rerun that lacks it stops.
+
+        Raises:
+            MemoryInvalid: it is certain.
+        """
+        thread = threading.current_thread()
+        if origin.get() is None and thread.ident in self._stepping_threads:
+            return
+        for step in self._calls.all():
+            if step.threads_before is None or (step.label, name) in self._thread_writes:
+                continue
+            if not self.replay.is_parallel and thread not in step.threads_before:
+                raise MemoryInvalid(
+                    f"a thread of step {step.label!r} cannot write to memory: return the value, and write it after"
+                )
+            self._thread_writes.add((step.label, name))
+            write = self.services.steps.write_note
+            self.services.tell(partial(write, self.run, Note.THREAD_WROTE, step.label, pack_value(name)))
+
     # Errors
 
     def raised(self, step: Call, error: BaseException) -> None:
@@ -357,11 +502,23 @@ class StepRunner:
             return
         self._forecast.is_off = True  # a loop of steps that raise at once must still yield to the event loop
         steps = self.services.steps
+        before = CANCELLED if isinstance(error, asyncio.CancelledError) else step.before
         packed = pack_error(error) if isinstance(error, Exception) and not is_control(error) else RELEASED
         self._calls.failed(step)
-        self.services.tell(partial(steps.raised, self.run, step.label, step.before, packed))
-        if packed != RELEASED:
+        self.services.tell(partial(steps.raised, self.run, step.label, before, packed))
+        if packed != RELEASED or before == CANCELLED:
             self.if_uncaught(error, partial(steps.release, self.run, step.label))
+
+    async def deliver_error(self, step: Call, error: BaseException) -> None:
+        """Wait until the error that a step has just raised may reach the handler."""
+        if not is_control(error):
+            await self.replay.deliver_new(step.operation, step.label)
+            self._delivered(step, NOW, raised=True)
+
+    def commit_errors_tentatively(self) -> None:
+        """See `Steps.commit_errors_tentatively`."""
+        if self._errors:
+            self.services.world.runner.engine_lazily(partial(self.services.steps.commit_errors_tentatively, self.run))
 
     def if_uncaught(self, error: BaseException, action: Callable[[], None]) -> None:
         """Run `action` on the engine if this error, or one raised from it, ends the attempt."""
@@ -369,6 +526,8 @@ class StepRunner:
 
     def attempt_failed(self, error: BaseException) -> None:
         """The handler raised this error."""
+        if self.replay.divergence is not None:  # the history must still fit the code that wrote it
+            return
         causes = {id(one) for one in related(error, implicit=True)}
         for known, action in self._errors:
             if id(known) in causes:

@@ -13,9 +13,11 @@ from weakref import WeakKeyDictionary
 
 from actonce.core.errors import ActonceError, KeyReused
 from actonce.features.steps import identity
+from actonce.features.steps.history import Anchor, Flow, Made
 from actonce.features.steps.identity import Identity
 from actonce.features.steps.labels import PLAIN, Signature
 from actonce.features.steps.options import Step
+from actonce.features.steps.sites import Site
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,9 +27,34 @@ class Origin:
     is_main_flow: bool
     branch: str
     identity: Identity | None = None
+    site: Site = field(default_factory=Site)
+    is_handling_error: bool = False
+    has_timer: bool = False
+    """The handler has put a time limit of its own around the call."""
 
 
 origin: ContextVar[Origin | None] = ContextVar("actonce_origin", default=None)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Caller:
+    """Where the handler makes an operation, as seen at the call."""
+
+    flow: Flow
+    site: Site
+    follows_error: bool
+    task: asyncio.Task[Any] | None
+    """None in a thread, and in a worker process."""
+
+
+@dataclass(eq=False, slots=True)
+class Operation:
+    """A step, a post or a gather outside any step, while it is under way."""
+
+    is_awaited: bool
+    """Its caller waits for it, and has not made a task of it."""
+    is_alone: bool
+    """The main flow awaits it, and no other one has been under way beside it."""
 
 
 @dataclass(eq=False, kw_only=True)
@@ -42,6 +69,7 @@ class Call:
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
     returns: Any
+    caller: Caller
     is_effect: bool = False
     is_per_branch: bool = False
     """Calls from different tasks or threads are different calls, even with equal arguments."""
@@ -53,11 +81,23 @@ class Call:
     is_identified: bool = False
     overlaps: bool = False
     ambiguous: bool = False
+    made: Made | None = None
+    """Set if its site and its arguments are recorded."""
+    operation: Operation = field(init=False)
+    """Set while it is under way."""
+    threads_before: list[threading.Thread] | None = None
+    """Once its function runs: the threads that the function cannot have started."""
 
     @cached_property
     def identity(self) -> Identity:
         """Of its function and arguments, as they were when this was first read."""
         return identity.of_call(self.fn, self.args, self.kwargs)
+
+    @property
+    def anchor(self) -> Anchor:
+        """What a post or a child that follows it records of it."""
+        has_digest = "identity" in vars(self)
+        return Anchor(self.options.name, self.label, self.identity.digest if has_digest else "")
 
     @property
     def signature(self) -> Signature:
@@ -148,6 +188,11 @@ class OpenCalls:
         if call.options.key is None and not call.is_effect:
             with self._lock:
                 self._failed.setdefault(call.name, set()).add(call.identity.digest)
+
+    def all(self) -> list[Call]:
+        """The calls of every name."""
+        with self._lock:
+            return [call for others in self._open.values() for call in others.calls]
 
     def remove(self, call: Call) -> None:
         """The call has ended."""

@@ -27,6 +27,10 @@ class Signature:
     ambiguous: bool = False
     """Its digest may also be that of a different call."""
     is_effect: bool = False
+    label: str = ""
+    """The label of the record that it was matched with, if its position does not lead there."""
+    avoid: frozenset[str] = frozenset()
+    """The labels of recorded calls that it is not."""
 
 
 PLAIN = Signature()
@@ -124,6 +128,9 @@ class Labels:
             KeyReused: the next label of this name is the name of another step.
             Mismatch: see there.
         """
+        if call.label and call.label not in self.taken:
+            self.taken[call.label] = name
+            return call.label
         binding = None
         if self._free.get(name):
             binding = self._match_branch(name, call) if call.branch else self._match_ordered(name, before, call)
@@ -178,8 +185,9 @@ class Labels:
             label = numbered(name, count)
             binding = self.bindings.get(label)
             owner = self.taken.get(label, None if binding is None else binding.name)
-            if owner is None and call.branch and self._places.get(label, before) != before:
-                has_gap = True  # the main flow will ask for this one
+            is_another = label in call.avoid or (bool(call.branch) and self._places.get(label, before) != before)
+            if owner is None and is_another:
+                has_gap = True  # the main flow may still ask for this one
             elif owner is None:
                 if not has_gap:
                     self._counts[name] = count

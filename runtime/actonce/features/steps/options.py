@@ -62,10 +62,10 @@ class Step:
         return f"Step({self.name!r})" if self.key is None else f"Step({self.name!r}, key={self.key!r})"
 
 
-def check_step_name(name: object) -> None:
+def check_step_name(name: object, *, what: str = "a step") -> None:
     """Raise `ConfigError` unless this can name a step or an effect."""
     if not is_key_text(name) or len(name.encode()) > KEY_BYTES_MAX:
-        raise ConfigError(f"{name!r} cannot name a step: use printable text of at most {KEY_BYTES_MAX} bytes")
+        raise ConfigError(f"{name!r} cannot name {what}: use printable text of at most {KEY_BYTES_MAX} bytes")
 
 
 def keyed_name(step: Step) -> str:

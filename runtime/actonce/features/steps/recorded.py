@@ -2,7 +2,8 @@
 
 Beside results there are *notes* (see `actonce_crdt.step`): caught errors, bindings, and the errors of effects. An error
 is *released* once its step must run again. The handler may then take another path, so the steps that were recorded
-after that error are *provisional*: each is used where it still fits, and is no reason for `StepsChanged` where not.
+between that error and the step's next outcome are *provisional*: each is used where it still fits, and is no reason for
+`StepsChanged` where not.
 """
 
 from __future__ import annotations
@@ -14,15 +15,32 @@ from hashlib import blake2b
 
 from actonce.features.steps.errors import summary
 from actonce.features.steps.labels import Binding
-from actonce_crdt import Note, Step, read_note
+from actonce_crdt import Note, Record, Step, read_note, unpack_value
 
 NOTHING_BEFORE = ""
 BESIDE = "beside"
 """The predecessor fingerprint of unordered steps."""
 RELEASED = b""
 """Stands for an error that is not replayed."""
-QUESTIONS = ("ctx.wait_for ", "ctx.next_message")
+CANCELLED = "cancelled"
+"""In place of the fingerprint of a released error: the handler itself cancelled the step."""
+MESSAGES = "ctx.next_message"
+QUESTIONS = ("ctx.wait_for ", MESSAGES)
 """Begin the labels of the waits that somebody answers."""
+WAITS = ("ctx.sleep", *QUESTIONS)
+VOID_ANSWER = "ctx.void_answer "
+"""Begins the label of a result that only keeps a signal consumed."""
+
+Moment = tuple[float, int]
+"""Orders the entries of a task: their writer's epoch, and their stamp."""
+BEGINNING: Moment = (0, 0)
+NOW: Moment = (math.inf, 0)
+"""Later than all that is recorded."""
+
+
+def moment_of(step: Step) -> Moment:
+    """When a record was written."""
+    return step.epoch or step.base_epoch, step.stamp
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +52,9 @@ class Outcome:
     raised: bool
     position: int
     """Among all records of the task."""
+    moment: Moment
+    is_kept: bool
+    """It has outlasted a restart, and is matched by its label alone."""
 
 
 class Recorded:
@@ -47,28 +68,48 @@ class Recorded:
                 question. Its answer holds only for the path that led to it.
         """
         self.outcomes: dict[str, Outcome] = {}
+        self.results: dict[str, Step] = {}
+        """The records of the outcomes that are no errors, oldest first."""
         self.bindings: dict[str, Binding] = {}
         self.effect_errors: dict[str, bytes] = {}
         """By effect key."""
         self.released: set[str] = set()
         """Labels whose error was released at some time."""
-        self._first_errors: dict[str, int] = {}
-        self._provisional_from = math.inf
-        retried = (position for position, step in enumerate(steps) if step.epoch <= reopened_epoch)
-        asked_at = max((position for position in retried if _is_question(steps[position])), default=-1)
+        self.cancelled: dict[str, Step] = {}
+        """The waits, and the steps before a question, that the handler cancelled before it went on."""
+        self._error_spans: dict[str, tuple[int, float]] = {}
+        """Label -> the positions of its first error, and of the result that has replaced it."""
+        self._distrusted: set[str] = set()
+        steps, kept = after_restarts(steps)
+        asked = [position for position, step in enumerate(steps) if is_question(step)]
+        retried_from = max((position for position in asked if steps[position].epoch <= reopened_epoch), default=-1)
         for position, step in enumerate(steps):
             note, label, before = read_note(step)
+            if note is None or note is Note.RAISED:
+                self.results.pop(label, None)
+                self.cancelled.pop(label, None)
+                self.outcomes[label] = Outcome(
+                    before, step.result, note is not None, position, moment_of(step), is_kept=position < kept
+                )
             if note is None:
-                self.outcomes[label] = Outcome(before, step.result, raised=False, position=position)
-                if label in self._first_errors:
+                self.results[label] = step
+                if label in self._error_spans:
+                    self._error_spans[label] = (self._error_spans[label][0], position)
                     self._release(label)
             elif note is Note.RAISED:
-                self.distrust(label)  # if it has raised before, it ran again
-                self._first_errors.setdefault(label, position)
-                self.outcomes[label] = Outcome(before, step.result, raised=True, position=position)
-                if step.result == RELEASED or (step.epoch <= reopened_epoch and position > asked_at):
+                is_cancelled = before == CANCELLED
+                if not is_cancelled:
+                    self.distrust(label)  # if it has raised before, it ran again
+                self._error_spans[label] = (self._error_spans.get(label, (position,))[0], math.inf)
+                is_retried = step.epoch <= reopened_epoch and position > retried_from
+                if step.result == RELEASED or is_retried:
                     del self.outcomes[label]
-                    self._release(label)
+                    self.released.add(label)
+                    if is_retried or not is_cancelled:  # else it changes the path only once it has an outcome
+                        self.distrust(label)
+                is_binding = label.startswith(WAITS) or (bool(asked) and position < asked[-1])
+                if is_cancelled and is_binding and not is_retried:
+                    self.cancelled[label] = step
             elif note is Note.BOUND:
                 self.bindings[label] = Binding.unpack(label, before, step.result)
             elif note is Note.EFFECT_RAISED:
@@ -80,30 +121,61 @@ class Recorded:
 
     def distrust(self, label: str) -> None:
         """Make the steps after this step's error provisional."""
-        self._provisional_from = min(self._provisional_from, self._first_errors.get(label, math.inf))
+        if label in self._error_spans:
+            self._distrusted.add(label)
 
     def is_provisional(self, outcome: Outcome) -> bool:
         """Whether it was recorded after an error that the handler may not see again."""
-        return outcome.position > self._provisional_from
+        spans = (self._error_spans[label] for label in self._distrusted)
+        return any(start < outcome.position < end for start, end in spans)
 
     def find_displaced(self, name: str, before: str, taken: Mapping[str, str]) -> str | None:
         """The label of another step that was recorded in this place and has not come yet."""
         for label, outcome in self.outcomes.items():
-            if outcome.before == before and label not in taken and not self.is_provisional(outcome):
+            is_firm = outcome.before == before and not outcome.is_kept and not self.is_provisional(outcome)
+            if is_firm and label not in taken:
                 binding = self.bindings.get(label)
                 if binding is None or binding.name != name:  # else it is a parallel call, and may come later
                     return label
         return None
 
 
-def _is_question(step: Step) -> bool:
-    note, label, _ = read_note(step)
-    return note is None and label.startswith(QUESTIONS)
+def after_restarts(steps: Sequence[Step]) -> tuple[list[Step], int]:
+    """A lineage without the outcomes that restarts have voided, and how many of its records the last one kept."""
+    found: list[Step] = []
+    kept = 0
+    for step in steps:
+        if read_note(step)[0] is Note.RESTARTED:
+            kept = max((position + 1 for position, one in enumerate(found) if is_question(one)), default=0)
+            found[kept:] = filter(outlasts_outcomes, found[kept:])
+        else:
+            found.append(step)
+    return found, kept
+
+
+def outlasts_outcomes(step: Step) -> bool:
+    """Whether a record stays when the steps run again. Labels do, since the keys of effects contain them."""
+    return read_note(step)[0] in (Note.BOUND, Note.EFFECT_RAISED) or step.name.startswith(VOID_ANSWER)
+
+
+def is_question(step: Step) -> bool:
+    """Whether this is the beginning or the end of a wait that somebody answers."""
+    return step.name.startswith(QUESTIONS) and read_note(step)[0] is None
+
+
+def start_of_wait(label: str) -> str:
+    """For a step that records what ended a wait, the label of the one that began it; else ""."""
+    return label[: -len(" ended")] if label.startswith(WAITS) and label.endswith((" ended", ":ended")) else ""
 
 
 def fingerprint(before: str, name: object) -> str:
     """Of a sequence of names, from that of all but the last."""
     return blake2b(f"{before}\0{name!a}".encode(), digest_size=8).hexdigest()
+
+
+def is_bookkeeping(record: Record) -> bool:
+    """Whether an entry only helps a rerun to find its way, and so is left out of a task's story."""
+    return isinstance(record, Step) and read_note(record)[0] in (Note.MADE, Note.ENDED, Note.AHEAD)
 
 
 def describe_step(step: Step) -> str:
@@ -122,5 +194,21 @@ def describe_step(step: Step) -> str:
             return f"called the function of {label}, which raised {summary(step.result)!r}"
         case Note.EFFECT_RAISED:
             return f"calls the function of {label} again"
+        case Note.RESTARTED:
+            return "ran its steps again, from the start or from its last question on"
+        case Note.REWOUND:
+            return f"was told to run it again from step {label!r}"
+        case Note.MADE | Note.ENDED | Note.AHEAD:
+            return f"noted the place of {label}"
+        case Note.PINNED:
+            return f"found that {label} was mistaken for another operation"
+        case Note.REPEATED:
+            return f"was told to repeat {label}"
+        case Note.PATCHED:
+            return f"chose the {'new' if unpack_value(step.result) else 'old'} code at patch {label!r}"
+        case Note.THREAD_WROTE:
+            return f"saw a thread write {unpack_value(step.result)!r} to memory during step {label!r}"
+        case Note.DIFFERENCE:
+            return f"reports: {label}"
         case Note.UNKNOWN:
             return f"wrote a note on step {label!r} that this version does not know"

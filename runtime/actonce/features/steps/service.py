@@ -10,7 +10,7 @@ nothing. Steps of a side that lost a long partition are not used: see `actonce_c
 Nothing is recorded under a claim until every successor is certain to take a higher epoch. Otherwise a record that only
 a dead replica's disk holds could come back and displace the steps that a successor has finished.
 
-A step's error is written in the same update as the result of the first step that began after it.
+A step's error is written in the same update as the first step, post or child that began after it.
 
 Not promised: that a step's function runs only once. It runs again if its replica dies before the step is finished.
 """
@@ -25,12 +25,22 @@ from actonce.core.errors import GateClosed, KeyReused
 from actonce.core.events import Event
 from actonce.core.ownership import CLAIMS_OF_A_VIEW
 from actonce.features.steps.labels import PLAIN, Binding, Labels, Mismatch, Signature
-from actonce.features.steps.recorded import NOTHING_BEFORE, RELEASED, Recorded
+from actonce.features.steps.matching import Divergence, fit_step
+from actonce.features.steps.recorded import (
+    CANCELLED,
+    MESSAGES,
+    NOTHING_BEFORE,
+    RELEASED,
+    Moment,
+    Recorded,
+    is_question,
+    start_of_wait,
+)
 from actonce.mesh.membership import Membership
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
-from actonce_crdt import NO_BASE, ClaimId, Note, Step, lineage, note_fields, read_note, step_key
+from actonce_crdt import LOOSE_EPOCH, NO_BASE, ClaimId, Note, Step, lineage, note_fields, step_key
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +50,7 @@ class Known:
     result: bytes
     label: str
     once_raised: bool
+    moment: Moment
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +59,7 @@ class Raised:
 
     error: bytes
     label: str
+    moment: Moment
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,9 +74,9 @@ class Begin:
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """Plan: the recorded steps do not match the current handler; `why` explains the mismatch."""
+    """Plan: the recorded steps do not match the current handler."""
 
-    why: str
+    divergence: Divergence
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,16 +118,23 @@ class _Memory:
     errors_written: int = 0
     errors_before: dict[str, int] = field(default_factory=dict)
     """Label of a running step -> how many of `errors` came before it began."""
+    errors_firm: int = 0
+    """How many of them a step or an effect has followed. The other written ones hold only if the attempt succeeds."""
 
 
 class Steps:
     """Steps of the runs of this replica."""
 
-    def __init__(self, ledger: Ledger, membership: Membership, barrier: ReplicationBarrier) -> None:
+    def __init__(
+        self, ledger: Ledger, membership: Membership, barrier: ReplicationBarrier, note: Callable[[str], None]
+    ) -> None:
+        self.author = membership.me.name
+        self._tell_operator = note
         self._ledger = ledger
         self._membership = membership
         self._barrier = barrier
         self._memories: dict[str, _Memory] = {}
+        self._loose_numbers: dict[Run, int] = {}
         self.recorded: Event[[Run, Step]] = Event()
         """This run has recorded the result of a step. What a subscriber writes goes into the same update."""
         self.replayed: Event[[Run, Step]] = Event()
@@ -169,9 +188,10 @@ class Steps:
             reply(Refused(str(error)))
             return
         except Mismatch as error:
-            reply(Changed(f"effect {str(error)!r} was recorded with other arguments: give parallel effects a key each"))
+            why = f"effect {str(error)!r} was recorded with other arguments: give parallel effects a key each"
+            reply(Changed(Divergence(why)))
             return
-        plan = self._plan(memory, name, label, before)
+        plan = self._plan(memory, name, label, before, call)
         shift = memory.labels.shift(name, call)
         if label in memory.recorded.released and not isinstance(plan, Raised):
             memory.labels.shifted[name].add(label)
@@ -193,22 +213,20 @@ class Steps:
 
         self._barrier.when_open(memory.run, start)
 
-    def _plan(self, memory: _Memory, name: str, label: str, before: str) -> Plan:
-        """A step fits if it is recorded after the same steps; or if it is not, and no other step stood in its place."""
+    def _plan(self, memory: _Memory, name: str, label: str, before: str, call: Signature) -> Plan:
         recorded = memory.recorded
-        outcome = recorded.outcomes.get(label)
-        is_checked = memory.run.spec.on_changed != "keep"
+        by_name = memory.run.spec.on_changed == "keep"
+        taken = memory.labels.taken
+        try:
+            outcome = fit_step(recorded, name=name, label=label, before=before, call=call, taken=taken, by_name=by_name)
+        except Divergence as divergence:
+            return Changed(divergence.with_traceback(None))
         once_raised = label in recorded.released
-        if outcome is not None and is_checked and outcome.before != before and label not in recorded.bindings:
-            if not recorded.is_provisional(outcome):
-                return Changed(f"step {label!r} was remembered after other steps than those that come before it now")
-            outcome = None
-        if outcome is not None:
-            return Raised(outcome.packed, label) if outcome.raised else Known(outcome.packed, label, once_raised)
-        other = recorded.find_displaced(name, before, memory.labels.taken) if is_checked else None
-        if other is not None:
-            return Changed(f"step {label!r} comes now where step {other!r} was remembered")
-        return Begin(label, once_raised, is_fresh=memory.is_fresh)
+        if outcome is None:
+            return Begin(label, once_raised, is_fresh=memory.is_fresh)
+        if outcome.raised:
+            return Raised(outcome.packed, label, outcome.moment)
+        return Known(outcome.packed, label, once_raised, outcome.moment)
 
     def finish(self, run: Run, name: str, before: str, result: bytes, reply: Callable[[], None]) -> None:
         """Remember that the step labelled `name` returned `result`; `reply` comes when it is finished, or the run was
@@ -220,6 +238,7 @@ class Steps:
         memory = self._current(run)
         if memory is None:
             raise GateClosed(f"task {run.task!r} was taken over: step {name!r} is not remembered")
+        memory.recorded.distrust(name)
         self._write_errors(memory, name)
         memory.results[name] = self._record(memory, name, before, result)
         self.recorded.emit(run, memory.results[name])
@@ -230,6 +249,9 @@ class Steps:
         memory = self._current(run)
         if memory is not None:
             memory.errors.append(_Error(label, before, error))
+            if before != CANCELLED:
+                memory.recorded.distrust(label)
+            memory.results.pop(label, None)  # it was cancelled before its result had reached the handler
             memory.labels.shifted[memory.labels.taken.get(label, "")].discard(label)
 
     def commit_errors(self, run: Run, label: str) -> None:
@@ -237,6 +259,18 @@ class Steps:
         memory = self._current(run)
         if memory is not None:
             self._write_errors(memory, label)
+
+    def commit_errors_tentatively(self, run: Run) -> None:
+        """The handler makes a post or a child. A replay must come this way again, unless the attempt fails."""
+        memory = self._current(run)
+        if memory is not None:
+            self._write_errors_up_to(memory, len(memory.errors))
+
+    def release_tentative(self, run: Run) -> None:
+        """The attempt has failed, so the errors that only posts and children have followed are not replayed."""
+        memory = self._current(run)
+        for error in memory.errors[memory.errors_firm : memory.errors_written] if memory is not None else ():
+            self.release(run, error.label)
 
     def release(self, run: Run, label: str) -> None:
         """The step's error has ended the attempt, so the next one runs the step again."""
@@ -269,20 +303,34 @@ class Steps:
             memory.recorded.effect_errors[key] = error
             self._note(memory, Note.EFFECT_RAISED, key, NOTHING_BEFORE, error)
 
-    def start_over(self, run: Run) -> None:
-        """Void all results: the next attempt runs every step. Labels stay, since the keys of effects contain them."""
+    def restart(self, run: Run) -> None:
+        """Have the next run make its steps again, except those up to the last question: see `after_restarts`."""
         memory = self._current(run)
-        self.forget(run)
-        if memory is None:
-            return
-        self._record(memory, "", NOTHING_BEFORE, b"")
-        for binding in list(memory.labels.bindings.values()):
-            self._bind(memory, binding)
-        for key, error in memory.recorded.effect_errors.items():
-            self._note(memory, Note.EFFECT_RAISED, key, NOTHING_BEFORE, error)
+        if memory is not None and memory.is_read:
+            self._note(memory, Note.RESTARTED, "", NOTHING_BEFORE, b"")
+
+    def consumed_messages(self, run: Run) -> list[tuple[Step, bool]]:
+        """The ends of the task's waits for a message, each with whether it is still the outcome of its wait."""
+        steps = lineage(self._ledger.state.steps_of(run.task), (run.epoch, self.author))
+        ends = [step for step in steps if step.name.startswith(MESSAGES) and is_question(step)]
+        current = {step.key for step in self.of_run(run)}
+        return [(step, step.key in current) for step in ends if start_of_wait(step.name)]
+
+    def write_note(self, run: Run, note: Note, subject: str, packed: bytes) -> None:
+        """Write a loose note, unless the run is over."""
+        if not run.revoked:
+            number = self._loose_numbers.get(run) or last_loose_number(self._ledger, run.task)
+            self._loose_numbers[run] = number + 1
+            write_loose_note(self._ledger, run.task, run.epoch, number + 1, note, subject, packed)
+
+    def report(self, run: Run, text: str) -> None:
+        """Keep a line for the operator."""
+        self.write_note(run, Note.DIFFERENCE, text, b"")
+        self._tell_operator(f"task {run.task}: {text}")
 
     def forget(self, run: Run) -> None:
         """The run has ended."""
+        self._loose_numbers.pop(run, None)
         memory = self._memories.get(run.task)
         if memory is not None and memory.run is run:
             del self._memories[run.task]
@@ -306,15 +354,14 @@ class Steps:
         elif steps:
             base = (steps[-1].epoch, steps[-1].author)
             base_number = steps[-1].number
-        reopen = self._ledger.task(run.task).reopen if steps else None
-        recorded = Recorded(steps, reopened_epoch=-1 if reopen is None else reopen.epoch)
-        by_name = run.spec.on_changed == "keep"
-        places = {} if by_name else {label: outcome.before for label, outcome in recorded.outcomes.items()}
+        recorded = Recorded(steps, run.reopened_epoch)
+        outcomes = {} if run.spec.on_changed == "keep" else recorded.outcomes
+        places = {label: outcome.before for label, outcome in outcomes.items() if not outcome.is_kept}
         is_fresh = not steps and self._membership.is_number_spent(run.epoch // CLAIMS_OF_A_VIEW)
         return _Memory(
             run=run,
             recorded=recorded,
-            results={step.name: step for step in steps if read_note(step)[0] is None},
+            results=dict(recorded.results),
             labels=Labels(dict(recorded.bindings), places),
             base=base,
             base_number=base_number,
@@ -326,6 +373,10 @@ class Steps:
     def _write_errors(self, memory: _Memory, label: str) -> None:
         """Write the errors that came before this step began."""
         count = memory.errors_before.pop(label, 0)
+        memory.errors_firm = max(memory.errors_firm, count)
+        self._write_errors_up_to(memory, count)
+
+    def _write_errors_up_to(self, memory: _Memory, count: int) -> None:
         for error in memory.errors[memory.errors_written : count]:
             self._note(memory, Note.RAISED, error.label, error.before, error.packed)
         memory.errors_written = max(memory.errors_written, count)
@@ -357,3 +408,18 @@ class Steps:
         )
         self._ledger.write(step)
         return step
+
+
+def last_loose_number(ledger: Ledger, task: str) -> int:
+    """The number of this replica's latest loose note for a task; 0 for none."""
+    steps = ledger.view_of(task).steps_of(task)
+    return max((one.number for one in steps if (one.epoch, one.author) == (LOOSE_EPOCH, ledger.name)), default=0)
+
+
+def write_loose_note(
+    ledger: Ledger, task: str, epoch: int, number: int, note: Note, subject: str, packed: bytes
+) -> None:
+    """Write a note that belongs to no lineage. `epoch` orders it among the task's other entries."""
+    name, before = note_fields(note, subject, NOTHING_BEFORE)
+    key = step_key(task, (LOOSE_EPOCH, ledger.name), number)
+    ledger.write(Step(key, ledger.stamp(), ledger.name, task, LOOSE_EPOCH, number, epoch, "", 0, name, before, packed))

@@ -21,13 +21,11 @@ from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.times import LATEST_S, read_time_s
 from actonce.core.typed import unpack_typed
 from actonce.core.world import RunAsync
-from actonce.features.steps.api import inside
+from actonce.features.steps.api import StepRunner, inside
 from actonce.features.steps.calls import origin
 from actonce.features.steps.options import Step, keyed_name
 from actonce.features.waits.service import SLEEP, OpenWait, Outcome, Waits
 from actonce.features.waits.signals import SIGNAL, Signals, check_label
-from actonce.model.run import Run
-from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.values import Values
 from actonce_crdt import Json
 
@@ -82,13 +80,13 @@ class WaitRunner:
         self,
         *,
         services: WaitServices,
-        run: Run,
-        deadline: AttemptDeadline,
+        steps: StepRunner,
         step: Callable[..., Awaitable[Any]],
     ) -> None:
         self._services = services
-        self.run = run
-        self._deadline = deadline
+        self._steps = steps
+        self.run = steps.run
+        self._deadline = steps.deadline
         self._step = step
         self._main = asyncio.current_task()
 
@@ -168,7 +166,7 @@ class WaitRunner:
             error: ActonceError
             if outcome is not None:
                 try:
-                    return outcome[0] if spec.resolve is None else await call(partial(spec.resolve, outcome[0]))
+                    return outcome[0] if spec.resolve is None else await call(partial(self._resolve, spec, outcome[0]))
                 except PayloadInvalid as misfit:
                     error = misfit
             elif spec.source == SLEEP:
@@ -181,6 +179,14 @@ class WaitRunner:
             entry = Step(place, key=f"retry {repeats}")
             if not self.run.reopened or not await call(partial(self._may_repeat, wait, keyed_name(entry))):
                 raise error
+
+    async def _resolve(self, spec: WaitSpec, recorded: Json) -> Any:
+        assert spec.resolve is not None
+        with self._steps.replay.order.busy():
+            value = await spec.resolve(recorded)
+        if self._steps.replay.is_parallel:
+            self._steps.replay.order.settle()
+        return value
 
     def _entry(self, spec: WaitSpec, deadline_ms: Callable[[int], int], entered: list[str]) -> _AsyncCall:
         """The function of the first step. It appends the step's label to `entered` if it runs."""
@@ -202,9 +208,12 @@ class WaitRunner:
             with self._deadline.waiting():
                 if wait.in_branch and not wait.is_new:
                     await anyio.sleep(RACE_S)
+                relayed = origin.get()
+                has_timer = (await self._steps.timers()).left_s() < math.inf if relayed is None else relayed.has_timer
                 self.run.open_waits.add(wait)
                 try:
-                    outcome: Outcome = await services.ask(partial(services.waits.begin, self.run, wait))
+                    begin = partial(services.waits.begin, self.run, wait, has_timer=has_timer)
+                    outcome: Outcome = await services.ask(begin)
                 finally:
                     self.run.open_waits.discard(wait)
             self._check()

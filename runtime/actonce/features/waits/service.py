@@ -16,13 +16,14 @@ from actonce.core.events import Event
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel, World, nothing
 from actonce.features.steps.service import Steps
+from actonce.features.waits.holds import Holds
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.alarms import Alarms
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.executor import Executor
-from actonce.tasks.sleepers import Sleepers
+from actonce.tasks.sleepers import DEPLOY, Sleepers
 from actonce_crdt import AFTER_MAX, BlobRef, Condition, Json, Step, Waiting, pack_value
 
 WAITS_VERSION = 2
@@ -98,6 +99,8 @@ class _Loaded:
     blocked: dict[OpenWait, Callable[[Outcome], None]] = field(default_factory=dict)
     """Undecided waits, with their replies."""
     parked: set[OpenWait] = field(default_factory=set)
+    timed: set[OpenWait] = field(default_factory=set)
+    """Those with a timer of the handler around them, which unloading would drop."""
     decided: dict[str, Wakeup | None] = field(default_factory=dict)
     """Outcomes that are not recorded yet, by the name of their step."""
     timer: Cancel | None = None
@@ -120,7 +123,9 @@ class Waits:
         controls: ActiveControls,
         sleepers: Sleepers,
         steps: Steps,
+        holds: Holds,
     ) -> None:
+        self.holds = holds
         self._world = world
         self._settings = settings
         self._ledger = ledger
@@ -151,7 +156,7 @@ class Waits:
         self._ledger.require_version(WAITS_VERSION, call)
         return 0 if source == SLEEP else self._sources[source].start(run)
 
-    def begin(self, run: Run, wait: OpenWait, reply: Callable[[Outcome], None]) -> None:
+    def begin(self, run: Run, wait: OpenWait, reply: Callable[[Outcome], None], *, has_timer: bool) -> None:
         """Reply with the outcome of a wait once the run has a worker slot, or with None once it is revoked."""
         if run.revoked:
             reply(None)
@@ -166,6 +171,8 @@ class Waits:
             return
         if wait.until_ms:
             self._deadlines.put((loaded, wait), wait.until_ms)
+        if has_timer:
+            loaded.timed.add(wait)
         loaded.parked.add(wait)
         self._executor.park(run)
         self._publish(loaded)
@@ -180,6 +187,7 @@ class Waits:
         if loaded is None or loaded.run is not run or run.revoked:
             return
         loaded.blocked.pop(wait, None)
+        loaded.timed.discard(wait)
         loaded.decided.pop(wait.step, None)
         self._deadlines.discard((loaded, wait))
         self._resume(loaded, wait, nothing)
@@ -232,7 +240,7 @@ class Waits:
 
     def is_ready(self, task: str, condition: Condition) -> bool:
         """See `WakeSource.is_ready`."""
-        source = self._sources.get(condition.source)
+        source = self.holds if condition.source == DEPLOY else self._sources.get(condition.source)
         return source is not None and source.is_ready(task, condition)
 
     def step_recorded(self, run: Run, step: Step) -> None:
@@ -247,6 +255,7 @@ class Waits:
     def tick(self) -> None:
         """End the waits whose deadline has come, and unload the handlers that may not continue here."""
         self._sleepers.tick()
+        self.holds.tick()
         if self._executor.leaving or self._controls.all:
             for loaded in list(self._loaded.values()):
                 if self._executor.leaving or not self._controls.may_start(loaded.run.spec.kind):
@@ -346,7 +355,7 @@ class Waits:
         if loaded.timer is not None:
             loaded.timer.cancel()
             loaded.timer = None
-        if not loaded.blocked:
+        if not loaded.blocked or loaded.timed:
             return
         quiet_s = self._settings.unload_after_s
         if _has_branches(loaded):  # they may be busy with anything that we cannot see
@@ -361,7 +370,7 @@ class Waits:
 
     def _stop_early(self, loaded: _Loaded) -> None:
         """A handler with branches must not become a sleeper yet: one of them may still have to ask the question."""
-        if not _has_branches(loaded):
+        if not _has_branches(loaded) and not loaded.timed:
             self._unload_if_idle(loaded)
         elif self._executor.leaving and loaded.blocked and not loaded.decided and self._executor.idle_waits(loaded.run):
             self._executor.hand_on(loaded.run)

@@ -54,6 +54,7 @@ from actonce.features.conversations.deletion import Deleted
 from actonce.features.effects.doubts import ANSWERS
 from actonce.features.memory.edits import MemoryEdit
 from actonce.features.memory.service import NAME_BYTES_MAX, MemoryValueTooLarge, check_text, pack_memory
+from actonce.features.steps.rewinds import Rewind
 from actonce.model.conversations import call_key_function, conversation_id, split_conversation
 from actonce.model.webhooks import Webhook
 from actonce.server.http import metrics, ui
@@ -69,6 +70,7 @@ from actonce.server.http.msgpack_body import (
 )
 from actonce.server.http.openapi import document as openapi
 from actonce.server.http.pages import page_headers, read_cursor, read_selection
+from actonce.server.http.rewinds import read_rewind, rewind_result
 from actonce.server.http.signals import read_signal
 from actonce.server.http.streams import EventStreams
 from actonce.server.http.tokens import read_new_token
@@ -109,7 +111,7 @@ PAGES = (
     "GET /status, /metrics, /tasks, /dead, /posts, /doubts, /schedules, /quota, /memory, /memory/NAME, /explain/TASK, "
     "/result/TASK, /stream/TASK, /roster, /control, /report, /upgrade, /healthz, /readyz; POST /submit, /hook/PATH, "
     "/signal, /cancel/TASK, /retry/TASK, /drop/TASK, /doubts/EFFECT, /memory/NAME, /roster, /control, /quota/found, "
-    "/upgrade, /retire; GET /conversations; GET or DELETE /conversations/KIND/KEY"
+    "/upgrade, /retire, /rewind/TASK; GET /conversations; GET or DELETE /conversations/KIND/KEY"
     "; GET /whoami; GET or POST /tokens; DELETE /tokens/ID"
     "; GET /activity, /timeline/TASK, /ui, /openapi.json"
 )
@@ -283,6 +285,8 @@ class HttpApi:
                 return await self._change_roster(request)
             case "POST", ["retire"]:
                 return await self._retire_replica(request)
+            case "POST", ["rewind", task]:
+                return await self._rewind(request, task)
             case "POST", ["cancel" | "retry" | "drop" as action, task]:
                 return await self._task_command(action, task)
         return _error(404, f"no such page; there are {PAGES}")
@@ -529,6 +533,17 @@ class HttpApi:
     async def _task_command(self, action: str, task: str) -> HttpResponse:
         calls = {"cancel": self._commands.cancel, "retry": self._commands.retry, "drop": self._commands.drop}
         return await self._run_command(partial(calls[action], task), lambda state: {"task": task, "state": state})
+
+    async def _rewind(self, request: HttpRequest, task: str) -> HttpResponse:
+        asked, is_dry_run = read_rewind(_read_json(request))
+        if is_dry_run:
+            return _answer(200, rewind_result(self._commands.plan_rewind(task, asked), "unchanged"))
+        limit_s = self._queries.submit_timeout_s()
+        try:
+            rewind: Rewind = await _wait(partial(self._commands.rewind, task, asked), limit_s)
+        except TimeoutError:
+            return _error(503, _not_replicated(limit_s, "see `actonce explain` for whether the task runs again"))
+        return _answer(200, rewind_result(rewind, "retried"))
 
     async def _resolve(self, request: HttpRequest, effect: str) -> HttpResponse:
         """`{"answer": "posted" | "resend" | "skip"}`."""

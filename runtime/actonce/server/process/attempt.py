@@ -200,6 +200,8 @@ class ProcessAttempt:
         requests = [one.request for one in self._open.values() if one.task is not None]
         if not requests or any(one.operation not in WAITS for one in requests) or self._operations.holds_permits:
             return False
+        if any(one.scope.has_timer for one in requests):
+            return False
         if self._loop.time() - heard_at < (CHECK_S if all(one.scope.is_alone for one in requests) else BRANCH_QUIET_S):
             return False
         parked: int = await self._services.ask(lambda reply: reply(self._services.executor.idle_waits(self._run)))
@@ -295,7 +297,15 @@ class ProcessAttempt:
         _request.set(request.number)
         inside.set(scope.step)
         skippable.set(scope.skippable)
-        origin.set(Origin(is_main_flow=scope.is_main_flow, branch=scope.branch))
+        origin.set(
+            Origin(
+                is_main_flow=scope.is_main_flow,
+                branch=scope.branch,
+                site=scope.site,
+                is_handling_error=scope.is_handling_error,
+                has_timer=scope.has_timer,
+            )
+        )
         args, kwargs = messages.load(request.arguments, what=f"an argument of ctx.{request.operation}")
         return getattr(self._operations, request.operation)(*args, **kwargs)
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextlib import AbstractContextManager
 from copy import copy
 from datetime import datetime
 from functools import partial
@@ -18,6 +19,7 @@ from actonce.core.naming import Key, key_text
 from actonce.core.payloads import pack_payload
 from actonce.core.typed import Packed, has_model, unpack_typed
 from actonce.engine.context import Child, Context, SyncContext
+from actonce.engine.eager import eager
 from actonce.features.effects.function_sink import describe_call
 from actonce.features.effects.options import Effect
 from actonce.features.quotas.api import Spending
@@ -25,14 +27,14 @@ from actonce.features.steps import identity
 from actonce.features.steps.api import awaited
 from actonce.features.steps.calls import current_task, is_on_loop
 from actonce.features.steps.entropy import UUID, Random
-from actonce.features.steps.functions import inside, result_type
+from actonce.features.steps.functions import inside, may_be_skipped, result_type
 from actonce.features.steps.options import Step, keyed_name, wants_retry
 from actonce.features.streams.api import CHECKPOINT, pack_event
 from actonce.features.waits.api import Until
 from actonce.model.run import Run
 from actonce.server.process.link import Callback, Callbacks, Link
 from actonce.server.process.memory import WorkerMemory
-from actonce.server.process.messages import Function
+from actonce.server.process.messages import Function, Scope
 from actonce.server.process.quota import WorkerSpending
 
 log = logging.getLogger("actonce.handlers")
@@ -111,6 +113,13 @@ class WorkerContext(Context):
         found: bool = await self._ask("has_step", _without_code(name if isinstance(name, Step) else Step(name)))
         return found
 
+    def skippable(self, what: str) -> AbstractContextManager[None]:
+        return may_be_skipped(what)
+
+    def patched(self, name: str) -> bool:
+        is_new: bool = self._link.call("patched", name)
+        return is_new
+
     def effect(
         self, name: str | Effect, fn: Callable[..., Any], /, *args: Any, **kwargs: Any
     ) -> Coroutine[Any, Any, Any]:
@@ -156,29 +165,33 @@ class WorkerContext(Context):
     # Waits
 
     async def sleep(self, duration: Until, *, name: str | None = None) -> None:
-        await self._declare("sleep", duration, name).perform()
+        await self._declare_sleep(await self._link.scope_of_wait(), duration, name).perform()
+
+    def _declare_sleep(self, scope: Scope, duration: Until, name: str | None) -> _Declared:
+        return _Declared(self._link, self._link.declare("sleep", scope, duration, name))
 
     async def wait_for(self, name: str, *, timeout: Until | None = None, returns: Any = None) -> Any:  # noqa: ASYNC109
-        return await self._declare_wait_for(name, timeout, returns).perform()
+        return await self._declare_wait_for(await self._link.scope_of_wait(), name, timeout, returns).perform()
 
-    def _declare_wait_for(self, name: str, timeout: Until | None, returns: Any) -> _Declared:
+    def _declare_wait_for(self, scope: Scope, name: str, timeout: Until | None, returns: Any) -> _Declared:
         link = self._link
         convert = partial(_restore, annotation=returns, what=f"the value of signal {name!r}")
         check = Callback(fn=convert, pack=lambda value: pack_payload("the result", None))
-        number = link.declare("wait_for", link.scope(is_step=True), name, timeout, is_typed=returns is not None)
+        number = link.declare("wait_for", scope, name, timeout, is_typed=returns is not None)
         return _Declared(link, number, callbacks={Function.CHECK: check}, convert=convert)
 
     async def next_message(self, timeout: Until | None = None) -> Any:  # noqa: ASYNC109
-        return await self._declare_next_message(timeout).perform()
+        return await self._declare_next_message(await self._link.scope_of_wait(), timeout).perform()
 
-    def _declare_next_message(self, timeout: Until | None) -> _Declared:
-        number = self._link.declare("next_message", self._link.scope(is_step=True), timeout)
+    def _declare_next_message(self, scope: Scope, timeout: Until | None) -> _Declared:
+        number = self._link.declare("next_message", scope, timeout)
         convert = partial(_restore, annotation=self._run.spec.payload_type, what="the payload")
         return _Declared(self._link, number, convert=convert)
 
     # Children, posts and events
 
-    async def spawn(
+    @eager
+    def spawn(
         self,
         kind: str,
         payload: object,
@@ -188,8 +201,8 @@ class WorkerContext(Context):
         delay: Duration | None = None,
         after: Sequence[Child | str] = (),
         conversation: Key | None = None,
-    ) -> Child:
-        child: Child = await self._ask(
+    ) -> Coroutine[Any, Any, Child]:
+        return self._declare(
             "spawn",
             kind,
             pack_payload("the payload", payload, with_notes=True),
@@ -198,15 +211,15 @@ class WorkerContext(Context):
             delay=delay,
             after=after if isinstance(after, str | Child) else list(after),
             conversation=conversation,
-        )
-        return child
+        ).perform()
 
     async def gather(self, *tasks: Child | str, return_exceptions: bool = False) -> list[Any]:
         results: list[Any] = await self._declare("gather", *tasks, return_exceptions=return_exceptions).perform()
         return results
 
-    async def post(self, sink: str, body: object, *, key: Key | None = None) -> Any:
-        return await self._declare("post", sink, pack_payload("the body", body), key=key).perform()
+    @eager
+    def post(self, sink: str, body: object, *, key: Key | None = None) -> Coroutine[Any, Any, Any]:
+        return self._declare("post", sink, pack_payload("the body", body), key=key).perform()
 
     def emit(self, event: object) -> Awaitable[None]:
         self._link.notify("emit", pack_event(event))
@@ -264,14 +277,17 @@ class WorkerSyncContext(SyncContext):
         has_timeout = isinstance(name, Step) and name.timeout_s is not None
         return self._run(declared.perform) if has_timeout else declared.perform_here()
 
+    def _scope(self) -> Scope:
+        return self._context._link.scope(is_step=True)
+
     def sleep(self, duration: Until, *, name: str | None = None) -> None:
-        self._context._declare("sleep", duration, name).perform_here()
+        self._context._declare_sleep(self._scope(), duration, name).perform_here()
 
     def wait_for(self, name: str, *, timeout: Until | None = None, returns: Any = None) -> Any:
-        return self._context._declare_wait_for(name, timeout, returns).perform_here()
+        return self._context._declare_wait_for(self._scope(), name, timeout, returns).perform_here()
 
     def next_message(self, timeout: Until | None = None) -> Any:
-        return self._context._declare_next_message(timeout).perform_here()
+        return self._context._declare_next_message(self._scope(), timeout).perform_here()
 
     def gather(self, *tasks: Child | str, return_exceptions: bool = False) -> list[Any]:
         results: list[Any] = self._context._declare(

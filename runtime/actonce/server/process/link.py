@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import inspect
 import math
+import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count
 from queue import SimpleQueue
 from typing import Any
@@ -24,6 +25,8 @@ from actonce.features.steps import identity
 from actonce.features.steps.api import awaited
 from actonce.features.steps.calls import current_task, is_on_loop
 from actonce.features.steps.functions import inside, skippable, within
+from actonce.features.steps.sites import Site, current_site
+from actonce.features.steps.timers import Timers
 from actonce.features.waits.api import HandlerStopped
 from actonce.server.process import messages
 from actonce.server.process.errors import ErrorTable
@@ -139,7 +142,14 @@ class Link:
             branch=branch,
             branch_number=number,
             is_alone=is_step and is_main and len(asyncio.all_tasks(self.loop)) == 1,
+            site=current_site() if is_step else Site(),
+            is_handling_error=sys.exception() is not None,
         )
+
+    async def scope_of_wait(self) -> Scope:
+        """As `scope`, for a wait of async code, which may have a timer around it."""
+        timers = await Timers.around(self._main)
+        return replace(self.scope(is_step=True), has_timer=timers.left_s() < math.inf)
 
     def _branch(self, task: asyncio.Task[Any]) -> tuple[str, int]:
         with self._lock:

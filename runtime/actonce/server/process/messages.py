@@ -10,7 +10,7 @@ import io
 import pickle
 import struct
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any, TypeAlias
 
@@ -20,6 +20,7 @@ from actonce.core.errors import ConfigError, told
 from actonce.core.exact.classes import model_class
 from actonce.core.logs import LogScope
 from actonce.core.trace_context import TraceContext
+from actonce.features.steps.sites import Site
 from actonce.server.process.errors import SentError
 from actonce.server.process.target import Target
 from actonce_crdt import Turn
@@ -61,6 +62,10 @@ class Scope:
     """Names that asyncio task until `BranchEnded`."""
     is_alone: bool = False
     """Nothing else of the handler is running, as far as the worker can see."""
+    site: Site = field(default_factory=Site)
+    is_handling_error: bool = False
+    has_timer: bool = False
+    """The handler has put a time limit of its own around the request."""
 
 
 # From the replica

@@ -87,6 +87,9 @@ class Operations:
     def has_step(self, options: Step) -> _Pending:
         return self._context.has_step(options)
 
+    def patched(self, name: str) -> bool:
+        return self._context.patched(name)
+
     def draw(self, what: str, key: str | None) -> _Pending:
         draws = {"now": self._context.now, "uuid": self._context.uuid, "random": self._context.random}
         return draws[what](key=key)

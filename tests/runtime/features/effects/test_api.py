@@ -352,11 +352,11 @@ def test_a_wrong_call_is_the_handlers_error(what: str, error: str) -> None:
     run(scenario)
 
 
-def test_posts_at_once_need_keys() -> None:
+def test_posts_at_once_are_two_effects_unless_they_share_a_key() -> None:
     async def scenario() -> None:
         lab = make_lab(Room())
         await lab.form()
-        assert await lab.outcome("both", [None, None]) == (True, ["str", "EffectFailed"])
+        assert await lab.outcome("both", [None, None]) == (True, ["str", "str"])
         assert await lab.outcome("both", ["x", "y"], key="2") == (True, ["str", "str"])
         assert await lab.outcome("both", ["x", "x"], key="3") == (True, ["str", "KeyReused"])
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -77,13 +76,8 @@ def test_what_was_refused_keeps_its_place() -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize(("key", "said"), [(None, ["sorry"]), ("sorry", ["sorry", "answer"])])
-def test_an_apology_needs_a_key_or_the_answer_is_taken_for_it(
-    key: str | None, said: list[str], caplog: pytest.LogCaptureFixture
-) -> None:
-    """The log says so: the task is done, and nothing else shows that its answer was never posted."""
-    caplog.set_level(logging.WARNING, logger="actonce.handlers")
-
+@pytest.mark.parametrize("key", [None, "sorry"])
+def test_an_apology_is_not_taken_for_the_answer(key: str | None) -> None:
     async def scenario() -> None:
         room, agent = Room(), Agent("kevin")
         agent.sink("room", room)
@@ -98,7 +92,6 @@ def test_an_apology_needs_a_key_or_the_answer_is_taken_for_it(
         lab = Lab(agent)
         await lab.form()
         assert await lab.outcome("post") == (True, None)
-        assert [body for _, body, _ in room.sent] == said
+        assert [body for _, body, _ in room.sent] == ["sorry", "answer"]
 
     run(scenario)
-    assert ("effect post/k/#1 was recorded with another body" in caplog.text) == (key is None)

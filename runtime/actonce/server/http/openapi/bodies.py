@@ -201,6 +201,15 @@ class RosterChange(TypedDict, total=False):
     recover: list[str]
 
 
+class Rewind(TypedDict, total=False):
+    """The first step that runs again, whether questions behind it are asked again, and the effects to repeat."""
+
+    step: str | None
+    void_answers: bool
+    repeat: list[str]
+    dry_run: bool
+
+
 class Retirement(TypedDict):
     """A replica that is gone for good. `stopped` confirms that, where the mesh has no proof of its death.
     `lose_data` gives up data of which it may hold the last copy."""

@@ -16,6 +16,7 @@ from actonce.engine.status.timeline import Timeline
 from actonce.engine.status.tokens import TokenRow
 from actonce.server.http.openapi import bodies
 from actonce.server.http.openapi.operation import JSON, MSGPACK, Answer, Operation, Parameter
+from actonce.server.http.rewinds import RewindResult
 
 
 def _one_of(*values: str) -> Any:
@@ -148,6 +149,13 @@ TASKS = (
     ),
     Operation(
         route="POST /retry/{task}", name="retry", summary="Retry a failed task", body=bodies.Empty, answers=TASK_CHANGED
+    ),
+    Operation(
+        route="POST /rewind/{task}",
+        name="rewind",
+        summary="Retry a failed task from one of its steps",
+        body=bodies.Rewind,
+        answers={**TASK_CHANGED, 200: Answer("What was done, or what a dry run would do.", RewindResult)},
     ),
     Operation(
         route="POST /drop/{task}", name="drop", summary="Drop a dead letter", body=bodies.Empty, answers=TASK_CHANGED

@@ -1,0 +1,40 @@
+"""Methods that run at the call and return a coroutine, while introspection still sees an `async def`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from functools import update_wrapper, wraps
+from types import CoroutineType, FunctionType, MethodType
+from typing import Any, TypeVar, cast
+
+_Method = TypeVar("_Method", bound=Callable[..., Coroutine[Any, Any, Any]])
+
+
+def eager(method: _Method) -> _Method:
+    """Mark a plain method as a coroutine function, as `inspect.markcoroutinefunction` does from Python 3.12 on.
+
+    Frameworks and mocks ask that, to decide whether a function is awaited or runs in a thread.
+    """
+    return cast(_Method, _EagerMethod(method))
+
+
+class _EagerMethod:
+    def __init__(self, method: Callable[..., Coroutine[Any, Any, Any]]) -> None:
+        @wraps(method)
+        async def unbound(*args: Any, **kwargs: Any) -> Any:
+            return await method(*args, **kwargs)
+
+        update_wrapper(self, method)
+        self._method = method
+        self._unbound = unbound
+        self.__code__ = cast(FunctionType, unbound).__code__
+        self.__defaults__ = None
+        self.__kwdefaults__ = None
+
+    def __get__(self, instance: object, owner: type | None = None) -> Callable[..., Any]:
+        return self._unbound if instance is None else MethodType(self, instance)
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
+        coroutine = cast("CoroutineType[Any, Any, Any]", self._method(*args, **kwargs))
+        coroutine.__qualname__ = self._method.__qualname__  # for Python's warning that it was never awaited
+        return coroutine

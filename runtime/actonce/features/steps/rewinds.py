@@ -1,0 +1,178 @@
+"""`actonce dead retry --from`: what it would do to a task, and the entries that do it.
+
+The operator's replica opens a claim that continues the task's lineage only up to the chosen step. Replicas of earlier
+releases follow such a lineage too. Effects belong to no lineage, so none is repeated unless a note says so.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from actonce.core.errors import WrongState
+from actonce.features.effects.function_sink import SINK_PREFIX
+from actonce.features.steps.history import CHILD, History
+from actonce.features.steps.recorded import (
+    BEGINNING,
+    NOTHING_BEFORE,
+    VOID_ANSWER,
+    Moment,
+    after_restarts,
+    is_question,
+    moment_of,
+    outlasts_outcomes,
+    start_of_wait,
+)
+from actonce.features.steps.service import last_loose_number, write_loose_note
+from actonce.storage.ledger import Ledger
+from actonce_crdt import NO_BASE, Intent, Note, Signal, Step, lineage, note_fields, pack_value, read_note, step_key
+
+LABELS_SHOWN = 20
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RewindRequest:
+    """What an operator asks for."""
+
+    step: str | None = None
+    """The label of the first step that runs again."""
+    void_answers: bool = False
+    repeat: Sequence[str] = ()
+    """Effects and children that are made again."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Rewind:
+    """A checked request."""
+
+    task: str
+    step: str | None
+    steps: list[str] = field(default_factory=list)
+    """The finished steps that run again."""
+    questions: list[str] = field(default_factory=list)
+    """The waits whose answers are void."""
+    behind: dict[str, str] = field(default_factory=dict)
+    """The effects and children from the step on -> their sinks and kinds."""
+    repeated: set[str] = field(default_factory=set)
+    base: Step | None = None
+    """The last record that stays."""
+    carried: list[tuple[str, str, bytes]] = field(default_factory=list)
+    """Name, fingerprint and content of the records that follow it."""
+
+
+def plan_rewind(ledger: Ledger, task: str, request: RewindRequest) -> Rewind:
+    """
+    Raises:
+        WrongState: the step has no record, an answer lies behind it, or what is to be repeated does not.
+    """
+    view = ledger.view_of(task)
+    records = lineage(view.steps_of(task), NO_BASE)
+    effects = [view.effects[key] for key in view.effects_of(task)]
+    history = History(task=task, steps=view.steps_of(task), lineage=records, effects=effects, reopened=-1)
+    rewind = Rewind(task=task, step=request.step)
+    in_force, _ = after_restarts(records)
+    cut = len(in_force) if request.step is None else _find(in_force, request.step, task)
+    dropped = in_force[cut:]
+    outcomes = [step for step in dropped if read_note(step)[0] is None and not outlasts_outcomes(step)]
+    rewind.steps = [step.name for step in outcomes if not step.name.startswith("ctx.")]
+    rewind.questions = list(dict.fromkeys(start_of_wait(one.name) or one.name for one in outcomes if is_question(one)))
+    if rewind.questions and not request.void_answers:
+        raise WrongState(
+            f"task {task!r} has asked a question since step {request.step!r} ({rewind.questions[0]}), and an answer "
+            "counts only for what was asked: choose a later step, or give --void-answers to ask again"
+        )
+    since = moment_of(dropped[0]) if dropped else None
+    rewind.behind = _behind(history, since, {read_note(step)[1] for step in dropped})
+    for key in request.repeat:
+        if key not in rewind.behind:
+            where = "outside its steps" if request.step is None else f"from step {request.step!r} on"
+            raise WrongState(f"task {task!r} has made no {key!r} {where}; it has: {_some(list(rewind.behind))}")
+    rewind.repeated = set(request.repeat)
+    if dropped:
+        index = records.index(dropped[0])
+        rewind.base = records[index - 1] if index else None
+        rewind.carried = [(one.name, one.before, one.result) for one in dropped if outlasts_outcomes(one)]
+        _void_answers(rewind, history, in_force, cut, view.signals_of(task))
+    return rewind
+
+
+def _find(records: Sequence[Step], label: str, task: str) -> int:
+    labels = [found if note in (None, Note.RAISED) else "" for note, found, _ in map(read_note, records)]
+    if not label or label not in labels or start_of_wait(label) or label.startswith(VOID_ANSWER):
+        steps = [one for one in dict.fromkeys(labels) if one and not start_of_wait(one)]
+        raise WrongState(
+            f"task {task!r} has no finished step {label!r}; it has: {_some(steps)}. A step that has failed runs again "
+            "without --from."
+        )
+    return labels.index(label)
+
+
+def _some(names: Sequence[str]) -> str:
+    more = f" and {len(names) - LABELS_SHOWN} more" if len(names) > LABELS_SHOWN else ""
+    return ", ".join(map(repr, names[:LABELS_SHOWN])) + more if names else "none"
+
+
+def _behind(history: History, since: Moment | None, labels: set[str]) -> dict[str, str]:
+    """What was made after this moment or inside these steps; without a moment, what a plain retry comes by."""
+    finished = set(history.recorded.results)
+
+    def is_in(steps: set[str], name: str) -> bool:
+        return name.rpartition("#")[0] in steps or name.partition("/")[0] in steps
+
+    def is_behind(name: str, moment: Moment) -> bool:
+        if is_in(labels, name):
+            return True
+        return not is_in(finished, name) and (since is None or moment > since)
+
+    found = [
+        (_moment(intent), key, intent.sink)
+        for key, intent in history.intents.items()
+        if is_behind(key.removeprefix(f"{history.task}/"), _moment(intent))
+    ]
+    children = (one for one in history.made.values() if one.group.type == CHILD)
+    found += [
+        (one.moment, one.id, one.group.target) for one in children if is_behind(f"{one.group.scope}#", one.moment)
+    ]
+    return {key: target for _, key, target in sorted(found) if key not in history.repeated}
+
+
+def _void_answers(
+    rewind: Rewind, history: History, records: Sequence[Step], cut: int, signals: Sequence[Signal]
+) -> None:
+    """Use up the signals that answer a voided question, and have the posts that asked it sent again."""
+    consumed = {step.result for step in records[:cut]} | {result for _, _, result in rewind.carried}
+    for signal in signals:
+        wait = f"ctx.wait_for {signal.name}"
+        is_answer = any(one == wait or one.startswith((f"{wait}#", f"{wait} in a branch")) for one in rewind.questions)
+        if is_answer and (result := pack_value([signal.key])) not in consumed:
+            rewind.carried.append((VOID_ANSWER + signal.key, signal.key, result))
+    posts = sorted((one for one in history.intents.values() if not one.sink.startswith(SINK_PREFIX)), key=_moment)
+    asked = BEGINNING
+    for step in filter(is_question, records):
+        before = [one for one in posts if asked < _moment(one) < moment_of(step)]
+        if step.name in rewind.questions and before:
+            question = before[-1]
+            again = [
+                one for one in before if one is question or (one.sink == question.sink and one.key in rewind.behind)
+            ]
+            rewind.behind.update({one.key: one.sink for one in again})
+            rewind.repeated.update(one.key for one in again)
+        asked = moment_of(step)
+
+
+def _moment(intent: Intent) -> Moment:
+    return intent.epoch, intent.stamp
+
+
+def write_rewind(ledger: Ledger, rewind: Rewind, epoch: int) -> None:
+    """Write it under an epoch above all claims of the task, which the task's reopening must void."""
+    task = rewind.task
+    if rewind.step is not None:
+        base = rewind.base
+        continued = (*NO_BASE, 0) if base is None else (base.epoch, base.author, base.number)
+        first = (*note_fields(Note.REWOUND, rewind.step, NOTHING_BEFORE), b"")
+        for number, record in enumerate([first, *rewind.carried], start=1):
+            key = step_key(task, (epoch, ledger.name), number)
+            ledger.write(Step(key, ledger.stamp(), ledger.name, task, epoch, number, *continued, *record))
+    for number, key in enumerate(sorted(rewind.repeated), start=last_loose_number(ledger, task) + 1):
+        write_loose_note(ledger, task, epoch, number, Note.REPEATED, key, b"")

@@ -1,0 +1,225 @@
+"""Call sites: where in the handler's code a post, a child or an effect is made.
+
+A site is read from the bytecode that runs, as the names and constants of each call on the stack. It therefore needs no
+source file, which a deploy may already have replaced, and survives changes of layout, comments and line numbers.
+"""
+
+from __future__ import annotations
+
+import dis
+import sys
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from functools import lru_cache
+from hashlib import blake2b
+from types import CodeType, FrameType
+from typing import Any, NamedTuple
+
+FRAMES_MAX = 8
+FOLLOWING_MAX = 32
+"""How many of the calls behind it a frame lists, the nearest first."""
+DIGEST_BYTES = 4
+
+_SKIPPED = ("actonce.engine.", "actonce.features.", "actonce.server.", "actonce.lab.sim.", "contextlib")
+_OUTERMOST = ("actonce.engine.calling", "actonce.features.steps.", "actonce.server.process.worker")
+_LOOPS = ("asyncio.events", "anyio.", "threading", "concurrent.futures.")
+_JUMPS = frozenset(dis.hasjrel)
+_ALWAYS_JUMP = ("JUMP_FORWARD", "JUMP_BACKWARD")
+_EXITS = ("RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS", "RERAISE")
+_NAMED = ("LOAD_", "KW_NAMES")
+
+_Span = tuple[tuple[int, int], tuple[int, int]]
+
+
+class Frame(NamedTuple):
+    """One call on the stack."""
+
+    call: bytes
+    function: bytes
+    """The digest of all calls in its function, which tells whether that was edited."""
+    twins: int
+    """How many calls in its function read the same, itself included."""
+    following: bytes
+    """The digests of the calls that can come after it, before any loop around it repeats."""
+
+    def precedes(self, other: Frame) -> bool:
+        """Whether, in this frame's version of the function, the other call can come after this one."""
+        starts = range(0, len(self.following), DIGEST_BYTES)
+        return any(self.following.startswith(other.call, start) for start in starts)
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """The calls that lead to an operation, the outermost first. Empty if they are not known."""
+
+    frames: tuple[Frame, ...] = ()
+    ends_in_raise: bool = False
+    """A `raise` statement always follows."""
+
+    def is_same(self, other: Site) -> bool:
+        """Whether both are known, and are the same place."""
+        return bool(self.frames) and len(self.frames) == len(other.frames) and self.fork(other) is None
+
+    def has_lost_twin(self, earlier: Site) -> bool:
+        """Whether a call that read the same was removed, so that this one may only seem to be the earlier one."""
+        pairs = zip(self.frames, earlier.frames, strict=False)
+        return any(mine.call == theirs.call and mine.twins < theirs.twins for mine, theirs in pairs)
+
+    def fork(self, other: Site) -> tuple[Frame, Frame] | None:
+        """The outermost calls in which the two differ."""
+        pairs = zip(self.frames, other.frames, strict=False)
+        return next(((mine, theirs) for mine, theirs in pairs if mine.call != theirs.call), None)
+
+    def is_same_code(self, other: Site) -> bool:
+        """Whether no function was edited that leads to both."""
+        for mine, theirs in zip(self.frames, other.frames, strict=False):
+            if mine.function != theirs.function or mine.call != theirs.call:
+                return mine.function == theirs.function
+        return True
+
+    def to_data(self) -> list[Any]:
+        """As plain data."""
+        frames = [one.call + one.function + bytes([one.twins]) + one.following for one in self.frames]
+        return [frames, self.ends_in_raise]
+
+    @classmethod
+    def from_data(cls, data: list[Any]) -> Site:
+        """The inverse of `to_data`."""
+        size = DIGEST_BYTES
+        frames = (Frame(one[:size], one[size : 2 * size], one[2 * size], one[2 * size + 1 :]) for one in data[0])
+        return cls(tuple(frames), data[1])
+
+
+def current_site() -> Site:
+    """The site of the handler's code that is calling into the runtime."""
+    frames: list[Frame] = []
+    ends_in_raise = False
+    running: FrameType | None = sys._getframe(1)
+    while running is not None and len(frames) < FRAMES_MAX:
+        module = str(running.f_globals.get("__name__"))
+        if module.startswith(_LOOPS) or (frames and module.startswith(_OUTERMOST)):
+            break
+        if not module.startswith(_SKIPPED):
+            frame, raises = _read_frame(running.f_code, running.f_lasti)
+            frames.append(frame)
+            ends_in_raise |= raises
+        running = running.f_back
+    return Site(tuple(reversed(frames)), ends_in_raise)
+
+
+@lru_cache(maxsize=4096)
+def _read_frame(code: CodeType, offset: int) -> tuple[Frame, bool]:
+    function = _read_function(code)
+    index = max(index for index, one in enumerate(function.instructions) if one.offset <= offset)
+    span = _span(function.instructions[index])
+    call = function.calls.get(span) or _digest(_words(function.instructions, span))
+    spans = (_span(function.instructions[one]) for one in function.reachable(index))
+    following = dict.fromkeys(function.calls[one] for one in spans if one in function.calls and one != span)
+    frame = Frame(call, function.digest, function.twins.get(span, 1), b"".join(list(following)[:FOLLOWING_MAX]))
+    return frame, function.always_raises(index)
+
+
+class _Function:
+    """The calls and the control flow of one code object."""
+
+    def __init__(self, code: CodeType) -> None:
+        self.instructions = list(dis.get_instructions(code))
+        self._indexes = {one.offset: index for index, one in enumerate(self.instructions)}
+        self._handlers = {
+            index: self._indexes[entry.target]
+            for entry in getattr(dis.Bytecode(code), "exception_entries", ())
+            for offset in range(entry.start, entry.end, 2)
+            if (index := self._indexes.get(offset)) is not None
+        }
+        self.calls: dict[_Span, bytes] = {}
+        """The digest of each call or `await`. It stands for both where a call is awaited at once."""
+        spans = sorted({_span(one) for one in self.instructions if _is_call(one)})
+        words = {span: _words(self.instructions, span) for span in spans}
+        ends: dict[tuple[str, ...], list[tuple[int, int]]] = defaultdict(list)
+        for span in spans:
+            twins = ends[words[span]]  # equal calls are told apart by their order
+            if span[1] not in twins:
+                twins.append(span[1])
+            self.calls[span] = _digest((*words[span], str(twins.index(span[1]))))
+        self.twins = {span: min(len(ends[words[span]]), 255) for span in spans}
+        self.digest = _digest(one.hex() for one in dict.fromkeys(self.calls.values()))
+
+    def reachable(self, start: int) -> list[int]:
+        """The instructions that can follow this one, without another round of a loop.
+
+        The `except` blocks around it are left out: a run goes through them instead of it, if an earlier call fails.
+        """
+        around: set[int] = set()
+        handler = self._handlers.get(start)
+        while handler is not None and handler not in around:
+            around.add(handler)
+            handler = self._handlers.get(handler)
+        line = _span(self.instructions[start])[0][0]
+        found: set[int] = set()
+        pending = list(self._successors(start))
+        while pending:
+            index = pending.pop()
+            if index in found or index in around or index >= len(self.instructions):
+                continue
+            if index > start or _span(self.instructions[index])[0][0] > line:  # `except` blocks may be at the end
+                found.add(index)
+                pending.extend(self._successors(index))
+                pending.append(self._handlers.get(index, index))
+        return sorted(found)
+
+    def _successors(self, index: int) -> Iterator[int]:
+        one = self.instructions[index]
+        if one.opcode in _JUMPS:
+            target = self._indexes[one.argval]
+            while self.instructions[target].opname == "EXTENDED_ARG":
+                target += 1
+            head = self.instructions[target]
+            yield self._indexes[head.argval] if head.opname == "FOR_ITER" and target < index else target
+        if not one.opname.startswith(_ALWAYS_JUMP) and one.opname not in _EXITS:
+            yield index + 1
+
+    def always_raises(self, start: int) -> bool:
+        """Whether a `raise` statement follows this instruction, with no branch between them."""
+        for one in self.instructions[start + 1 :]:
+            is_await = one.opname in ("SEND", "JUMP_BACKWARD_NO_INTERRUPT")
+            if one.opname in _EXITS or (one.opcode in _JUMPS and not is_await):
+                return one.opname == "RAISE_VARARGS"
+        return False
+
+
+_read_function = lru_cache(maxsize=256)(_Function)
+
+
+def _is_call(instruction: dis.Instruction) -> bool:
+    return instruction.opname in ("CALL", "CALL_KW", "CALL_FUNCTION_EX", "SEND")
+
+
+def _span(instruction: dis.Instruction) -> _Span:
+    at = instruction.positions or dis.Positions()
+    return (at.lineno or 0, at.col_offset or 0), (at.end_lineno or 0, at.end_col_offset or 0)
+
+
+def _words(instructions: list[dis.Instruction], span: _Span) -> tuple[str, ...]:
+    """The names and constants in a part of the source. Their order and their instructions depend on the Python."""
+    words: set[str] = set()
+    for one in instructions:
+        if one.opname.startswith(_NAMED):
+            start, end = _span(one)
+            if span[0] <= end <= span[1] and start < span[1]:
+                words.update(_words_of(one.argval))
+    return tuple(sorted(words))
+
+
+def _words_of(value: object) -> Iterator[str]:
+    if isinstance(value, str | bytes | int | float):
+        yield ascii(value)
+    elif isinstance(value, tuple):
+        for item in value:
+            yield from _words_of(item)
+    elif isinstance(value, CodeType):  # a lambda or a generator expression
+        yield from _words_of((value.co_names, value.co_consts))
+
+
+def _digest(words: Iterable[str]) -> bytes:
+    return blake2b("\0".join(words).encode(), digest_size=DIGEST_BYTES).digest()

@@ -1,0 +1,102 @@
+"""Finds the time limits that a handler has put around an operation, such as `asyncio.timeout`.
+
+They exist only in RAM, and no library lists them. A suspended coroutine does refer to its open `with` blocks and its
+local variables, which the garbage collector's interface shows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import math
+from collections.abc import AsyncGenerator, Coroutine, Generator, Iterable, Iterator
+from contextlib import suppress
+from types import MethodType
+from typing import Any
+
+import anyio
+
+Timer = asyncio.Timeout | anyio.CancelScope | asyncio.TimerHandle
+
+
+class Timers:
+    """The pending timers of some asyncio tasks."""
+
+    def __init__(self, timers: Iterable[Timer] = ()) -> None:
+        self._timers = list(timers)
+
+    @classmethod
+    async def around(cls, main: object) -> Timers:
+        """Those of the current task, and of the handler's own task `main`, which may be waiting for it."""
+        tasks = [one for one in dict.fromkeys((asyncio.current_task(), main)) if isinstance(one, asyncio.Task)]
+        loop = asyncio.get_running_loop()
+        found: asyncio.Future[Timers] = loop.create_future()
+
+        def scan() -> None:  # later, since a coroutine shows nothing while it runs
+            if not found.done():
+                found.set_result(cls({id(one): one for task in tasks for one in _timers_of(task)}.values()))
+
+        loop.call_soon(scan)
+        return await found
+
+    def left_s(self) -> float:
+        """The time until the first of them expires."""
+        return min(map(_deadline, self._timers), default=math.inf) - asyncio.get_running_loop().time()
+
+    def advance(self, elapsed_s: float, *, keep_s: float, counted: dict[Timer, float]) -> None:
+        """Count the time that a wait has lasted in earlier runs. That is not possible for a plain `TimerHandle`.
+
+        Args:
+            keep_s: the least time that is left afterwards.
+            counted: what each timer has counted for other waits, which may have overlapped with this one.
+        """
+        now = asyncio.get_running_loop().time()
+        for timer in self._timers:
+            seconds = max(0.0, min(elapsed_s - counted.get(timer, 0.0), _deadline(timer) - now - keep_s))
+            counted[timer] = counted.get(timer, 0.0) + seconds
+            if isinstance(timer, anyio.CancelScope):
+                timer.deadline -= seconds
+            elif isinstance(timer, asyncio.Timeout) and _deadline(timer) < math.inf:
+                with suppress(RuntimeError):  # its block has ended, or has not begun
+                    timer.reschedule(_deadline(timer) - seconds)
+
+
+def _timers_of(task: asyncio.Task[Any]) -> Iterator[Timer]:
+    for coroutine in _await_chain(task.get_coro()):
+        frame = getattr(coroutine, "cr_frame", None) or getattr(coroutine, "ag_frame", None)
+        if frame is None or frame.f_code is asyncio.sleep.__code__:
+            continue
+        if not str(frame.f_globals.get("__name__")).startswith("actonce."):
+            yield from (one for one in _held_by(coroutine) if _deadline(one) < math.inf)
+
+
+def _await_chain(awaited: object) -> Iterator[object]:
+    """From a task's coroutine to what it waits for, also through wrappers that drive a coroutine by hand."""
+    seen: set[int] = set()
+    while awaited is not None and id(awaited) not in seen and not asyncio.isfuture(awaited):
+        seen.add(id(awaited))
+        yield awaited
+        inner = (getattr(awaited, name, None) for name in ("cr_await", "ag_await", "gi_yieldfrom"))
+        driven = (one for one in gc.get_referents(awaited) if isinstance(one, Generator | AsyncGenerator | Coroutine))
+        awaited = next((one for one in inner if one is not None), None) or next(driven, None)
+
+
+def _held_by(coroutine: object) -> Iterator[Timer]:
+    for held in gc.get_referents(coroutine):
+        if isinstance(held, asyncio.TimerHandle):  # as in `asyncio.wait`
+            yield held
+        elif isinstance(held, MethodType):  # the exit of a `with` block
+            manager = held.__self__
+            if isinstance(manager, asyncio.Timeout | anyio.CancelScope):
+                yield manager
+            elif (generator := getattr(manager, "__dict__", {}).get("gen")) is not None:  # as `anyio.fail_after`
+                yield from _held_by(generator)
+
+
+def _deadline(timer: Timer) -> float:
+    if isinstance(timer, anyio.CancelScope):
+        return timer.deadline
+    if isinstance(timer, asyncio.Timeout):
+        when = timer.when()
+        return math.inf if when is None or timer.expired() else when
+    return math.inf if timer.cancelled() else timer.when()

@@ -1,0 +1,98 @@
+"""`on_changed="hold"`: a task whose handler has diverged sleeps until the replicas change, and then tries again.
+
+A deploy or a rollback restarts replicas, so no replica has to know which code the others run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from hashlib import blake2b
+
+from actonce.core.world import World
+from actonce.mesh.membership import Membership
+from actonce.model.run import Run
+from actonce.storage.ledger import Ledger
+from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.executor import Executor
+from actonce.tasks.sleepers import DEPLOY, Sleepers, is_held
+from actonce_crdt import Condition, Waiting
+
+WHY_BYTES_MAX = 500
+
+
+class Holds:
+    """The tasks that wait for a deploy."""
+
+    def __init__(
+        self,
+        *,
+        world: World,
+        ledger: Ledger,
+        membership: Membership,
+        barrier: ReplicationBarrier,
+        executor: Executor,
+        sleepers: Sleepers,
+    ) -> None:
+        self._world = world
+        self._ledger = ledger
+        self._membership = membership
+        self._barrier = barrier
+        self._executor = executor
+        self._sleepers = sleepers
+        self._seen: dict[str, None] = {}
+        self._seen_version = -1
+
+    def hold(self, run: Run, why: str, then: Callable[[], None]) -> None:
+        """Give up the claim of a run that has ended, once every member has read what it knows."""
+
+        def unload() -> None:
+            if not run.revoked:
+                self._executor.unload(run)
+                self._write(run, why)
+            then()
+
+        self._barrier.when_all_read(run, lambda: self._barrier.when_open(run, unload))
+
+    def _write(self, run: Run, why: str) -> None:
+        earlier = self._ledger.task(run.task).waiting
+        condition = Condition(
+            source=DEPLOY,
+            name=why.encode()[:WHY_BYTES_MAX].decode(errors="ignore"),
+            mark=self._members_mark(),
+            since_ms=int(self._world.wall() * 1000),
+            until_ms=0,
+        )
+        self._ledger.write(
+            Waiting(
+                key=run.task,
+                stamp=self._ledger.stamp(),
+                author=self._ledger.name,
+                task=run.task,
+                required=True,
+                epoch=run.epoch,
+                conditions=(tuple(condition),),  # type: ignore[arg-type]
+                unloaded=True,
+                needs=() if earlier is None else earlier.needs,
+            )
+        )
+
+    def _members_mark(self) -> int:
+        members = sorted((member.name, member.incarnation) for member in self._membership.view.members)
+        return int.from_bytes(blake2b(repr(members).encode(), digest_size=6).digest())
+
+    def is_ready(self, task: str, condition: Condition) -> bool:
+        """Whether a process has come or gone since the task was held. A follower cannot tell."""
+        self._seen[task] = None
+        return bool(self._membership.view.members) and condition.mark != self._members_mark()
+
+    def tick(self) -> None:
+        """Wake the held tasks after a change of the members."""
+        if self._seen and self._seen_version != self._membership.version:
+            self._seen_version = self._membership.version
+            for task in self.held():
+                self._sleepers.recheck(task)
+
+    def held(self) -> list[str]:
+        """The tasks that are held now."""
+        self._seen = {task: None for task in self._seen if is_held(self._ledger.task(task))}
+        return [task for task in self._seen if task in self._sleepers.asleep]
