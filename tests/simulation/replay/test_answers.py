@@ -1,0 +1,255 @@
+"""An answer counts only for what was asked; `dead retry --from`; timers around waits; memory writes from threads."""
+
+import asyncio
+import itertools
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import anyio
+import pytest
+from tests.simulation.replay.test_deploys import deployed, release
+
+from actonce import MemoryInvalid, NonRetryable, TaskFailed, WrongState
+from actonce.testing import Harness
+
+
+def mailer(drafts, mailed, *, step="model", moderates=False, is_broken=False):
+    async def mail(ctx, payload):
+        if moderates:
+            await ctx.step("moderate", lambda: True)
+        draft = await ctx.step(step, lambda: f"draft {next(drafts)}")
+        await ctx.post("out", draft)
+        await ctx.post("out", "send it?")
+        if await ctx.wait_for("approval"):
+            await ctx.effect("send", mailed.append, draft)
+        if is_broken:
+            raise NonRetryable("a bug")
+
+    return mail
+
+
+@pytest.mark.parametrize("policy", ["fail", "restart", "keep"])
+def test_the_approved_draft_is_the_one_that_is_sent(policy):
+    drafts, mailed = itertools.count(1), []
+    bot, task = deployed(mailer(drafts, mailed), mailer(drafts, mailed, moderates=True), on_changed=policy)
+    with bot:
+        if policy == "fail":
+            task.retry()
+        task.signal("approval", True)
+        assert (task.state, bot.posts(), mailed) == ("done", ["draft 1", "send it?"], ["draft 1"])
+
+
+@pytest.mark.parametrize("policy", ["restart", "keep"])
+@pytest.mark.parametrize("at", ["after post out#2", "during wait_for approval"])
+def test_a_draft_that_a_renamed_step_writes_anew_is_not_approved_by_the_old_answer(policy, at):
+    drafts, mailed = itertools.count(1), []
+    bot, task = deployed(mailer(drafts, mailed), mailer(drafts, mailed, step="write"), at, on_changed=policy)
+    with bot:
+        with pytest.raises(TaskFailed, match="would take an answer to 'job/1/#1' as it was sent"):
+            task.result()
+        assert mailed == []
+
+
+def test_a_retry_from_before_a_question_needs_its_answer_voided_and_asks_again():
+    drafts, mailed = itertools.count(1), []
+    with Harness(release(mailer(drafts, mailed, is_broken=True))) as bot:
+        task = bot.submit("job", key="1")
+        task.signal("approval", True, key="first")
+        bot.deploy(release(mailer(drafts, mailed)))
+        with pytest.raises(WrongState, match="give --void-answers"):
+            task.retry(from_step="model")
+        task.retry(from_step="model", void_answers=True, repeat=["job/1/send#0"])
+        bot.crash()
+        assert (task.state, bot.posts()) == ("held", ["draft 1", "send it?", "draft 2", "send it?"])
+        task.signal("approval", True, key="second")
+        assert (task.state, mailed) == ("done", ["draft 1", "draft 2"])
+
+
+def test_an_answer_that_was_not_consumed_yet_is_void_too():
+    drafts, mailed = itertools.count(1), []
+    with Harness(release(mailer(drafts, mailed))) as bot:
+        task = bot.submit("job", key="1")
+        bot.skip("1m")
+        bot.deploy(release(mailer(drafts, mailed, moderates=True)))
+        task.signal("approval", True)
+        assert task.state == "failed"
+        task.retry(from_step="model", void_answers=True)
+        assert (task.state, mailed, bot.posts()[2:]) == ("held", [], ["draft 2", "send it?"])
+
+
+def billing(calls, *, rate):
+    async def bill(ctx, payload):
+        await ctx.step("load", calls.append, "load")
+        await ctx.post("out", "hello")
+        euros = await ctx.step("price", lambda: 40 * rate)
+        await ctx.post("out", f"pay {euros}")
+        await ctx.post("out", f"total {euros}", key="total")
+        await ctx.spawn("ship", euros)
+        await ctx.effect("mail", calls.append, f"mail {euros}")
+        if euros < 0:
+            raise NonRetryable("a negative price")
+        return euros
+
+    return release(bill)
+
+
+@pytest.mark.parametrize(
+    ("repeat", "again"),
+    [
+        ([], []),
+        (["job/1/#2"], ["pay 40"]),
+        (["job/1/total", "ship/job/1>#1"], ["total 40", "ship 40"]),
+    ],
+)
+def test_a_retry_from_a_step_repeats_only_what_is_named(repeat, again):
+    calls = []
+    with Harness(billing(calls, rate=-1)) as bot:
+        task = bot.submit("job", key="1")
+        before = bot.posts()
+        bot.deploy(billing(calls, rate=1))
+        task.retry(from_step="price", repeat=repeat)
+        assert (task.result(), bot.posts(), calls) == (40, before + again, ["load", "mail -40"])
+
+
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        ({"from_step": "prize"}, "has no finished step 'prize'; it has: 'load', 'price', 'mail'"),
+        ({"from_step": "price", "repeat": ["job/1/#1"]}, "has made no 'job/1/#1' from step 'price' on"),
+    ],
+)
+def test_a_wrong_retry_changes_nothing(options, said):
+    with Harness(billing([], rate=-1)) as bot:
+        task = bot.submit("job", key="1")
+        with pytest.raises(WrongState, match=said):
+            task.retry(**options)
+        assert task.state == "failed"
+
+
+def booking(*questions, policy="fail"):
+    async def book(ctx, text):
+        if text != "book":
+            return f"what is {text}?"
+        answers = {}
+        for question in questions:
+            await ctx.post("out", question)
+            answers[question] = await ctx.next_message()
+        return answers
+
+    return release(book, conversation=lambda text: "ada", on_changed=policy)
+
+
+@pytest.mark.parametrize("policy", ["fail", "restart", "keep"])
+@pytest.mark.parametrize("questions", [("to",), ("when", "from", "to"), ("to", "from")], ids="-".join)
+def test_a_message_never_lands_under_another_question(questions, policy):
+    with Harness(booking("from", "to", policy=policy)) as bot:
+        task = bot.submit("job", "book")
+        bot.submit("job", "Bern")
+        bot.deploy(booking(*questions, policy=policy))
+        bot.submit("job", "Rome")
+        with pytest.raises(TaskFailed, match="StepsChanged"):
+            task.result()
+
+
+def test_a_consumed_message_that_new_code_does_not_read_becomes_a_turn():
+    with Harness(booking("from", "to")) as bot:
+        bot.submit("job", "book")
+        bot.submit("job", "Bern", key="2")
+        bot.deploy(booking())
+        assert [task.result() for task in bot.tasks("job")] == [{}, None, "what is Bern?"]
+
+
+async def by_asyncio(wait):
+    async with asyncio.timeout(3600):
+        return await wait
+
+
+async def by_anyio(wait):
+    with anyio.fail_after(3600):
+        return await wait
+
+
+async def by_wait_for(wait):
+    return await asyncio.wait_for(wait, 3600)
+
+
+def limited(limit):
+    async def job(ctx, payload):
+        try:
+            verdict = await limit(ctx.wait_for("approval"))
+        except TimeoutError:
+            verdict = "expired"
+        await ctx.post("out", verdict)
+        await ctx.wait_for("end")
+        return verdict
+
+    return release(job)
+
+
+@pytest.mark.parametrize("limit", [by_asyncio, by_anyio, by_wait_for])
+def test_a_timer_around_a_wait_fires_and_a_late_answer_changes_nothing(limit):
+    with Harness(limited(limit)) as bot:
+        task = bot.submit("job")
+        bot.skip("61m")
+        assert bot.posts() == ["expired"]
+        task.signal("approval", "late")
+        bot.crash()
+        task.signal("end")
+        assert (task.result(within="2h"), bot.posts()) == ("expired", ["expired"])
+
+
+@pytest.mark.parametrize("limit", [by_asyncio, by_anyio])
+def test_a_restart_does_not_extend_such_a_timer(limit):
+    with Harness(limited(limit)) as bot:
+        bot.submit("job")
+        bot.skip("50m")
+        bot.crash()
+        bot.skip("9m")
+        assert bot.posts() == []
+        bot.skip("2m")
+        assert bot.posts() == ["expired"]
+
+
+def test_a_thread_that_a_step_starts_cannot_write_to_memory():
+    async def job(ctx, payload):
+        def work():
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(ctx.memory.__setitem__, "name", 1).result()
+
+        with pytest.raises(MemoryInvalid, match="a thread of step 'work' cannot write to memory"):
+            await ctx.step("work", work)
+
+    with Harness(release(job, retries=0)) as bot:
+        bot.submit("job").result()
+
+
+@pytest.mark.parametrize("writer", ["step", "handler"])
+def test_a_write_from_an_older_thread_is_kept_or_stops_the_rerun(writer):
+    async def job(ctx, payload):
+        running, written = threading.Event(), threading.Event()
+
+        def write():
+            running.wait(0 if ctx.attempt > 1 else 10)
+            ctx.memory["name"] = 1
+            written.set()
+
+        def work():
+            running.set()
+            if writer == "step":
+                pool.submit(write)
+            written.wait(10)
+
+        pending = pool.submit(write if writer == "handler" else int)
+        await ctx.step("work", work)
+        await asyncio.wrap_future(pending)
+        if ctx.attempt == 1:
+            raise ConnectionError
+
+    with ThreadPoolExecutor(1) as pool, Harness(release(job)) as bot:
+        task = bot.submit("job")
+        if writer == "step":
+            with pytest.raises(TaskFailed, match="a thread wrote 'name' to memory while step 'work' ran"):
+                task.result(within="1m")
+        else:
+            task.result(within="1m")
+            assert bot.memory("name") == 1

@@ -1,0 +1,375 @@
+"""Posts, children and steps across a deploy; `ctx.patched`, and `on_changed="hold"`."""
+
+import asyncio
+import inspect
+import itertools
+import logging
+from unittest import mock
+
+import pytest
+
+from actonce import Agent, CallableSink, ConfigError, Context, StepsChanged, TaskFailed
+from actonce.engine.queries import Queries
+from actonce.testing import Harness
+
+
+def release(handler, **options):
+    agent = Agent("shop")
+    for name in ("out", "other"):
+        agent.sink(name, CallableSink(print, lookup=print))
+    agent.task("job", **options)(handler)
+
+    async def child(ctx, payload):
+        await ctx.post("out", f"{ctx.task.partition('/')[0]} {payload}")
+
+    for kind in ("ship", "audit"):
+        agent.task(kind)(child)
+    return agent
+
+
+def deployed(old, new, at="during wait_for approval", **options):
+    """A harness whose task has begun with one handler and goes on with another, and that task."""
+    bot = Harness(release(old, **options))
+    bot.deploy(release(new, **options), at=at)
+    return bot, bot.submit("job", key="1")
+
+
+def explain(bot, task):
+    return Queries(bot._replica.engine).explain(task.id)
+
+
+async def pays(ctx, payload):
+    await ctx.post("out", "pay 40")
+    await ctx.wait_for("approval")
+    await ctx.post("out", "done")
+
+
+async def announces_and_pays(ctx, payload):
+    await ctx.post("out", "about to pay")
+    await ctx.post("out", "pay 40")
+    await ctx.wait_for("approval")
+    await ctx.post("out", "done")
+
+
+def test_a_post_before_a_recorded_one_stops_the_task_and_a_retry_sends_only_that():
+    bot, task = deployed(pays, announces_and_pays)
+    with bot:
+        with pytest.raises(TaskFailed, match="StepsChanged: a new post to 'out' comes before 'job/1/#1'"):
+            task.result()
+        assert bot.posts() == ["pay 40"]
+        task.retry()
+        task.signal("approval")
+        assert [(post.body, post.key) for post in bot.sent] == [
+            ("pay 40", "job/1/#1"),
+            ("about to pay", "job/1/#2"),
+            ("done", "job/1/#3"),
+        ]
+
+
+@pytest.mark.parametrize("at", ["after post out", "after post out#2", "during wait_for approval"])
+def test_a_removed_post_takes_no_other_ones_place(at):
+    bot, task = deployed(announces_and_pays, pays, at)
+    with bot:
+        task.signal("approval")
+        assert (task.state, bot.posts()) == ("done", ["about to pay", "pay 40", "done"])
+
+
+def test_a_reworded_post_is_not_sent_again_and_is_reported():
+    async def reworded(ctx, payload):
+        await ctx.post("out", "please pay 40")
+        await ctx.wait_for("approval")
+        await ctx.post("out", "done")
+
+    bot, task = deployed(pays, reworded)
+    with bot:
+        task.signal("approval")
+        assert (task.state, bot.posts()) == ("done", ["pay 40", "done"])
+        said = "job/1/#1 was made by other code"
+        assert any(said in line for line in explain(bot, task)["story"])
+        assert any(said in line for line in Queries(bot._replica.engine).status()["notes"])
+
+
+async def pays_with_key(ctx, payload):
+    await ctx.post("out", "pay 40", key="payment")
+    await ctx.wait_for("approval")
+    await ctx.post("out", "done")
+
+
+async def pays_elsewhere(ctx, payload):
+    await ctx.post("other", "pay 40")
+    await ctx.wait_for("approval")
+    await ctx.post("out", "done")
+
+
+async def pays_by_a_helper(ctx, payload):
+    async def say(text):
+        await ctx.post("out", text)
+
+    await say("pay 40")
+    await ctx.wait_for("approval")
+    await say("done")
+
+
+def pays_in_a_thread(ctx, payload):
+    ctx.post("out", "pay 40")
+    ctx.wait_for("approval")
+    ctx.post("out", "done")
+
+
+@pytest.mark.parametrize("new", [pays_with_key, pays_elsewhere, pays_by_a_helper, pays_in_a_thread])
+def test_a_refactored_post_is_found(new):
+    bot, task = deployed(pays, new)
+    with bot:
+        task.signal("approval")
+        assert (task.state, bot.posts()) == ("done", ["pay 40", "done"])
+
+
+def test_a_model_call_outside_a_step_is_posted_once_whatever_it_says_the_next_time():
+    answers = itertools.count()
+
+    async def chat(ctx, payload):
+        answer = next(answers)
+        if answer % 2:
+            await ctx.post("out", f"odd {answer}")
+        else:
+            await ctx.post("out", f"even {answer}")
+
+    with Harness(release(chat)) as bot:
+        bot.crash(at="after post out")
+        bot.crash(at="before return job")
+        assert (bot.submit("job").state, bot.posts(), next(answers)) == ("done", ["even 0"], 3)
+
+
+def test_a_conditional_post_that_a_rerun_leaves_out_does_not_swallow_the_next():
+    is_new_here = iter([True, False])
+
+    async def chat(ctx, payload):
+        if next(is_new_here):
+            await ctx.post("out", "welcome")
+        await ctx.post("out", "answer")
+
+    with Harness(release(chat)) as bot:
+        bot.crash(at="after post out")
+        bot.submit("job")
+        assert bot.posts() == ["welcome", "answer"]
+
+
+def test_a_list_that_has_gained_an_item_stops_the_task_and_a_retry_completes_it():
+    lists = itertools.chain([["ann", "bob"]], itertools.repeat(["zoe", "ann", "bob"]))
+
+    async def greets(ctx, payload):
+        for name in next(lists):
+            await ctx.post("out", name)
+
+    with Harness(release(greets)) as bot:
+        bot.crash(at="after post out#2")
+        task = bot.submit("job")
+        with pytest.raises(TaskFailed, match="an earlier post to 'out' was taken for"):
+            task.result()
+        task.retry()
+        assert (task.state, bot.posts()) == ("done", ["ann", "bob", "zoe"])
+
+
+def test_a_fallback_that_was_posted_is_what_a_rerun_returns():
+    calls = itertools.count()
+
+    async def model():
+        if next(calls) == 0:
+            raise ConnectionError
+        return "answer"
+
+    async def chat(ctx, payload):
+        try:
+            text = await ctx.step("model", model)
+        except ConnectionError:
+            text = "no answer"
+        await ctx.post("out", text)
+        return text
+
+    with Harness(release(chat)) as bot:
+        bot.crash(at="before return job")
+        assert [bot.submit("job").result()] == bot.posts() == ["no answer"]
+
+
+def test_an_error_that_only_a_post_has_followed_does_not_outlast_its_attempt():
+    calls = itertools.count()
+
+    async def chat(ctx, payload):
+        try:
+            return await ctx.step("model", lambda: 1 / next(calls))
+        except ZeroDivisionError:
+            await ctx.post("out", "sorry")
+        raise RuntimeError("try again")
+
+    with Harness(release(chat, retries=1)) as bot:
+        assert bot.submit("job").result(within="1m") == 1
+
+
+def test_a_divergence_cannot_be_caught():
+    async def catches(ctx, payload):
+        try:
+            await announces_and_pays(ctx, payload)
+        except StepsChanged:
+            with pytest.raises(StepsChanged):
+                await ctx.post("other", "something went wrong")
+        return "fine"
+
+    async def old(ctx, payload):
+        await ctx.step("price", lambda: 40)
+        await ctx.wait_for("approval")
+
+    bot, task = deployed(old, catches)
+    with bot:
+        assert (task.state, bot.posts("other")) == ("failed", [])
+
+
+async def ships(ctx, payload):
+    await ctx.spawn("ship", 7)
+    await ctx.wait_for("approval")
+
+
+async def audits_and_ships(ctx, payload):
+    await ctx.spawn("audit", 7)
+    await ctx.spawn("ship", 7)
+    await ctx.wait_for("approval")
+
+
+def test_a_new_child_of_another_kind_doubles_no_child():
+    bot, task = deployed(ships, audits_and_ships)
+    with bot:
+        task.signal("approval")
+        assert (task.state, bot.posts()) == ("done", ["ship 7", "audit 7"])
+
+
+def test_a_call_of_a_shared_helper_keeps_its_own_result():
+    async def ask(ctx, prompt):
+        return await ctx.step("model", str.upper, prompt)
+
+    async def old(ctx, payload):
+        return [await ask(ctx, "plan"), await ask(ctx, "answer")]
+
+    async def without_plan(ctx, payload):
+        return [await ask(ctx, "answer")]
+
+    bot, task = deployed(old, without_plan, at="after step model")
+    with bot:
+        assert task.result() == ["ANSWER"]
+    bot, task = deployed(without_plan, old, at="after step model")
+    with bot, pytest.raises(TaskFailed, match="a new step 'model' comes before"):
+        task.result()
+
+
+@pytest.mark.parametrize("is_sync", [False, True])
+def test_a_patch_applies_to_the_tasks_that_have_not_passed_it(is_sync):
+    async def old(ctx, payload):
+        await ctx.wait_for("start")
+        await pays(ctx, payload)
+
+    async def new(ctx, payload):
+        await ctx.wait_for("start")
+        if ctx.patched("announce"):
+            await ctx.post("out", "about to pay")
+        await pays(ctx, payload)
+        return ctx.patched("announce")
+
+    def new_in_a_thread(ctx, payload):
+        ctx.wait_for("start")
+        if ctx.patched("announce"):
+            ctx.post("out", "about to pay")
+        pays_in_a_thread(ctx, payload)
+        return ctx.patched("announce")
+
+    with Harness(release(old)) as bot:
+        early, late = bot.submit("job", key="early"), bot.submit("job", key="late")
+        early.signal("start")
+        bot.deploy(release(new_in_a_thread if is_sync else new))
+        late.signal("start")
+        bot.crash()
+        for task in (early, late):
+            task.signal("approval")
+        assert (early.result(), late.result()) == (False, True)
+        assert bot.posts() == ["pay 40", "about to pay", "pay 40", "done", "done"]
+
+
+def test_a_patch_inside_a_step_is_refused():
+    async def job(ctx, payload):
+        with pytest.raises(ConfigError, match="inside a step"):
+            await ctx.step("check", ctx.patched, "name")
+
+    with Harness(release(job)) as bot:
+        bot.submit("job").result()
+
+
+def test_a_held_task_is_listed_and_a_rollback_heals_it():
+    bot, task = deployed(pays, announces_and_pays, on_changed="hold")
+    with bot:
+        task.signal("approval")
+        bot.skip("2d")
+        assert "because a new post to 'out' comes before" in explain(bot, task)["held"]
+        assert any("1 task is held" in line for line in Queries(bot._replica.engine).warnings())
+        bot.crash()
+        assert task.state == "held"
+        bot.deploy(release(pays, on_changed="hold"))
+        assert (task.state, bot.posts()) == ("done", ["pay 40", "done"])
+        assert Queries(bot._replica.engine).warnings() == []
+
+
+def test_an_operator_releases_or_cancels_a_held_task():
+    bot, task = deployed(pays, announces_and_pays, on_changed="hold")
+    with bot:
+        task.retry()
+        task.signal("approval")
+        assert (task.state, bot.posts()) == ("done", ["pay 40", "about to pay", "done"])
+    bot, task = deployed(pays, announces_and_pays, on_changed="hold")
+    with bot:
+        task.cancel()
+        assert task.state == "cancelled"
+
+
+def test_after_a_rollback_a_retry_uses_the_stored_history():
+    calls = []
+
+    async def old(ctx, payload):
+        await ctx.step("price", calls.append, "price")
+        await ctx.sleep("1h")
+
+    async def new(ctx, payload):
+        await ctx.step("tax", calls.append, "tax")
+
+    bot, task = deployed(old, new, at="during sleep")
+    with bot:
+        assert task.state == "failed"
+        bot.deploy(release(old))
+        task.retry()
+        task.result(within="2h")
+        assert calls == ["price"]
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize(
+    ("forget", "said"),
+    [
+        (lambda ctx: ctx.post("out", "hello"), "a post to 'out' was not awaited"),
+        (lambda ctx: asyncio.ensure_future(ctx.post("out", "hello")).cancel(), "a post to 'out' was not awaited"),
+        (lambda ctx: ctx.spawn("ship", 1), "a child of kind 'ship' was not awaited"),
+        (lambda ctx: ctx.effect("mail", print), "effect 'mail' was not awaited"),
+    ],
+)
+def test_what_was_never_awaited_is_reported(forget, said, caplog):
+    async def job(ctx, payload):
+        forget(ctx)
+
+    with Harness(release(job)) as bot, caplog.at_level(logging.WARNING):
+        task = bot.submit("job")
+        assert said in caplog.text
+        assert any(said in line for line in explain(bot, task)["story"])
+
+
+def test_post_and_spawn_still_look_like_coroutine_functions():
+    async def job(ctx, payload):
+        await ctx.step("in a step", ctx.post, "out", "hello")
+        return [inspect.iscoroutinefunction(ctx.post), list(inspect.signature(ctx.post).parameters)]
+
+    with Harness(release(job)) as bot:
+        assert (bot.submit("job").result(), bot.posts()) == ([True, ["sink", "body", "key"]], ["hello"])
+    assert isinstance(mock.create_autospec(Context, instance=True).spawn, mock.AsyncMock)
