@@ -145,12 +145,12 @@ def recorded_before_it_ran(patch: pytest.MonkeyPatch) -> None:
 
 def not_acknowledged(patch: pytest.MonkeyPatch) -> None:
     """A step counts as finished at once."""
-    patch.setattr(ReplicationBarrier, "when_safe", lambda self, run, reply: reply())
+    patch.setattr(ReplicationBarrier, "when_safe_nearby", lambda self, run, reply: reply())
 
 
 def on_own_disk_only(patch: pytest.MonkeyPatch) -> None:
     """A step counts as finished when it is on the disk here: no other replica need know of it."""
-    patch.setattr(ReplicationBarrier, "when_safe", lambda self, run, reply: self._ledger.when_durable(reply))
+    patch.setattr(ReplicationBarrier, "when_safe_nearby", lambda self, run, reply: self._ledger.when_durable(reply))
 
 
 @pytest.mark.slow
