@@ -8,7 +8,6 @@ from functools import partial
 from actonce.engine.actions import Actions
 from actonce.engine.services import HandlerServices
 from actonce.features.steps.api import StepRunner
-from actonce.features.steps.matching import Divergence
 from actonce.model.run import Run
 from actonce.tasks.children import check_run, child_key
 from actonce.tasks.inbox import task_id
@@ -26,12 +25,7 @@ async def conclude(services: HandlerServices, steps: StepRunner, actions: Action
     replay = steps.replay
     run = steps.run
     with replay.checking():
-        for label, name in replay.history.thread_writes:
-            if label in steps.replayed and all(write.name != name for write in run.writes):
-                raise Divergence(
-                    f"a thread wrote {name!r} to memory while step {label!r} ran, and the step does not run again: "
-                    "return the value from the step, and write it after"
-                )
+        steps.thread_writes.check_none_lost()
     await replay.before_new(None)
     for what in [*actions.unfinished.values(), *steps.unfinished_effects()]:
         replay.report(f"{what} was not awaited, so the task has ended without it: add `await`")

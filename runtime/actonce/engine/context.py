@@ -68,7 +68,7 @@ class Context:
         self._actions = Actions(services, self._steps)
         self._sync: SyncContext | None = None
         self._memory = MemoryView(services.memory, run, services.world.wall, services.agent.merges)
-        self._memory._transaction.check_thread_write = self._steps.check_thread_write
+        self._memory._transaction.check_thread_write = self._steps.thread_writes.check
 
     def _is_on_loop(self) -> bool:
         return is_on_loop(self._services.world.runner.loop)

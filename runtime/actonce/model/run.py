@@ -40,6 +40,8 @@ class Run:
     """The attempt after which a failure is the outcome."""
     reopened_epoch: int = -1
     """An operator asked for a retry after the claims up to this epoch."""
+    retried_stamp: int = field(default=0, kw_only=True)
+    """The stamp of the task's latest failure or reopening."""
     steps: Sequence[Step] = field(default=(), kw_only=True)
     effects: Sequence[EffectState] = field(default=(), kw_only=True)
     """With `steps`: what earlier runs had recorded when this one began."""
@@ -92,6 +94,9 @@ class Run:
 
     def inherit(self, state: State) -> None:
         """Take what earlier runs have recorded. Call it on the engine thread."""
+        task = state.tasks.get(self.task)
+        retries = (task.tries, task.reopen) if task is not None else ()
+        self.retried_stamp = max((one.stamp for one in retries if one is not None), default=0)
         self.steps = state.steps_of(self.task)
         self.effects = [state.effects[key] for key in state.effects_of(self.task)]
 

@@ -159,6 +159,46 @@ def test_a_consumed_message_that_new_code_does_not_read_becomes_a_turn():
         assert [task.result() for task in bot.tasks("job")] == [{}, None, "what is Bern?"]
 
 
+@pytest.mark.parametrize("loser", ["signal", "message"])
+def test_a_wait_that_loses_a_race_by_a_hair_does_not_lose_its_answer(loser):
+    async def job(ctx, text):
+        if text != "race":
+            return text
+        await ctx.post("out", "ready?")
+        waits = [ctx.wait_for("first"), ctx.wait_for("second") if loser == "signal" else ctx.next_message()]
+        tasks = list(map(asyncio.create_task, waits))
+        done, pending = await asyncio.wait(tasks, return_when="FIRST_COMPLETED")
+        for task in pending:
+            task.cancel()
+        await ctx.sleep("1h")
+        return [task.result() for task in done], await ctx.wait_for("second", timeout="1h")
+
+    with Harness(release(job, conversation=lambda text: "ada")) as bot:
+        task = bot.submit("job", "race")
+        for name, value in ("first", b"\x01"), ("second", b"\x02"):  # both arrive before the handler wakes
+            bot._replica.command(
+                lambda commands, reply, name=name, value=value: commands.signal(
+                    reply, task=task.id, name=name, value=value, key=None
+                )
+            )
+        bot.submit("job", "hello")
+        assert task.result(within="3h") == [[1], 2]
+        assert bot.tasks("job")[-1].result() == "hello"
+
+
+def test_an_answer_to_a_post_whose_content_a_rerun_changes_is_reported(caplog):
+    drafts = itertools.count(1)
+
+    async def job(ctx, payload):
+        await ctx.post("out", f"draft {next(drafts)}")
+        await ctx.wait_for("approval")
+
+    bot, task = deployed(job, job)
+    with bot:
+        task.signal("approval")
+        assert "it took an answer to job/1/#1 as that was sent" in caplog.text
+
+
 async def by_asyncio(wait):
     async with asyncio.timeout(3600):
         return await wait
@@ -208,6 +248,17 @@ def test_a_restart_does_not_extend_such_a_timer(limit):
         assert bot.posts() == []
         bot.skip("2m")
         assert bot.posts() == ["expired"]
+
+
+def test_each_attempt_gets_the_whole_timer():
+    async def job(ctx, payload):
+        return await by_asyncio(ctx.wait_for("approval"))
+
+    with Harness(release(job, retries=1)) as bot:
+        task = bot.submit("job")
+        bot.skip("110m")
+        task.signal("approval", "in time")
+        assert task.result() == "in time"
 
 
 def test_a_thread_that_a_step_starts_cannot_write_to_memory():

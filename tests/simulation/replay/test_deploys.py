@@ -4,12 +4,14 @@ import asyncio
 import inspect
 import itertools
 import logging
+import time
 from unittest import mock
 
 import pytest
 
 from actonce import Agent, CallableSink, ConfigError, Context, StepsChanged, TaskFailed
 from actonce.engine.queries import Queries
+from actonce.features.steps.service import Steps
 from actonce.testing import Harness
 
 
@@ -373,3 +375,30 @@ def test_post_and_spawn_still_look_like_coroutine_functions():
     with Harness(release(job)) as bot:
         assert (bot.submit("job").result(), bot.posts()) == ([True, ["sink", "body", "key"]], ["hello"])
     assert isinstance(mock.create_autospec(Context, instance=True).spawn, mock.AsyncMock)
+
+
+async def pays_on_time(ctx, payload):
+    await ctx.post("out", f"pay 40 at {time.perf_counter()}")
+    await ctx.spawn("ship", time.perf_counter())
+    await ctx.wait_for("approval")
+    await ctx.post("out", "done")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "state", "words"),
+    [
+        (pays, announces_and_pays, "failed", ["pay"]),
+        (announces_and_pays, pays, "done", ["about", "done", "pay"]),
+        (ships, audits_and_ships, "done", ["audit", "ship"]),
+        (pays_on_time, pays_on_time, "done", ["done", "pay", "ship"]),
+    ],
+)
+def test_records_of_earlier_releases_have_no_site(old, new, state, words, monkeypatch):
+    with Harness(release(old)) as bot:
+        with monkeypatch.context() as patch:
+            patch.setattr(Steps, "write_note", lambda *args: None)
+            task = bot.submit("job")
+            bot.skip("1m")
+        bot.deploy(release(new))
+        task.signal("approval")
+        assert (task.state, sorted(post.split()[0] for post in bot.posts())) == (state, words)

@@ -129,9 +129,16 @@ class Trial:
                 if "signal" in body:
                     self.task.signal(body["signal"], body["id"], key=body["id"])
                 else:
-                    self.bot.submit("main", body["id"])
+                    self.bot.submit("main", body["id"], key=f"{self.world.tick()} {body['id']}")
                 return True
         return False
+
+    def retry(self):
+        """A message that came before a late post is a turn of its own, so the person sends it again."""
+        for turn in self.bot.tasks("main")[1:]:
+            if turn.state != "done" or turn.result() is not None:
+                self.answered.discard(turn.id.rpartition(" ")[2])
+        self.task.retry()
 
     def outcome(self, error):
         self.bot.skip(0)
@@ -153,7 +160,7 @@ def run(text, *, point=None, then=None):
         outcome = trial.finish()
         if "StepsChanged" not in outcome.error:
             return outcome, None
-        trial.task.retry()
+        trial.retry()
         return outcome, trial.finish()
     finally:
         with suppress(AssertionError):  # the point may have been on a path that a parallel branch has changed

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager, nullcontext
@@ -14,7 +13,7 @@ from typing import Any
 
 import anyio
 
-from actonce.core.errors import ConfigError, GateClosed, KeyReused, MemoryInvalid, StepTimeout, told
+from actonce.core.errors import ConfigError, GateClosed, KeyReused, StepTimeout, told
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.typed import has_model, unpack_typed
 from actonce.core.world import RunAsync, nothing
@@ -40,21 +39,20 @@ from actonce.features.steps.recorded import (
 )
 from actonce.features.steps.replay import Replay
 from actonce.features.steps.service import Begin, Changed, Known, Plan, Raised, Refused, Steps
+from actonce.features.steps.thread_writes import ThreadWrites
 from actonce.features.steps.timeouts import time_limit
-from actonce.features.steps.timers import Timer, Timers
+from actonce.features.steps.timers import ResumedTimers, Timers
 from actonce.features.telemetry.api import BUILT_IN, ObservedStep
 from actonce.features.telemetry.service import Telemetry
 from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.values import Hold, Values, check_reads
-from actonce_crdt import Json, Note, pack_value, stamp_wall_s
+from actonce_crdt import Json
 
 log = logging.getLogger("actonce.handlers")
 
 BACKOFF_S_MAX = 60.0
-TIMER_GRACE_S = 1.0
-"""What a resumed wait keeps of its handler's timer, to find an answer that came while no replica had the task."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,12 +101,9 @@ class StepRunner:
             is_main_flow=self.is_main_flow,
             before_new=services.before_new,
         )
-        self.replayed: set[str] = set()
-        """The labels of the steps that have returned a recorded result."""
         self.has_waited_for_message = any(step.name.startswith(MESSAGES) for step in self.replay.history.lineage)
-        self._stepping_threads: set[int] = set()
-        self._thread_writes: set[tuple[str, str]] = set()
-        self._timers_counted: dict[Timer, float] = {}
+        self.thread_writes = ThreadWrites(run=run, calls=self._calls, replay=self.replay)
+        self._resumed = ResumedTimers(self.replay.history.recorded, retried_stamp=run.retried_stamp)
         self._errors: list[tuple[BaseException, Callable[[], None]]] = []
         """Errors that steps raised, and what the engine does if one ends the attempt."""
 
@@ -188,10 +183,14 @@ class StepRunner:
         services = self.services
         with self.replay.order.ticket(plan.moment, is_alone=step.operation.is_alone) as ticket:
             packed = await services.values.load(plan.result, self.run, self.deadline)
-            if not step.is_effect:
-                await self.replay.order.turn(ticket)
+            try:
+                if not step.is_effect:
+                    await self.replay.order.turn(ticket)
+            except asyncio.CancelledError as error:
+                if start_of_wait(plan.label):  # it has lost a race, and its answer is for a later wait
+                    self.raised(step, error)
+                raise
         self._check()
-        self.replayed.add(plan.label)
         self._delivered(step, plan.moment, raised=False)
         services.watch("step finished", self.run, plan.label)
         return replace(plan, result=packed)
@@ -200,8 +199,9 @@ class StepRunner:
         """Wait until the step may run."""
         services = self.services
         replay = self.replay
-        if not replay.history.is_empty:
-            await self._resume_timers(step.label)
+        if self._resumed.concerns(step.label):
+            with self.deadline.waiting():
+                await self._resumed.resume(step.label, await self.timers(), wall_s=services.world.wall())
         await replay.before_new(step.operation)
         await self._await_gate()  # it may have closed on the way from the engine to here
         replay.matcher.goes_on(step.caller.flow)
@@ -213,22 +213,6 @@ class StepRunner:
         if isinstance(plan, Raised) or plan.once_raised:
             services.watch("step rerun", self.run, plan.label)
         services.watch("step begun", self.run, plan.label)
-
-    async def _resume_timers(self, label: str) -> None:
-        """Let the handler's own timers around a wait go on, and have them end again what they have ended before."""
-        recorded = self.replay.history.recorded
-        began = recorded.results.get(start_of_wait(label))
-        cancelled = recorded.cancelled.get(label)
-        if began is None and cancelled is None:
-            return
-        timers = await self.timers()
-        if began is not None:
-            until_s = self.services.world.wall() if cancelled is None else stamp_wall_s(cancelled.stamp)
-            keep_s = TIMER_GRACE_S if cancelled is None else 0.0
-            timers.advance(until_s - stamp_wall_s(began.stamp), keep_s=keep_s, counted=self._timers_counted)
-        if cancelled is not None and timers.left_s() < math.inf:
-            with self.deadline.waiting():
-                await anyio.sleep(max(0.0, timers.left_s()) + TIMER_GRACE_S)
 
     async def timers(self) -> Timers:
         """The time limits that the handler has put around the code that runs here."""
@@ -301,7 +285,7 @@ class StepRunner:
         is_ordered = self.is_main_flow()
         is_positional = is_ordered and options.key is None and not name.startswith(BUILT_IN)
         self.has_waited_for_message |= name.startswith(MESSAGES)
-        self._stepping_threads.add(threading.get_ident())
+        self.thread_writes.own_threads.add(threading.get_ident())
         if options.key is not None or not is_ordered:
             before = fingerprint(BESIDE, name)
         elif is_draw:
@@ -471,28 +455,6 @@ class StepRunner:
     def unfinished_effects(self) -> list[str]:
         """Describes the calls of `ctx.effect` that have not returned."""
         return [f"effect {call.name!r}" for call in self._calls.all() if call.is_effect]
-
-    def check_thread_write(self, name: str) -> None:
-        """A thread that knows of no step writes to memory. If a step has started it, a rerun would lose the write.
-
-        Where that is not certain, the write is noted, and a rerun that lacks it stops.
-
-        Raises:
-            MemoryInvalid: it is certain.
-        """
-        thread = threading.current_thread()
-        if origin.get() is None and thread.ident in self._stepping_threads:
-            return
-        for step in self._calls.all():
-            if step.threads_before is None or (step.label, name) in self._thread_writes:
-                continue
-            if not self.replay.is_parallel and thread not in step.threads_before:
-                raise MemoryInvalid(
-                    f"a thread of step {step.label!r} cannot write to memory: return the value, and write it after"
-                )
-            self._thread_writes.add((step.label, name))
-            write = self.services.steps.write_note
-            self.services.tell(partial(write, self.run, Note.THREAD_WROTE, step.label, pack_value(name)))
 
     # Errors
 

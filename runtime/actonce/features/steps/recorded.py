@@ -101,14 +101,14 @@ class Recorded:
                 if not is_cancelled:
                     self.distrust(label)  # if it has raised before, it ran again
                 self._error_spans[label] = (self._error_spans.get(label, (position,))[0], math.inf)
-                is_retried = step.epoch <= reopened_epoch and position > retried_from
+                is_wait_given_up = is_cancelled and label.startswith(WAITS)
+                is_retried = step.epoch <= reopened_epoch and position > retried_from and not is_wait_given_up
                 if step.result == RELEASED or is_retried:
                     del self.outcomes[label]
                     self.released.add(label)
                     if is_retried or not is_cancelled:  # else it changes the path only once it has an outcome
                         self.distrust(label)
-                is_binding = label.startswith(WAITS) or (bool(asked) and position < asked[-1])
-                if is_cancelled and is_binding and not is_retried:
+                if is_wait_given_up or (is_cancelled and not is_retried and asked and position < asked[-1]):
                     self.cancelled[label] = step
             elif note is Note.BOUND:
                 self.bindings[label] = Binding.unpack(label, before, step.result)

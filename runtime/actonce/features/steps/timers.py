@@ -16,6 +16,12 @@ from typing import Any
 
 import anyio
 
+from actonce.features.steps.recorded import Recorded, start_of_wait
+from actonce_crdt import stamp_wall_s
+
+GRACE_S = 1.0
+"""What a resumed wait keeps of its timer, to find an answer that came while no replica had the task."""
+
 Timer = asyncio.Timeout | anyio.CancelScope | asyncio.TimerHandle
 
 
@@ -59,6 +65,33 @@ class Timers:
             elif isinstance(timer, asyncio.Timeout) and _deadline(timer) < math.inf:
                 with suppress(RuntimeError):  # its block has ended, or has not begun
                     timer.reschedule(_deadline(timer) - seconds)
+
+
+class ResumedTimers:
+    """Lets the timers around a wait go on in a rerun, and has them end again what they have ended before."""
+
+    def __init__(self, recorded: Recorded, *, retried_stamp: int) -> None:
+        self._recorded = recorded
+        self._retried_stamp = retried_stamp
+        self._counted: dict[Timer, float] = {}
+
+    def concerns(self, label: str) -> bool:
+        """Whether an earlier run has been in this wait, or has cancelled this step."""
+        return start_of_wait(label) in self._recorded.results or label in self._recorded.cancelled
+
+    async def resume(self, label: str, timers: Timers, *, wall_s: float) -> None:
+        """Return when the step may begin. A retry after a failure gets its timers anew."""
+        began = self._recorded.results.get(start_of_wait(label))
+        cancelled = self._recorded.cancelled.get(label)
+        if cancelled is None:
+            assert began is not None
+            elapsed_s = wall_s - stamp_wall_s(max(began.stamp, self._retried_stamp))
+            timers.advance(elapsed_s, keep_s=GRACE_S, counted=self._counted)
+            return
+        if began is not None:
+            timers.advance(stamp_wall_s(cancelled.stamp) - stamp_wall_s(began.stamp), keep_s=0.0, counted=self._counted)
+        if timers.left_s() < math.inf:
+            await anyio.sleep(max(0.0, timers.left_s()) + GRACE_S)
 
 
 def _timers_of(task: asyncio.Task[Any]) -> Iterator[Timer]:

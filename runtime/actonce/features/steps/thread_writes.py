@@ -1,0 +1,57 @@
+"""Writes to memory from threads that know of no step. If a step has started the thread, a rerun would lose them."""
+
+from __future__ import annotations
+
+import threading
+
+from actonce.core.errors import MemoryInvalid
+from actonce.features.steps.calls import OpenCalls, origin
+from actonce.features.steps.matching import Divergence
+from actonce.features.steps.replay import Replay
+from actonce.model.run import Run
+from actonce_crdt import Note, pack_value
+
+
+class ThreadWrites:
+    """Refuses such a write where that is certain. Otherwise it is noted, and a rerun that lacks it stops."""
+
+    def __init__(self, *, run: Run, calls: OpenCalls, replay: Replay) -> None:
+        self._run = run
+        self._calls = calls
+        self._replay = replay
+        self.own_threads: set[int] = set()
+        """Those that have made steps, and so belong to the handler."""
+        self._noted: set[tuple[str, str]] = set()
+
+    def check(self, name: str) -> None:
+        """This thread is about to write to a name.
+
+        Raises:
+            MemoryInvalid: a running step has started it.
+        """
+        thread = threading.current_thread()
+        if origin.get() is None and thread.ident in self.own_threads:
+            return
+        for step in self._calls.all():
+            if step.threads_before is None or (step.label, name) in self._noted:
+                continue
+            if not self._replay.is_parallel and thread not in step.threads_before:
+                raise MemoryInvalid(
+                    f"a thread of step {step.label!r} cannot write to memory: return the value, and write it after"
+                )
+            self._noted.add((step.label, name))
+            self._replay.note(Note.THREAD_WROTE, step.label, pack_value(name))
+
+    def check_none_lost(self) -> None:
+        """The handler has returned.
+
+        Raises:
+            Divergence: a step was replayed, and a write that came with it did not come again.
+        """
+        history = self._replay.history
+        for label, name in history.thread_writes:
+            if label in history.recorded.results and all(write.name != name for write in self._run.writes):
+                raise Divergence(
+                    f"a thread wrote {name!r} to memory while step {label!r} ran, and the step does not run again: "
+                    "return the value from the step, and write it after"
+                )
