@@ -31,6 +31,21 @@ def test_the_others_go_on_without_a_hung_disk(case):
     run(lambda: stalling.one_disk_hangs(**case))
 
 
+def test_a_post_that_left_as_the_disk_hung_does_not_hold_its_chat_back():
+    def without_lookup(agent, world):
+        agent.sinks["room"].can_lookup = False
+
+    async def scenario():
+        mesh = Chats(extend=without_lookup)
+        await mesh.form()
+        on_publish = mesh.feed.on_publish
+        mesh.feed.on_publish = lambda *post: (on_publish(*post), mesh.hang("c"))
+        assert await mesh.turn_s(on="c") < 10.0
+        assert len(mesh.feed.posts) == 1
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("seconds", first_is_quick([3.0, 5.0, 12.0]))
 def test_a_pause_of_all_disks_evicts_nobody(seconds):
     run(stalling.all_disks_pause, seconds)

@@ -16,6 +16,7 @@ from collections.abc import Callable
 
 from actonce.core.ownership import Member
 from actonce.core.settings import Settings
+from actonce.mesh.condition import Condition
 from actonce.mesh.membership import Membership
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
@@ -102,4 +103,10 @@ class Stalls:
         intent = effect.intent
         claims = (one for one in state.history(run.task) if isinstance(one, Claim) and one.epoch == intent.epoch)
         senders = (Member(*claim.claimant) for claim in claims if claim.claimant[0] == intent.author)
-        return any(map(self._membership.only_silent, senders))
+        return any(map(self._may_report, senders))
+
+    def _may_report(self, sender: Member) -> bool:
+        """One whose disk hangs was running until it was excluded, so it has sent the effect and cannot say so."""
+        peer = self._membership.peers.get(sender.name)
+        is_mute = peer is not None and Condition.DISK_STALLED in peer.condition
+        return self._membership.only_silent(sender) and not is_mute
