@@ -177,7 +177,7 @@ class Copies:
             self._work_ended_at = now
         staying = self._staying()
         texts = self._text_sync.texts.document
-        has_only_entries = not self._blobs.is_used and self._ledger.archive.is_empty and texts.is_empty
+        has_only_entries = not self._ledger.state.blobs and self._ledger.archive.is_empty and texts.is_empty
         is_ask_due = now >= self._ask_at
         for peer in staying:
             session = self._sessions.get(peer.member.name)

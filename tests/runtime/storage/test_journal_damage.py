@@ -143,7 +143,8 @@ def test_a_disk_that_was_set_back_counts_on_from_now(tmp_path: Path, monkeypatch
     """Others remember the processes that came after the snapshot, and refuse one that seems to come before these."""
 
     def opened(name: str, wall_s: float) -> int:
-        monkeypatch.setattr("actonce.storage.sqlite.journal.time", SimpleNamespace(time=lambda: wall_s))
+        clock = SimpleNamespace(time=lambda: wall_s, monotonic=lambda: 0.0)
+        monkeypatch.setattr("actonce.storage.sqlite.journal.time", clock)
         return Opened(tmp_path / name).recovered.incarnation
 
     before = opened("disk", 1000.0)

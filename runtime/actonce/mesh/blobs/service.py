@@ -111,11 +111,6 @@ class Blobs:
         return self._ledger.mesh_version >= BLOBS_VERSION
 
     @property
-    def is_used(self) -> bool:
-        """Whether the document or the archive refers to any blob."""
-        return bool(self._ledger.state.blobs or self._ledger.archive.blob_refs(b"", 1))
-
-    @property
     def keeps_notes(self) -> bool:
         """Whether the mesh version allows the notes of typed values. Any thread."""
         return self._ledger.mesh_version >= NOTES_VERSION
