@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 
 from actonce.features.steps.history import CHILD, MAIN, POST, Anchor, Flow, Group, History, Made, Pin
 from actonce.features.steps.labels import Signature, numbered
@@ -88,7 +89,7 @@ class Matcher:
         self._by_input: dict[tuple[Group, bytes], list[Made]] = defaultdict(list)
         self._ahead: dict[str, dict[Made, None]] = defaultdict(dict)
         """Flow -> its unused records that it has not passed, oldest first."""
-        self._inexact: dict[tuple[Group, bytes], list[Made]] = defaultdict(list)
+        self._inexact: dict[tuple[Group, bytes], Made] = {}
         """The records that were used for another input."""
         self._used: dict[str, list[Made]] = defaultdict(list)
         """By scope."""
@@ -164,19 +165,16 @@ class Matcher:
         """
         if self._history.is_empty and not self._unused:
             return None
+        candidates = partial(self._candidates, made, flow, is_present)
         record = self._with_input(made)
-        if record is None or not record.site.is_same(made.site):
-            candidates = self._candidates(made, flow, is_present)
-            at_site = next((one for one in candidates if one.site.is_same(made.site)), None)
-            if record is None:
-                self._check_not_mistaken(made)
-                record = at_site or self._borrow(made, self._candidates(made, flow, is_present))
-                record = record or self._retargeted(made, flow)
-                if record is not None and made.site.has_lost_twin(record.site) and not self._is_lenient:
-                    why = f"one of several equal calls was removed, so this {_title(made)} may not be {record.id!r}"
-                    raise Divergence(why, restarts=True)
-            elif at_site is not None and at_site.site.is_same_code(made.site) and record.flow is not None:
-                record = at_site
+        if record is None:
+            self._check_not_mistaken(made)
+            record = _at_site(made, candidates()) or self._borrow(made, candidates()) or self._retargeted(made, flow)
+            if record is not None and made.site.has_lost_twin(record.site) and not self._is_lenient:
+                why = f"one of several equal calls was removed, so this {_title(made)} may not be {record.id!r}"
+                raise Divergence(why, restarts=True)
+        elif not _was_edited(record, made) and not record.site.is_same(made.site) and not made.site.has_twins:
+            record = _at_site(made, candidates()) or record  # the inputs may be equal by chance
         if record is not None:
             self._use(record, made, flow)
         return record
@@ -289,17 +287,12 @@ class Matcher:
                 continue
             fork = record.site.fork(made.site)
             is_another = fork is not None and (fork[0].precedes(fork[1]) or fork[1].precedes(fork[0]))
-            if (
-                is_another
-                or not record.is_sent
-                or record.id in self._history.pins
-                or self._is_other_round(record, made)
-            ):
+            is_open = record.is_sent and record.id not in self._history.pins
+            if is_another or not is_open or self._is_other_round(record, made):
                 continue
             is_alike = record.input == made.input and _was_edited(record, made)
-            if its_type == POST and (
-                is_alike or (record.site.is_same(made.site) and not self._is_overtaken(record, made))
-            ):
+            is_in_place = record.site.is_same(made.site) and not self._is_overtaken(record, made)
+            if its_type == POST and (is_alike or is_in_place):
                 return record
             if is_alike and record.flow is not None and not self._is_lenient:
                 raise Divergence(f"a new {_title(made)} comes where {record.id!r} is recorded", restarts=True)
@@ -310,9 +303,8 @@ class Matcher:
         return record.site.ends_in_raise or (record.follows_error and record.attempt < self._attempt)
 
     def _check_not_mistaken(self, made: Made) -> None:
-        for record in self._inexact.get((made.group, made.input), ()):
-            if record.site.is_same(made.site) or _was_edited(record, made):
-                raise _mistaken(record, Pin.INPUT)
+        if (record := self._inexact.get((made.group, made.input))) is not None:
+            raise _mistaken(record, Pin.INPUT)
         for record in self.borrowed:
             if record.group == made.group and record.site.is_same(made.site) and _was_edited(record, made):
                 raise _mistaken(record, Pin.SITE)
@@ -333,7 +325,7 @@ class Matcher:
             made.number = record.number
             self._note(Note.MADE, record.id, made.pack())
         elif record.group.type in (POST, CHILD) or self._has_acted(record):
-            self._inexact[record.group, record.input].append(record)
+            self._inexact[record.group, record.input] = record
             if not is_at_site and record.group.type in (POST, CHILD):
                 self.borrowed.append(record)
             if record.group.type == POST and not (is_at_site and record.follows_error):
@@ -459,6 +451,10 @@ class Matcher:
             if is_own and record.moment < moment and record.is_sent and not self._is_apology(record):
                 return record
         return None
+
+
+def _at_site(made: Made, candidates: Iterator[Made]) -> Made | None:
+    return next((record for record in candidates if record.site.is_same(made.site)), None)
 
 
 def _was_edited(record: Made, made: Made) -> bool:

@@ -61,6 +61,11 @@ class Site:
         """Whether both are known, and are the same place."""
         return bool(self.frames) and len(self.frames) == len(other.frames) and self.fork(other) is None
 
+    @property
+    def has_twins(self) -> bool:
+        """Whether another call reads the same, so that an edit could exchange the two unnoticed."""
+        return any(frame.twins > 1 for frame in self.frames)
+
     def has_lost_twin(self, earlier: Site) -> bool:
         """Whether a call that read the same was removed, so that this one may only seem to be the earlier one."""
         pairs = zip(self.frames, earlier.frames, strict=False)
