@@ -67,6 +67,15 @@ async def ship(ctx, text):
     return "shipped"
 
 
+@agent.task("changed", on_changed="hold")
+async def changed(ctx, text):
+    """Its second attempt seems to run other code."""
+    if is_first_try("changed"):
+        await ctx.step("old", echo, text)
+        raise RuntimeError(text)
+    return await ctx.step("new", echo, text)
+
+
 @agent.cron("0 0 29 2 *")
 async def leap(ctx, occurrence):
     pass

@@ -239,3 +239,19 @@ def test_large_values_double_clicks_new_writes_and_crowded_timelines(page, expec
     assert len(edges) >= 4
     assert edges == sorted(edges)
     assert page.problems == []
+
+
+def test_a_held_task_needs_an_operator_who_can_run_it_anyway(page, expect, replicas):
+    replicas.start("a")
+    task = replicas.submit("changed", "1", "hello")
+    page.goto(f"{replicas.dashboards['a']}#/attention")
+    held = page.get_by_role("region", name="Held for a deploy")
+    expect(held).to_contain_text("step 'new' comes now where step 'old' was remembered")
+    held.get_by_role("link", name=task).click()
+    expect(page.get_by_role("heading", level=1)).to_have_text(task)
+    button(page, "Run anyway").click()
+    button(page.get_by_role("dialog"), "Run anyway").click()
+    assert replicas.result(task) == "hello"
+    open_section(page, "Needs you")
+    expect(page.locator("main")).to_contain_text("Nothing needs you")
+    assert page.problems == []

@@ -140,7 +140,7 @@ def test_a_claim_after_an_unloaded_wait_is_no_takeover_and_large_values_come_sin
         engine = lab.engine("a")
         lab.submit("a", "asks", None, "one")
         await lab.lapse(12)
-        assert (await get(engine, "/activity"))["attention"] == {"signals": 1, "doubts": 0, "skipped": 0}
+        assert (await get(engine, "/activity"))["attention"] == {"signals": 1, "doubts": 0, "skipped": 0, "held": 0}
         await ask(engine, "/signal", "POST", b'{"task": "asks/one", "name": "approval", "value": true}')
         await lab.sure(lambda: Queries(engine).has_outcome("asks/one"))
         events = [one for one in (await get(engine, "/timeline/asks/one"))["events"] if one["type"] != "note"]

@@ -19,6 +19,8 @@ class Attention(TypedDict):
     signals: int
     doubts: int
     skipped: int
+    held: int
+    """Tasks that wait for a deploy."""
 
 
 class History(TypedDict):
@@ -51,6 +53,7 @@ def activity(engine: Engine) -> Steps[Activity]:
             signals=signals,
             doubts=sum(1 for _ in engine.doubts.open()),
             skipped=counts.skipped(engine.ledger),
+            held=len(engine.waits.holds.held()),
         ),
         history=History(
             interval_s=INTERVAL_S,

@@ -1,9 +1,10 @@
-// What waits for an operator, each as a block with its actions: a signal, an in-doubt effect, a dead letter.
+// What waits for an operator, each as a block with its actions: a signal, an in-doubt effect, a held task,
+// a dead letter.
 
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { eventValue } from "./events.js";
-import { deadLetterButtons, doubtButtons, signalButtons } from "./task-actions.js";
+import { deadLetterButtons, doubtButtons, heldButton, signalButtons } from "./task-actions.js";
 import { valueView } from "./value.js";
 import { badge, link, replica, time } from "./widgets.js";
 
@@ -37,6 +38,21 @@ export function signalRequests(row, context = []) {
         details: ["Asked ", time(wait.since), wait.until && [" · times out ", time(wait.until)]],
         values: context.map(([label, event]) => [label, eventValue(row.task, event)]),
         actions: signalButtons(row.task, wait),
+      }),
+    );
+}
+
+/** A block if a row of `/tasks` waits for a deploy. */
+export function heldRequests(row) {
+  return row.waiting_for
+    .filter((wait) => wait.type === "deploy")
+    .map((wait) =>
+      block({
+        key: `${row.task} held`,
+        title: [link("tasks", row.task), badge("held", "warn")],
+        details: ["Held ", time(wait.since), ". It does not fit the deployed code: roll back, or deploy a fix."],
+        values: [["Divergence", valueView(wait.name)]],
+        actions: heldButton(row.task),
       }),
     );
 }

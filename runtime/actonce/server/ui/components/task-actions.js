@@ -31,6 +31,12 @@ export function deadLetterButtons(task) {
   ];
 }
 
+export function heldButton(task) {
+  const consequence = "The deployed code runs its steps again, and makes new posts. Effects are not repeated.";
+  const dialog = confirmation("Run this task anyway?", task, consequence);
+  return action({ label: "Run anyway", subject: task, dialog, run: command("retry", task, "Retrying") });
+}
+
 /** `wait` is an item of `waiting_for`. The key is that of this wait, so a second answer cannot reach a later one. */
 export function signalButtons(task, wait) {
   const common = { subject: `${task} ${wait.name}`, scope: "submit" };

@@ -19,9 +19,9 @@ export function toneOf(state) {
   return TONES[state] ?? "plain";
 }
 
-/** How many approvals, in-doubt effects and dead letters wait for an operator. */
+/** How many approvals, in-doubt effects, held tasks and dead letters wait for an operator. */
 export function attentionCounts({ status, activity }) {
-  const { signals, doubts, skipped } = activity.attention;
+  const { signals, doubts, skipped, held } = activity.attention;
   const dead = DEAD.reduce((total, state) => total + status.tasks[state], 0);
-  return { signals, doubts: doubts + skipped, dead, total: signals + doubts + skipped + dead };
+  return { signals, doubts: doubts + skipped, held, dead, total: signals + doubts + skipped + held + dead };
 }

@@ -1,6 +1,6 @@
-// "Needs you": approvals, in-doubt effects and dead letters.
+// "Needs you": approvals, in-doubt effects, held tasks and dead letters.
 
-import { deadLetterRequest, doubtRequest, signalRequests } from "../components/requests.js";
+import { deadLetterRequest, doubtRequest, heldRequests, signalRequests } from "../components/requests.js";
 import { card, empty, heading, pager } from "../components/widgets.js";
 import { get, getPage, pathOf } from "../lib/api.js";
 import { app } from "../lib/app.js";
@@ -15,10 +15,11 @@ let contexts = new Map();
 
 export async function load({ params }) {
   const hasSkipped = app.activity.attention.skipped > 0; // finding none would scan every disputed task
-  const [signals, doubts, skipped, dead] = await Promise.all([
+  const [signals, doubts, skipped, held, dead] = await Promise.all([
     getPage("tasks", { waiting_for: "signal", limit: PAGE_ROWS, cursor: params.signals }),
     get("doubts", { limit: PAGE_ROWS }),
     hasSkipped ? getPage("doubts", { skipped: 1, limit: PAGE_ROWS, cursor: params.skipped }) : NO_ROWS,
+    getPage("tasks", { waiting_for: "deploy", limit: PAGE_ROWS, cursor: params.held }),
     getPage("dead", { limit: PAGE_ROWS, cursor: params.dead }),
   ]);
   const pairs = signals.rows.map(async (row) => [
@@ -26,7 +27,7 @@ export async function load({ params }) {
     contexts.get(waitKey(row)) ?? (await context(row.task)),
   ]);
   contexts = new Map(await Promise.all(pairs));
-  return { signals, doubts, skipped, dead, contexts };
+  return { signals, doubts, skipped, held, dead, contexts };
 }
 
 function waitKey(row) {
@@ -53,7 +54,7 @@ async function withValue(path, event) {
 }
 
 export function view(data, route) {
-  const { signals, doubts, skipped, dead } = data;
+  const { signals, doubts, skipped, held, dead } = data;
   const totals = attentionCounts(app);
   const section = (title, total, blocks, pages) =>
     (blocks.length > 0 || pages) && card(title, { flush: true, aside: number(total) }, blocks, pages);
@@ -63,6 +64,7 @@ export function view(data, route) {
   const sections = [
     section("Approvals", totals.signals, approvals, pager(route, "signals", signals.next)),
     section("In-doubt effects", totals.doubts, effects, pager(route, "skipped", skipped.next)),
+    section("Held for a deploy", totals.held, held.rows.flatMap(heldRequests), pager(route, "held", held.next)),
     section("Dead letters", totals.dead, dead.rows.map(deadLetterRequest), pager(route, "dead", dead.next)),
   ];
   const hint = "Tasks that wait for a signal, effects that may or may not have happened, and failed tasks appear here.";

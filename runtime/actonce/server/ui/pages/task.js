@@ -2,7 +2,7 @@
 
 import { eventList, eventValue } from "../components/events.js";
 import { lanes } from "../components/lanes.js";
-import { doubtRequest, signalRequests } from "../components/requests.js";
+import { doubtRequest, heldRequests, signalRequests } from "../components/requests.js";
 import { cancelButton, deadLetterButtons } from "../components/task-actions.js";
 import { isPlaceholder, valueView } from "../components/value.js";
 import { badge, callout, card, facts, heading, link, prose, replica, time } from "../components/widgets.js";
@@ -27,7 +27,7 @@ export function view({ explained, timeline, doubts }, route) {
   const outcome = isFinished
     ? timeline.events.findLast((one) => one.type === "outcome" && one.name === timeline.state)
     : null;
-  const requests = [...signalRequests(explained), ...doubts.map(doubtRequest)];
+  const requests = [...signalRequests(explained), ...heldRequests(explained), ...doubts.map(doubtRequest)];
   const reason = explained.held ?? explained.waits;
   const notes = [...explained.guard, ...explained.notes];
   const actions = DEAD.includes(state) ? deadLetterButtons(task) : UNFINISHED.includes(state) && cancelButton(task);
