@@ -37,10 +37,10 @@ async def approve(ctx: Context, payload: str) -> Any:
 
 
 @contextmanager
-def replica(data: str, port: int) -> Iterator[int]:
+def replica(data: str, port: int, target: str = f"{__file__}:agent") -> Iterator[int]:
     """Run a replica, and yield its process id."""
     options = ["--name", "a", "--new", "--data", data, "--listen", f"127.0.0.1:{port}"]
-    command = [sys.executable, "-m", "actonce", "run", f"{__file__}:agent", *options]
+    command = [sys.executable, "-m", "actonce", "run", target, *options]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         try:
             yield process.pid

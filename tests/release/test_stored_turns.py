@@ -61,6 +61,9 @@ def test_the_folders_continue_as_a_mesh(rig):
     rig.unpack_data()
     for name in NAMES:
         rig.start(name, "--preset=wan", join=NAMES)  # on a busy machine, a stall must not pass for a partition
+    rig.wait_for_route("/readyz")
+    report = json.loads(rig.cli("check", "agent.py:agent", "--json", f"--at=127.0.0.1:{rig.ports['a']}"))
+    assert (report["findings"], report["checked"]) == ([], len(APPROVALS) + 3)
     assert continue_work(rig) == expected("mesh")
 
 

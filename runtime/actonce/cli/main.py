@@ -46,7 +46,9 @@ commands.add_section(
     "journal.journal",
     "upgrade.upgrade",
 )
-commands.add_section("Try and test", "demo.demo", "feed.feed", "simulate.simulate", "bench_commands.bench")
+commands.add_section(
+    "Try and test", "demo.demo", "feed.feed", "simulate.simulate", "check.check", "bench_commands.bench"
+)
 
 
 def main() -> None:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from actonce.engine.actions import Actions
 from actonce.engine.services import HandlerServices
 from actonce.features.steps.api import StepRunner
+from actonce.features.steps.matching import Matcher
 from actonce.model.run import Run
 from actonce.tasks.children import check_run, child_key
 from actonce.tasks.inbox import task_id
@@ -29,15 +30,21 @@ async def conclude(services: HandlerServices, steps: StepRunner, actions: Action
     await replay.before_new(None)
     for what in [*actions.unfinished.values(), *steps.unfinished_effects()]:
         replay.report(f"{what} was not awaited, so the task has ended without it: add `await`")
-    for record in replay.matcher.borrowed:
-        replay.report(f"{record.id} was made by other code, and stands in for a {record.group.type} that was left out")
-    for key in replay.matcher.answered_otherwise:
-        replay.report(f"it took an answer to {key} as that was sent, but a rerun computed other content: use a step")
+    for difference in differences_of(replay.matcher):
+        replay.report(difference)
     if run.turn is not None and steps.has_waited_for_message:
         ends: list[tuple[Step, bool]] = await services.ask(lambda reply: reply(services.steps.consumed_messages(run)))
         for step, is_current in ends:
             if not (is_current and step.name in replay.matcher.delivered):
                 await _queue_again(services, steps, step)
+
+
+def differences_of(matcher: Matcher) -> Iterator[str]:
+    """Describes where the run has gone on with a record that does not quite fit."""
+    for record in matcher.borrowed:
+        yield f"{record.id} was made by other code, and stands in for a {record.group.type} that was left out"
+    for key in matcher.answered_otherwise:
+        yield f"it took an answer to {key} as that was sent, but a rerun computed other content: use a step"
 
 
 async def _queue_again(services: HandlerServices, steps: StepRunner, step: Step) -> None:

@@ -163,6 +163,12 @@ class AntiEntropy:
         else:
             self._send(session, Ask(self._ledger.document.encoded_state_vector()))
 
+    def ask_for_statement(self, session: PeerSession) -> None:
+        """Have `stated` called with what the peer holds now, unless we have just asked."""
+        side = self._side(session)
+        if not side.sent or self._world.now() - side.sent[-1].at >= self._settings.ask_again_s:
+            self._send_sums(side, back=False)
+
     def _send_sums(self, side: _Side, *, back: bool) -> None:
         document = self._ledger.document
         width = width_for(document.client_count)

@@ -15,7 +15,7 @@ Not promised: how far a follower lags behind the members. `Overlay.age_s` gives 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 from actonce.core.errors import ActonceError, MessageInvalid, NotAMember, ReplicaFailed
 from actonce.core.events import Event
@@ -94,7 +94,9 @@ class Dissemination:
             note=note,
         )
         self.text_sync = TextSync(world, settings, ledger, gossip.text_sync.texts, self.transfer)
-        self.anti_entropy = AntiEntropy(world, settings, ledger, self.transfer)
+        self.anti_entropy = AntiEntropy(world, settings, ledger, self.transfer, self._stated)
+        self._first_statement: Mapping[int, int] | None = None
+        """The state vector that a neighbour had when this process first asked."""
         self._beats_at = world.now()
         self._source: str | None = None
         """Whose update is just being taken in."""
@@ -301,6 +303,22 @@ class Dissemination:
     def in_touch(self) -> bool:
         """Whether a follower has had recent news from a member."""
         return self.views.age_s(self._world.now()) <= LOST_BEATS * self._pulse_s
+
+    def has_caught_up(self) -> bool:
+        """Whether a follower holds all that a neighbour held at some time since the start. Poll it: it asks for that.
+
+        Digests cannot tell, because under load they may never be equal. The archive arrives before the document.
+        """
+        if self._first_statement is None:
+            for name in filter(self.lines.__contains__, self.views.active):
+                self.anti_entropy.ask_for_statement(self.lines[name])
+            return False
+        has_entries = all(self._ledger.clock_of(client) >= clock for client, clock in self._first_statement.items())
+        return has_entries and not any(map(self.text_sync.lacks, self.lines.values()))
+
+    def _stated(self, session: PeerSession, equal: dict[int, int], rest: Mapping[int, int]) -> None:
+        if self._first_statement is None:
+            self._first_statement = rest
 
     def refusal(self) -> NotAMember:
         """The error that a follower returns for a write, naming members to use instead."""

@@ -1,0 +1,172 @@
+"""`actonce check`: what new code would make of the mesh's open tasks."""
+
+from __future__ import annotations
+
+import gc
+import logging
+import signal
+import sys
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager, redirect_stdout
+from pathlib import Path
+from types import FrameType
+
+import anyio
+import click
+
+from actonce.cli.client import Client
+from actonce.cli.durations import DurationRange
+from actonce.cli.failure import Failure
+from actonce.cli.options import at_option, json_option, read_secret, secret_option
+from actonce.cli.show import cell, print_json
+from actonce.cli.stopping import INTERRUPTED
+from actonce.cli.tls_options import client_tls_options, given_tls
+from actonce.client.exchange import Request
+from actonce.engine.context import current_context
+from actonce.engine.dry_run.findings import PROBLEMS, Verdict
+from actonce.engine.dry_run.runs import Interrupted
+from actonce.model.agent import Agent
+from actonce.model.loading import load_agent
+from actonce.server.dry_run import Checked, check_mesh
+from actonce.server.process_exit import end_within
+
+TASKS_NAMED = 3
+"""Of those with one finding."""
+THREADS_S = 1.0
+"""How long the threads of handlers may continue after the check."""
+GC_THRESHOLD = 100_000
+"""At the default, collections over the copy of the data take a fifth of the time."""
+SAMPLES = 10
+"""A handler that runs at so many samples in a row, spread over its time limit, blocks the event loop."""
+
+
+@click.command(epilog="Example: actonce check bot.py:agent --at 127.0.0.1:7421")
+@click.argument("target", metavar="MODULE:AGENT|FILE.py:AGENT", envvar="ACTONCE_AGENT")
+@click.option("--kind", "kinds", multiple=True, metavar="KIND", help="Check only tasks of this kind. Repeatable.")
+@click.option(
+    "--timeout",
+    "limit_s",
+    type=DurationRange(0.1, 86_400),
+    default="10s",
+    show_default=True,
+    metavar="DURATION",
+    help="Time limit for the replay of one task.",
+)
+@at_option
+@secret_option
+@client_tls_options
+@json_option
+def check(
+    target: str, kinds: tuple[str, ...], limit_s: float, at: str, secret_file: Path | None, as_json: bool
+) -> None:
+    """Replay the open tasks against new code, before a deploy.
+
+    It lists the tasks that would diverge, and where. The exit status is 1 if one would diverge, raise or hang, has a
+    value that no longer fits its type, or has no handler.
+
+    No step or effect runs, nothing is sent to a sink, and nothing is written to the mesh. But YOUR CODE OUTSIDE STEPS
+    DOES RUN, once for each task that has a history, and without quotas. A replay stops at the first operation without
+    a record, so what comes after that is not checked.
+
+    The mesh's data is copied to a temporary folder, as by a follower. That needs the secret, not a token.
+    """
+    logging.getLogger("actonce").setLevel(logging.ERROR)  # what a replay has to say is in the findings
+    with redirect_stdout(sys.stderr):
+        agent = load_agent(target)
+    for kind in kinds:
+        if kind not in agent.tasks:
+            raise click.UsageError(f"--kind {kind}: the agent has only {', '.join(sorted(agent.tasks)) or 'none'}")
+    address = _find_replica(agent, Client(at, secret_file))
+    output = sys.stdout
+    gc.set_threshold(GC_THRESHOLD)
+
+    async def run() -> int:
+        status = 1
+        try:
+            checked = await check_mesh(
+                agent, at=address, secret=read_secret(secret_file), tls=given_tls(), limit_s=limit_s, kinds=kinds
+            )
+            with redirect_stdout(output):
+                (_print_json if as_json else _print_text)(checked)
+            status = int(any(one.finding.verdict in PROBLEMS for one in checked))
+            return status
+        except anyio.get_cancelled_exc_class():
+            status = INTERRUPTED
+            raise
+        finally:
+            end_within(THREADS_S, status)
+
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))  # so that the copy is removed
+    with redirect_stdout(sys.stderr), _interrupting_blockers(limit_s):
+        raise click.exceptions.Exit(anyio.run(run))
+
+
+def _find_replica(agent: Agent, client: Client) -> str:
+    """The address of a replica that has the mesh's data."""
+    answer = client.send(Request(path="/status"))
+    status = answer.value
+    if status["agent"] != agent.name:
+        raise Failure(f"{answer.address} runs agent {status['agent']!r}, not {agent.name!r}")
+    if status["settled"] is None:
+        raise Failure(f"{answer.address} is a follower, or has not caught up with its mesh: give a member with --at")
+    return str(answer.address)
+
+
+@contextmanager
+def _interrupting_blockers(limit_s: float) -> Iterator[None]:
+    """End an async handler that blocks the event loop, where no timer can. Call it in the main thread."""
+    last: object = None
+    samples = 0
+
+    def sample(number: int, frame: FrameType | None) -> None:
+        nonlocal last, samples
+        running = current_context()
+        samples = samples + 1 if running is not None and running is last else 0
+        last = running
+        if samples >= SAMPLES:
+            raise Interrupted
+
+    before = signal.signal(signal.SIGALRM, sample)
+    signal.setitimer(signal.ITIMER_REAL, limit_s / SAMPLES, limit_s / SAMPLES)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, before)
+
+
+def _counts(checked: list[Checked]) -> dict[str, int]:
+    counts = Counter(one.finding.verdict for one in checked)
+    return {verdict.value: counts[verdict] for verdict in Verdict}
+
+
+def _print_json(checked: list[Checked]) -> None:
+    rows = [
+        {
+            "task": one.task,
+            "kind": one.kind,
+            "verdict": one.finding.verdict.value,
+            "why": one.finding.why,
+            "where": one.finding.where or None,
+        }
+        for one in checked
+        if one.finding.verdict is not Verdict.FITS
+    ]
+    ok = not any(one.finding.verdict in PROBLEMS for one in checked)
+    print_json({"ok": ok, "checked": len(checked), "counts": _counts(checked), "findings": rows})
+
+
+def _print_text(checked: list[Checked]) -> None:
+    """Tasks whose findings differ only in the task's id share a paragraph."""
+    groups: dict[tuple[Verdict, str, str, str], list[Checked]] = defaultdict(list)
+    for one in checked:
+        finding = one.finding
+        if finding.verdict is not Verdict.FITS:
+            groups[finding.verdict, one.kind, finding.where, finding.why.replace(one.task, "")].append(one)
+    for (verdict, _, where, _), alike in sorted(groups.items(), key=lambda item: list(Verdict).index(item[0][0])):
+        more = f" and {len(alike) - TASKS_NAMED:,} more" if len(alike) > TASKS_NAMED else ""
+        click.echo(f"{verdict}: {', '.join(cell(one.task) for one in alike[:TASKS_NAMED])}{more}")
+        click.echo(f"  {where}{': ' if where else ''}{cell(alike[0].finding.why)}")
+    counts = ", ".join(f"{verdict} {count:,}" for verdict, count in _counts(checked).items() if count)
+    click.echo(f"open tasks: {len(checked):,}" + (f" ({counts})" if counts else ""))

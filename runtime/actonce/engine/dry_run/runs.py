@@ -1,0 +1,269 @@
+"""Replays a task through the real `Context`, up to its first operation without a record."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+
+from actonce.core.errors import PayloadInvalid
+from actonce.core.refused_payloads import refusal_in
+from actonce.core.typed import unpack_typed
+from actonce.engine.calling import ReplayAttempt, call_handler
+from actonce.engine.conclusion import conclude, differences_of
+from actonce.engine.context import Context
+from actonce.engine.dry_run.findings import Finding, Verdict, of_divergence, of_error
+from actonce.engine.dry_run.services import dry_services
+from actonce.engine.engine import Engine
+from actonce.features.effects.resends import RESEND
+from actonce.features.steps.history import MAIN, Flow
+from actonce.features.steps.recorded import BEGINNING
+from actonce.features.steps.replay import Replay
+from actonce.features.waits.api import HandlerStopped
+from actonce.model.agent import Agent, TaskSpec
+from actonce.model.reclaim import RECLAIM
+from actonce.model.run import Run
+from actonce.model.sources import POLLER
+from actonce.tasks.sleepers import is_held
+from actonce.tasks.turn_terms import conversation_of
+from actonce.tasks.values import check_reads
+from actonce_crdt import TaskState
+
+NOT_HANDLERS = (f"{RECLAIM}/", RESEND, POLLER, "merge:")
+"""The beginnings of the ids of the tasks that the runtime submits to itself."""
+POLL_S = 0.25
+"""Time is counted in such slices, so that one handler which blocks the loop uses up no other's limit."""
+QUIET_POLLS = 4
+"""How long the other branches of a handler get to replay their next record, once one branch has stopped."""
+
+
+class Interrupted(BaseException):
+    """Raised from outside in a handler that blocks the event loop."""
+
+
+@dataclass(slots=True, eq=False)
+class _Progress:
+    """One call of a handler."""
+
+    run: Run
+    woken: asyncio.Future[None]
+    context: Context | None = None
+    error: BaseException | None = None
+    has_returned: bool = False
+    has_stopped: bool = False
+    """A flow has come to an operation without a record, or the handler has returned."""
+    parked: list[asyncio.Future[None]] = field(default_factory=list)
+
+    def wake(self) -> None:
+        if not self.woken.done():
+            self.woken.set_result(None)
+
+    def stop(self) -> None:
+        self.has_stopped = True
+        self.wake()
+
+
+class DryRuns:
+    """The dry runs on one follower. Used on the handler loop, unless a method says otherwise."""
+
+    def __init__(self, engine: Engine, agent: Agent, *, limit_s: float) -> None:
+        """On the engine. `limit_s` is the time that one task may take."""
+        self._engine = engine
+        self._agent = agent
+        self._limit_s = limit_s
+        self._runs: dict[str, Run] = {}
+        """Used on the engine."""
+        self._progress: dict[Run, _Progress] = {}
+        self._calls: set[asyncio.Task[None]] = set()
+        self._services = dry_services(
+            engine, agent, runs=self._runs, before_new=self._before_new, on_new_effect=self._on_new_effect
+        )
+
+    def has_copy(self) -> bool:
+        """On the engine: whether the follower has caught up."""
+        return self._engine.dissemination.has_caught_up()
+
+    def copied(self) -> object:
+        """On the engine: a value that changes while the copy makes progress."""
+        sessions = self._engine.dissemination.lines.values()
+        return (
+            self._engine.ledger.digest,
+            self._engine.archive_sync.progress,
+            [one.received_part_bytes for one in sessions],
+        )
+
+    def open_tasks(self) -> dict[str, str]:
+        """On the engine: the tasks that a handler would run, and their kinds."""
+        states = self._engine.ledger.state.tasks.items()
+        kinds = {task: state.task.kind for task, state in states if state.task is not None and _is_open(state)}
+        return {task: kind for task, kind in sorted(kinds.items()) if not task.startswith(NOT_HANDLERS)}
+
+    async def check(self, task: str, kind: str) -> Finding | None:
+        """What this code would make of a task; None if that has ended meanwhile."""
+        spec = self._agent.tasks.get(kind)
+        if spec is None:
+            return Finding(Verdict.UNHANDLED, f"the code has no handler for {kind!r}")
+        loop = asyncio.get_running_loop()
+        polls = iter(range(math.ceil(self._limit_s / POLL_S)))
+        while True:
+            begun: tuple[Run, TaskState] | None = await self._services.ask(partial(self._begin, task, spec))
+            if begun is None:
+                return None
+            run, state = begun
+            progress = self._progress[run] = _Progress(run, loop.create_future())
+            call = loop.create_task(self._call(progress))
+            self._calls.add(call)
+            call.add_done_callback(self._calls.discard)
+            try:
+                is_in_time = await self._watch(progress, call, polls)
+                if not (is_in_time and (run.missing_blob or isinstance(progress.error, ReplayAttempt))):
+                    return self._judge(progress, state, is_in_time=is_in_time)
+            finally:
+                self._end(progress, call)
+            if next(polls, None) is None:
+                return self._judge(progress, state, is_in_time=False)
+
+    def _begin(self, task: str, spec: TaskSpec, reply: Callable[[tuple[Run, TaskState] | None], None]) -> None:
+        """On the engine: the run that the task's next owner would begin."""
+        state = self._engine.ledger.task(task)
+        if state.task is None or not _is_open(state):
+            reply(None)
+            return
+        run = Run(task, spec, state.task.payload, state.epoch + 1, state.attempt + 1, self._engine.world.now())
+        run.fence = run.epoch
+        run.reopened_epoch = state.reopen.epoch if state.reopen else -1
+        run.turn = state.turn
+        run.inherit(self._engine.ledger.state)
+        self._runs[task] = run
+        reply((run, state))
+
+    async def _call(self, progress: _Progress) -> None:
+        run = progress.run
+        try:
+            await self._replay(progress)
+        except BaseException as error:
+            if not run.revoked:
+                progress.error = error
+        if run.missing_blob is not None and not run.revoked:
+            await self._services.values.load(run.missing_blob.encode(), run)
+        progress.wake()
+
+    async def _replay(self, progress: _Progress) -> None:
+        services = self._services
+        run = progress.run
+        packed = await services.values.load(run.payload, run)
+        if (refusal := refusal_in(packed)) is not None:
+            raise PayloadInvalid(refusal)
+        payload = unpack_typed(packed, run.spec.payload_type, what="the payload")
+        if run.spec.conversation is not None and run.turn is None:
+            new_turn = partial(self._engine.turns.new_turn, run.task, conversation_of(run.spec, packed), 0)
+            run.turn = await services.ask(lambda reply: reply(new_turn()))
+        if run.steps or run.effects:
+            context = progress.context = Context(services, run)
+            await call_handler(services, run, context, payload)
+            check_reads(run)
+            progress.has_returned = True
+            await conclude(services, context._steps, context._actions)
+
+    async def _before_new(self, run: Run) -> None:
+        """Never returns."""
+        progress = self._progress.get(run)
+        if progress is not None:
+            parked = asyncio.get_running_loop().create_future()
+            progress.parked.append(parked)
+            progress.stop()
+            await parked
+        raise HandlerStopped(f"the dry run of task {run.task!r} has ended")
+
+    def _on_new_effect(self, run: Run) -> None:
+        """On the engine."""
+
+        def stop() -> None:
+            if run in self._progress:
+                self._progress[run].stop()
+
+        self._engine.world.runner.post(stop)
+
+    async def _watch(self, progress: _Progress, call: asyncio.Task[None], polls: Iterator[int]) -> bool:
+        """Wait until nothing more can be replayed. False if the time is up first."""
+        loop = asyncio.get_running_loop()
+        quiet_polls = 0
+        delivered = 0
+        while not call.done():
+            if progress.has_stopped and progress.context is not None and progress.run.missing_blob is None:
+                replay = progress.context._steps.replay
+                if len(replay.matcher.delivered) > delivered:
+                    delivered = len(replay.matcher.delivered)
+                    quiet_polls = 0
+                is_over = progress.has_returned or replay.divergence is not None or quiet_polls >= QUIET_POLLS
+                if is_over or not (_has_branches(replay) and _is_behind(replay, is_exact=True)):
+                    return True
+            progress.woken = loop.create_future()
+            timer = loop.call_later(POLL_S, progress.wake)
+            await progress.woken
+            timer.cancel()
+            if loop.time() >= timer.when() - POLL_S / 2:
+                quiet_polls += progress.has_stopped
+                if next(polls, None) is None:
+                    return call.done() or progress.has_stopped
+        return True
+
+    def _judge(self, progress: _Progress, state: TaskState, *, is_in_time: bool) -> Finding:
+        spec = progress.run.spec
+        replay = None if progress.context is None else progress.context._steps.replay
+        if replay is not None and replay.divergence is not None:
+            return of_divergence(replay.divergence, progress.error, spec)
+        if not is_in_time or isinstance(progress.error, Interrupted):
+            return Finding(Verdict.HANGS, f"its replay did not end within {self._limit_s:g} s")
+        if progress.error is not None:
+            return of_error(progress.error, spec, last_error=state.tries.error if state.tries else "")
+        if replay is None:
+            return Finding(Verdict.FITS)
+        if not progress.has_returned and _is_behind(replay, is_exact=len(progress.parked) > 1):
+            return Finding(Verdict.UNSURE, "an operation without a record comes before the end of its history")
+        if is_held(state):
+            return Finding(Verdict.HEALS, "it is held, and fits this code")
+        if difference := next(differences_of(replay.matcher), ""):
+            return Finding(Verdict.DIFFERS, difference)
+        return Finding(Verdict.FITS)
+
+    def _end(self, progress: _Progress, call: asyncio.Task[None]) -> None:
+        """Revoke the run first, so that the handler's cleanup code is refused, as after an unload."""
+        run = progress.run
+        run.revoked = True
+        del self._progress[run]
+        call.cancel()
+        for parked in progress.parked:
+            if run.spec.is_async:
+                parked.cancel()
+            elif not parked.done():
+                parked.set_result(None)
+
+        def forget() -> None:
+            self._services.steps.forget(run)
+            del self._runs[run.task]
+
+        self._engine.world.runner.engine_lazily(forget)
+
+
+def _is_open(state: TaskState) -> bool:
+    return state.done is None and state.cancel is None
+
+
+def _has_branches(replay: Replay) -> bool:
+    """Whether this run or an earlier one has done anything outside its main flow."""
+    history = replay.history
+    return replay.is_parallel or bool(history.recorded.bindings) or any(one.flow for one in history.made.values())
+
+
+def _is_behind(replay: Replay, *, is_exact: bool) -> bool:
+    """Whether the history goes on after the latest replayed step; with `is_exact`, whether any step is left.
+
+    A framework resumes behind finished steps, so those never count.
+    """
+    outcomes = replay.history.recorded.outcomes
+    replayed = (outcomes[label].moment for label in replay.matcher.delivered if label in outcomes)
+    reached = BEGINNING if is_exact and not replay.may_skip_steps else max(replayed, default=BEGINNING)
+    return replay.matcher.is_behind(Flow(MAIN, reached=reached))

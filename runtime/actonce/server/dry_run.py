@@ -1,0 +1,95 @@
+"""Copies a mesh's data to a temporary follower, and replays the open tasks there."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import tempfile
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+from actonce.core.errors import NotSettled
+from actonce.core.settings import LAN
+from actonce.core.tls_options import Tls
+from actonce.engine.dry_run.findings import Finding
+from actonce.engine.dry_run.runs import DryRuns
+from actonce.engine.queries import Queries
+from actonce.model.agent import Agent
+from actonce.server.replica import Replica
+
+AT_ONCE = 64
+"""Tasks that are replayed side by side. A sync handler takes a thread."""
+POLL_S = 0.05
+STALL_S = 60.0
+"""The copy is given up when nothing has arrived for this long."""
+
+
+@dataclass(frozen=True, slots=True)
+class Checked:
+    """One open task."""
+
+    task: str
+    kind: str
+    finding: Finding
+
+
+async def check_mesh(
+    agent: Agent, *, at: str, secret: bytes | None, tls: Tls | None, limit_s: float, kinds: Collection[str] = ()
+) -> list[Checked]:
+    """What the agent's code would make of each open task of the mesh at this address.
+
+    Args:
+        limit_s: the time that one task may take.
+        kinds: check only these, if any are given.
+
+    Raises:
+        NotSettled: the data could not be copied.
+    """
+    with tempfile.TemporaryDirectory(prefix="actonce-check-") as folder:
+        follower = Replica(
+            Agent(agent.name),  # it declares no sink, source, schedule or lock service, so it can open none
+            name=Path(folder).name,
+            data=folder,
+            listen="127.0.0.1:0",
+            join=[at],
+            secret=secret,
+            tls=tls,
+            follow=True,
+            settings=replace(LAN, retention_s=math.inf),
+        )
+        async with follower:
+            runs = await follower.inspect(partial(DryRuns, agent=agent, limit_s=limit_s))
+            await _await_copy(follower, runs, at)
+            tasks = await follower.inspect(lambda _: runs.open_tasks())
+            return await _check_all(runs, {task: kind for task, kind in tasks.items() if not kinds or kind in kinds})
+
+
+async def _await_copy(follower: Replica, runs: DryRuns, at: str) -> None:
+    loop = asyncio.get_running_loop()
+    copied: object = None
+    moved_at = loop.time()
+    while not await follower.inspect(lambda _: runs.has_copy()):
+        status = await follower.inspect(lambda engine: Queries(engine).mesh())
+        if at in status.denials:
+            raise NotSettled(f"{at} refuses a follower, which the check needs: {status.denials[at]}")
+        if copied != (copied := await follower.inspect(lambda _: runs.copied())):
+            moved_at = loop.time()
+        elif loop.time() - moved_at > STALL_S:
+            raise NotSettled(
+                f"no data has come from {at} for {STALL_S:g} s: the check needs a link, as a follower does"
+            )
+        await asyncio.sleep(POLL_S)
+
+
+async def _check_all(runs: DryRuns, kinds: dict[str, str]) -> list[Checked]:
+    pending = iter(kinds)
+    findings: dict[str, Finding | None] = {}
+
+    async def work() -> None:
+        for task in pending:
+            findings[task] = await runs.check(task, kinds[task])
+
+    await asyncio.gather(*(work() for _ in range(AT_ONCE)))
+    return [Checked(task, kind, finding) for task, kind in kinds.items() if (finding := findings[task]) is not None]

@@ -1,0 +1,121 @@
+"""`actonce check` against real replicas with waiting tasks of every sort."""
+
+import json
+import signal
+import subprocess
+
+import pytest
+from tests.release.old_release import old_release
+from tests.runtime.cli.deploys.shop import Shop, source
+
+pytestmark = pytest.mark.slow
+
+FAULTS = ("raises", "sleeps", "blocks", "threads")
+PLAIN = [f"plain/{how}" for how in FAULTS]
+LARGE = "blob " * 5000
+
+
+def fill(shop):
+    shop.submit("remember/1")
+    shop.outcome("remember/1")
+    waiting = {"order/1": {"euros": 4}, "heavy/1": {"euros": 4}, "rich/1": LARGE, "timed/1": None, "branches/1": None}
+    waiting |= dict(zip(PLAIN, FAULTS, strict=True))
+    for task, payload in waiting.items():
+        shop.submit(task, payload)
+    shop.submit("chat/queued", "hello", delay=86_400)
+    shop.submit("order/queued", {"euros": 4}, delay=86_400)
+    shop.submit("chat/1", "hello")
+    shop.signal("rich/1", "first", LARGE)
+    for task in waiting:
+        shop.await_wait(task, "approval")
+    shop.await_wait("branches/1", "sleep")
+    shop.await_wait("chat/1", "message")
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory):
+    with Shop(tmp_path_factory.mktemp("check")) as shop:
+        shop.deploy(names=["a"])
+        fill(shop)
+        yield shop
+
+
+def test_unchanged_code_fits_and_leaves_no_trace(shop):
+    def facts():
+        status = shop.get("a", "/status")
+        return shop.trace(), status["degraded"], status["effects"], [row["name"] for row in status["replicas"]]
+
+    before = facts()
+    done = shop.check()
+    assert (done.returncode, done.stdout, done.stderr) == (0, "open tasks: 12 (fits 12)\n", "printed by a handler\n")
+    assert facts() == before
+    assert shop.get("a", "/memory/runs") is None
+    assert "actonce-check" not in json.dumps(shop.get("a", "/status"))
+
+
+def test_an_inserted_post_or_step_is_found_with_its_line(shop):
+    findings = shop.findings("insert", "step", "catch")
+    lines = source("insert", "step", "catch").splitlines()
+    assert {task: row["verdict"] for task, row in findings.items()} == dict.fromkeys(
+        ["order/1", "heavy/1", "chat/1", "rich/1", "timed/1", "branches/1", *PLAIN], "diverges"
+    )
+    assert findings["order/1"]["why"] == (
+        "a new post to 'desk' comes before 'order/1/#1', which is recorded; the task would be held"
+    )
+    assert findings["rich/1"]["why"].endswith("the task would restart")
+    assert findings["timed/1"]["why"].endswith("the task would fail")
+    for task, code in {"order/1": "policy", "heavy/1": "policy", "chat/1": "moderate", "branches/1": "early"}.items():
+        file, line = findings[task]["where"].split(":")
+        assert (file, code in lines[int(line) - 1]) == ("new.py", True), task
+
+
+def test_a_patch_passes_and_a_late_child_is_only_noted(shop):
+    done = shop.check("patch", "late")
+    assert (done.returncode, done.stdout.splitlines()) == (
+        0,
+        [
+            "unsure: plain/blocks, plain/raises, plain/sleeps and 1 more",
+            "  an operation without a record comes before the end of its history",
+            "open tasks: 12 (unsure 4, fits 8)",
+        ],
+    )
+
+
+def test_payloads_that_do_not_fit_and_missing_kinds(shop):
+    misfits = dict.fromkeys(["order/1", "order/queued", "heavy/1"], "misfits")
+    assert shop.verdicts("field", "remove") == misfits | dict.fromkeys(PLAIN, "unhandled")
+
+
+def test_code_that_raises_or_hangs_outside_steps(shop):
+    findings = shop.findings("faults", options=["--kind=plain", "--timeout=1"])
+    assert {task: row["verdict"] for task, row in findings.items()} == dict(
+        zip(PLAIN, ["raises", "hangs", "hangs", "hangs"], strict=True)
+    )
+    assert findings["plain/raises"]["why"] == "KeyError: 'setting'"
+
+
+def test_sigterm_removes_the_copy(shop):
+    (shop.folder / "hanging.py").write_text(source().replace('ctx.emit("begun")', "await asyncio.sleep(1000)"))
+    command = shop.command("check", "hanging.py:agent", "--timeout=1h")
+    with subprocess.Popen(command, cwd=shop.folder, env=shop.environment, stderr=subprocess.PIPE, text=True) as process:
+        assert process.stderr.readline() == "printed by a handler\n"
+        process.send_signal(signal.SIGTERM)
+    assert (process.returncode, list((shop.folder / "temporary").iterdir())) == (130, [])
+
+
+def test_another_agent_is_refused(shop):
+    (shop.folder / "other.py").write_text(source().replace('Agent("kit")', 'Agent("other")'))
+    done = shop.run("check", "other.py:agent")
+    assert (done.returncode, done.stderr) == (
+        1,
+        f"actonce: 127.0.0.1:{shop.ports['a']} runs agent 'kit', not 'other'\n",
+    )
+
+
+def test_a_mesh_of_release_0_2_0(tmp_path):
+    with Shop(tmp_path) as shop:
+        shop.deploy("old", names=["a"], program=old_release("0.2.0"))
+        fill(shop)
+        assert shop.verdicts() == {}
+        verdicts = shop.verdicts("insert", "step")
+        assert verdicts == dict.fromkeys(["order/1", "heavy/1", "chat/1", "rich/1", "branches/1"], "diverges")
