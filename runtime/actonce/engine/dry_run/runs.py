@@ -18,6 +18,7 @@ from actonce.engine.dry_run.findings import Finding, Verdict, of_divergence, of_
 from actonce.engine.dry_run.services import dry_services
 from actonce.engine.engine import Engine
 from actonce.features.effects.resends import RESEND
+from actonce.features.steps.api import StepRunner
 from actonce.features.steps.history import MAIN, Flow
 from actonce.features.steps.recorded import BEGINNING
 from actonce.features.steps.replay import Replay
@@ -219,9 +220,10 @@ class DryRuns:
             return Finding(Verdict.HANGS, f"its replay did not end within {self._limit_s:g} s")
         if progress.error is not None:
             return of_error(progress.error, spec, last_error=state.tries.error if state.tries else "")
-        if replay is None:
+        if progress.context is None or replay is None:
             return Finding(Verdict.FITS)
-        if not progress.has_returned and _is_behind(replay, is_exact=len(progress.parked) > 1):
+        is_at_end = progress.has_returned or _is_in_unfinished_step(progress.context._steps)
+        if not is_at_end and _is_behind(replay, is_exact=len(progress.parked) > 1):
             return Finding(Verdict.UNSURE, "an operation without a record comes before the end of its history")
         if is_held(state):
             return Finding(Verdict.HEALS, "it is held, and fits this code")
@@ -250,6 +252,14 @@ class DryRuns:
 
 def _is_open(state: TaskState) -> bool:
     return state.done is None and state.cancel is None
+
+
+def _is_in_unfinished_step(steps: StepRunner) -> bool:
+    """Whether the run has stopped at a step or an effect that an earlier one began. What that made is not replayed."""
+    history = steps.replay.history
+    labels = {call.label for call in steps._calls.all() if call.label}
+    has_effect = any(f"{history.task}/{label}#0" in history.intents for label in labels)
+    return has_effect or any(one.group.scope in labels for one in history.made.values())
 
 
 def _has_branches(replay: Replay) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from actonce.core.errors import WrongState
+from actonce.core.errors import PayloadInvalid, WrongState
 from actonce.features.effects.function_sink import SINK_PREFIX
 from actonce.features.steps.history import CHILD, History
 from actonce.features.steps.recorded import (
@@ -64,7 +64,10 @@ def plan_rewind(ledger: Ledger, task: str, request: RewindRequest) -> Rewind:
     """
     Raises:
         WrongState: the step has no record, an answer lies behind it, or what is to be repeated does not.
+        PayloadInvalid: answers are to be void, but no step is given.
     """
+    if request.void_answers and request.step is None:
+        raise PayloadInvalid("void_answers needs a step: it voids the answers that lie behind that")
     view = ledger.view_of(task)
     records = lineage(view.steps_of(task), NO_BASE)
     effects = [view.effects[key] for key in view.effects_of(task)]
@@ -74,7 +77,8 @@ def plan_rewind(ledger: Ledger, task: str, request: RewindRequest) -> Rewind:
     cut = len(in_force) if request.step is None else _find(in_force, request.step, task)
     dropped = in_force[cut:]
     outcomes = [step for step in dropped if read_note(step)[0] is None and not outlasts_outcomes(step)]
-    rewind.steps = [step.name for step in outcomes if not step.name.startswith("ctx.")]
+    labels = (step.name for step in outcomes if not step.name.startswith("ctx."))
+    rewind.steps = [label for label in labels if f"{task}/{label}#0" not in history.intents]  # an effect is not redone
     rewind.questions = list(dict.fromkeys(start_of_wait(one.name) or one.name for one in outcomes if is_question(one)))
     if rewind.questions and not request.void_answers:
         raise WrongState(
@@ -85,8 +89,7 @@ def plan_rewind(ledger: Ledger, task: str, request: RewindRequest) -> Rewind:
     rewind.behind = _behind(history, since, {read_note(step)[1] for step in dropped})
     for key in request.repeat:
         if key not in rewind.behind:
-            where = "outside its steps" if request.step is None else f"from step {request.step!r} on"
-            raise WrongState(f"task {task!r} has made no {key!r} {where}; it has: {_some(list(rewind.behind))}")
+            raise _not_behind(history, rewind, key)
     rewind.repeated = set(request.repeat)
     if dropped:
         index = records.index(dropped[0])
@@ -105,6 +108,13 @@ def _find(records: Sequence[Step], label: str, task: str) -> int:
             "without --from."
         )
     return labels.index(label)
+
+
+def _not_behind(history: History, rewind: Rewind, key: str) -> WrongState:
+    where = "outside its steps" if rewind.step is None else f"from step {rewind.step!r} on"
+    is_earlier = key not in history.repeated and (key in history.intents or key in history.made)
+    advice = "give --from with its step, or one before it" if is_earlier else f"it has: {_some(list(rewind.behind))}"
+    return WrongState(f"task {rewind.task!r} has made no {key!r} {where}; {advice}")
 
 
 def _some(names: Sequence[str]) -> str:

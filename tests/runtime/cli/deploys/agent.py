@@ -87,6 +87,7 @@ def heavy(ctx, order: Order):
     ctx.post("desk", f"{ctx.task} for {total}?")
     answer = ctx.wait_for("approval")
     ctx.post("desk", f"{ctx.task} is {answer}")
+    ctx.effect("pay", trace, f"effect pay {total}")
     if total > 1000:
         raise NonRetryable(f"{total} is too much")
     return total
@@ -154,6 +155,17 @@ async def branches(ctx, _):
         await ctx.sleep("1d")
 
     await asyncio.gather(slow(), ctx.wait_for("approval"))
+
+
+@agent.task("busy")
+async def busy(ctx, how):
+    async def forever():
+        if how == "step":
+            await ctx.post("desk", "working")
+        trace(f"busy in a {how}")
+        await asyncio.Future()
+
+    await (ctx.step if how == "step" else ctx.effect)("work", forever)
 
 
 @agent.task("plain")

@@ -25,6 +25,9 @@ def fill(shop):
     shop.submit("chat/queued", "hello", delay=86_400)
     shop.submit("order/queued", {"euros": 4}, delay=86_400)
     shop.submit("chat/1", "hello")
+    for how in ("step", "effect"):
+        shop.submit(f"busy/{how}", how)
+        shop.until("a busy task", lambda how=how: f"busy in a {how}" in shop.trace())
     shop.signal("rich/1", "first", LARGE)
     for task in waiting:
         shop.await_wait(task, "approval")
@@ -47,7 +50,7 @@ def test_unchanged_code_fits_and_leaves_no_trace(shop):
 
     before = facts()
     done = shop.check()
-    assert (done.returncode, done.stdout, done.stderr) == (0, "open tasks: 12 (fits 12)\n", "printed by a handler\n")
+    assert (done.returncode, done.stdout, done.stderr) == (0, "open tasks: 14 (fits 14)\n", "printed by a handler\n")
     assert facts() == before
     assert shop.get("a", "/memory/runs") is None
     assert "actonce-check" not in json.dumps(shop.get("a", "/status"))
@@ -76,7 +79,20 @@ def test_a_patch_passes_and_a_late_child_is_only_noted(shop):
         [
             "unsure: plain/blocks, plain/raises, plain/sleeps and 1 more",
             "  an operation without a record comes before the end of its history",
-            "open tasks: 12 (unsure 4, fits 8)",
+            "open tasks: 14 (unsure 4, fits 10)",
+        ],
+    )
+
+
+def test_a_reworded_post_is_only_noted(shop):
+    (shop.folder / "reworded.py").write_text(source().replace('"sure?"', '"really?"'))
+    done = shop.run("check", "reworded.py:agent", "--kind=chat")
+    assert (done.returncode, done.stdout.splitlines()) == (
+        0,
+        [
+            "differs: chat/1",
+            "  chat/1/#1 was made by other code, and stands in for a post that was left out",
+            "open tasks: 2 (differs 1, fits 1)",
         ],
     )
 

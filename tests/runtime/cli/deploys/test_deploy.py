@@ -36,6 +36,8 @@ def refuse_bad_rewinds(shop):
     assert refusal("order/1", step="prize")[1].startswith("task 'order/1' has no finished step 'prize'")
     assert "--void-answers" in refusal("order/1", step="price")[1]
     assert "has made no 'nothing'" in refusal("order/1", step="price", void_answers=True, repeat=["nothing"])[1]
+    assert refusal("order/1", void_answers=True)[0] == 400
+    assert "give --from with its step" in refusal("heavy/1", repeat=["heavy/1/pay#0"])[1]
     unasked = shop.run("dead", "retry", "order/1", "--from=price", "--void-answers")
     assert (unasked.returncode, "nothing was changed" in unasked.stderr) == (1, True)
     assert "'order/1/#1' ('desk') is MADE AGAIN" in unasked.stderr
@@ -53,7 +55,8 @@ def test_a_held_task_heals_and_a_failed_one_runs_again_from_a_step(tmp_path):
         refuse_bad_rewinds(shop)
 
         arguments = ["heavy/1", "--from=price", "--void-answers", "--repeat=heavy/1/#2", "--yes", "--json"]
-        assert json.loads(shop.run("dead", "retry", *arguments).stdout)[0]["state"] == "retried"
+        [answer] = json.loads(shop.run("dead", "retry", *arguments).stdout)
+        assert (answer["state"], answer["steps"]) == ("retried", ["price"])
         assert shop.post(NAMES[1], "/rewind/order/1", {"step": "price", "void_answers": True})["steps"] == ["price"]
         for task in TASKS:
             shop.until("the new question", lambda task=task: f"post {task} for 40?" in shop.trace())
@@ -68,6 +71,7 @@ def test_a_held_task_heals_and_a_failed_one_runs_again_from_a_step(tmp_path):
         "step stock of order/1": 1,
         "step fraud of order/1": 1,
         "step pack": 1,
+        "effect pay 4000": 1,
         "post heavy/1 is confirmed": 1,
         **{f"step price of {task}": 2 for task in TASKS},
         **{f"post {task} {text}": 1 for task in TASKS for text in ("for 4000?", "for 40?", "is approved")},

@@ -1,0 +1,16 @@
+"""What `actonce check` makes of an error that a replay raises."""
+
+import pytest
+
+from actonce import Agent
+from actonce.engine.dry_run.findings import Verdict, of_error
+
+
+@pytest.mark.parametrize(
+    ("last_error", "verdict"),
+    [("", Verdict.RAISES), ("ValueError: other", Verdict.RAISES), ("ValueError: down", Verdict.DIFFERS)],
+)
+def test_an_error_is_a_problem_unless_the_last_attempt_had_it_too(last_error, verdict):
+    agent = Agent("shop")
+    agent.task("job")(lambda ctx, payload: None)
+    assert of_error(ValueError("down"), agent.tasks["job"], last_error=last_error).verdict is verdict
