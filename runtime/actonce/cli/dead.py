@@ -95,8 +95,8 @@ def retry(
 ) -> None:
     """Run dead or held tasks again.
 
-    Each TASK gets all its attempts back. Effects that it posted are not posted again. --all skips cancelled tasks,
-    and late ones, which may have run already: name those explicitly.
+    Each TASK gets all its attempts back. Effects that it posted are not posted again. --all skips held and cancelled
+    tasks, and late ones, which may have run already: name those explicitly.
 
     --from and --repeat take one TASK. They first list the effects and children that are concerned, and ask.
     """

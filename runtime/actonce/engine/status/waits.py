@@ -44,6 +44,8 @@ def story(record: Waiting | Signal) -> str:
     if isinstance(record, Signal):
         key = f" (key {record.id[1:]!r})" if record.keyed else ""
         return f"accepted signal {record.name!r}{key}"
+    if held := [one.name for one in record.waits if one.source == DEPLOY]:
+        return f"held it for other code (epoch {record.epoch}), because {held[0]}"
     if record.unloaded:
         return f"unloaded it and gave up its claim (epoch {record.epoch})"
     waits = ", and ".join(map(_describe, record.waits)) or "waits no more"
