@@ -164,7 +164,7 @@ def _diverged(services: HandlerServices, run: Run, error: StepsChanged) -> Finis
     """Apply `on_changed`. An operator who retries a task has seen its failure, which counts as "restart"."""
     divergence = error.__cause__
     if isinstance(divergence, Divergence) and divergence.is_accepted:
-        log.warning("task %s starts again, because %s", run.task, printable(str(error)))
+        log.warning("task %s starts again, because %s", run.task, storable(str(error)))
         if divergence.pin is None:
             services.tell(partial(services.steps.restart, run))
         else:
@@ -172,7 +172,7 @@ def _diverged(services: HandlerServices, run: Run, error: StepsChanged) -> Finis
             services.tell(partial(services.steps.write_note, run, Note.PINNED, record, pack_value(int(pin))))
         return READ_AGAIN
     if run.spec.on_changed == "hold" and services.values.blobs.enabled:  # release 0.1.0 knows no waits
-        log.warning("task %s is held, because %s", run.task, printable(str(error)))
+        log.warning("task %s is held, because %s", run.task, storable(str(error)))
         return Finished(None, str(error), holds=True)
     return Finished(None, _describe(run, error), final=True)
 
