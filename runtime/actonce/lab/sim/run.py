@@ -33,7 +33,7 @@ from actonce.lab.sim.waits import WaitDriver
 from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
-from actonce_crdt import VERSION, Json
+from actonce_crdt import FIRST_VERSION, VERSION, Json
 
 Down = faults.Crash | faults.DiskFull | faults.Leave | faults.Wipe | Damage
 MakeAgent = Callable[[SimWorld, Feed], Agent]
@@ -248,7 +248,7 @@ class Run:
         late = {fault.replica for fault in self.plan if isinstance(fault, faults.Join)}
         first = [name for name in self.names if name not in late]
         voters = set(self.cluster.roster) & set(first)
-        self.cluster.uses_autopilot = self.scenario.voters is None and self.scenario.version == VERSION
+        self.cluster.uses_autopilot = self.scenario.voters is None and self.scenario.version > FIRST_VERSION
         for name in first:
             self.cluster.start(name, new=name == first[0])
 
