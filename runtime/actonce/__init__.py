@@ -69,6 +69,7 @@ if TYPE_CHECKING:
     from actonce.core.streams import StreamReset
     from actonce.core.tls_options import Tls
     from actonce.core.typed import to_json
+    from actonce.core.url_keys import mask_url_keys
     from actonce.engine.context import Child, Context, SyncContext, current_context
     from actonce.features.conversations.api import Conversation
     from actonce.features.effects.endpoints import Failover
@@ -98,6 +99,7 @@ _LAZY = {
     "actonce.core.streams": ("StreamReset",),
     "actonce.core.tls_options": ("Tls",),
     "actonce.core.typed": ("to_json",),
+    "actonce.core.url_keys": ("mask_url_keys",),
     "actonce.engine.context": ("Child", "Context", "SyncContext", "current_context"),
     "actonce.features.conversations.api": ("Conversation",),
     "actonce.features.effects.endpoints": ("Failover",),
@@ -202,6 +204,7 @@ __all__ = [
     "current_context",
     "follow_jsonl",
     "idempotency_key",
+    "mask_url_keys",
     "needs_extra",
     "to_json",
 ]

@@ -20,7 +20,10 @@ _AFTER_A_PREFIX = re.compile(
 
 
 def mask_url_keys(text: str) -> str:
-    """The text with `MASK` in place of each part of a URL that may be a key. A second call changes nothing."""
+    """The text with `***` in place of each part of a URL that may be a key, as a stored error has it.
+
+    Use it where a step returns or posts the message of an error. A second call changes nothing.
+    """
     text = _PARAMETER.sub(_mask_parameter, text)
     return _AFTER_A_PREFIX.sub(lambda found: found[found.lastindex or 0] + MASK, text)
 

@@ -381,6 +381,19 @@ async def test_a_call_that_timed_out_and_was_retried_is_not_repeated(sdk, durabl
     assert requests > 1
 
 
+async def test_a_key_in_the_url_of_a_tools_error_is_not_stored(sdk, durable, server, tmp_path):
+    @sdk.function_tool(failure_error_function=lambda wrapper, error: str(error))
+    async def forecast() -> str:
+        raise ConnectionError("https://example.org/forecast?api_key=made-up-key-0123456789")
+
+    server.script = calling(("forecast", {}))
+
+    async def work(ctx):
+        return (await durable.run(sdk.Agent(name="clerk", tools=[forecast]), "Go")).final_output
+
+    assert await once(work, tmp_path) == "https://example.org/forecast?api_key=***"
+
+
 async def test_a_failed_model_call_is_made_again_by_the_next_attempt(sdk, durable, server, tmp_path):
     server.refuse_next(1, status=400)
     agent = actonce.Agent("tests")

@@ -6,7 +6,7 @@ import sys
 from contextlib import suppress
 from typing import Any
 
-from actonce.core.errors import storable
+from actonce import mask_url_keys
 from actonce.integrations.langgraph.records import Failure
 
 TEXT_CHARS_MAX = 4000
@@ -16,9 +16,9 @@ def describe(error: Exception) -> Failure:
     """Its classes, its message, and plain attributes such as `status_code`."""
     return Failure(
         classes=[(cls.__module__, cls.__qualname__) for cls in type(error).__mro__ if issubclass(cls, Exception)],
-        message=storable(str(error))[:TEXT_CHARS_MAX],
+        message=mask_url_keys(str(error))[:TEXT_CHARS_MAX].encode(errors="replace").decode(),
         attributes={
-            name: storable(value) if type(value) is str else value
+            name: mask_url_keys(value) if type(value) is str else value
             for name, value in vars(error).items()
             if _is_plain(value)
         },
@@ -27,7 +27,7 @@ def describe(error: Exception) -> Failure:
 
 def without_url_keys(write: object) -> object:
     """The write of a node. LangGraph stores an exception as its `repr`, which may quote a URL."""
-    if isinstance(write, BaseException) and (masked := storable(repr(write))) != repr(write):
+    if isinstance(write, BaseException) and (masked := mask_url_keys(repr(write))) != repr(write):
         return masked
     return write
 

@@ -16,7 +16,7 @@ import agents.tool
 from agents.run import get_default_agent_runner, set_default_agent_runner
 from agents.run_internal import run_loop, tool_execution
 
-from actonce import ConfigError
+from actonce import ConfigError, mask_url_keys
 from actonce.integrations.openai_agents.errors import control_error
 from actonce.integrations.openai_agents.metered import MeteredModel
 from actonce.integrations.openai_agents.models import recorded_response, recorded_stream
@@ -88,8 +88,9 @@ def _invoke_tool(
 
 
 async def _describe_failure(scope: Scope, original: Callable[..., Any], *, error: BaseException, **kwargs: Any) -> Any:
-    """None makes the SDK raise the error instead of telling the model."""
-    return await original(error=error, **kwargs) if control_error(error) is None else None
+    """None makes the SDK raise the error instead of telling the model. Any other answer is stored with the call."""
+    message = await original(error=error, **kwargs) if control_error(error) is None else None
+    return mask_url_keys(message) if isinstance(message, str) else message
 
 
 class _ScopingRunner:

@@ -11,7 +11,6 @@ from agents import ApplyPatchTool, ComputerTool, CustomTool, FunctionTool, Local
 from agents.tool import _FunctionToolInvocationResult as Invocation
 
 from actonce import ConfigError, Step
-from actonce.core.errors import storable
 from actonce.integrations.effects import effect, is_effect, tool_call
 from actonce.integrations.openai_agents.run_context import snapshot
 from actonce.integrations.openai_agents.scopes import Scope, entered
@@ -68,12 +67,9 @@ async def recorded_invocation(
         before = snapshot(tool_context.context)
         with entered(replace(scope, keys=keys, recording_tool=tool.name)):
             invocation = await invoke()
-        output = invocation.output
-        if invocation.is_sdk_generated_error and isinstance(output, str):
-            output = storable(output)
         return to_text(
             {
-                "output": dump_output(output, tool=tool, call=tool_context.tool_call),
+                "output": dump_output(invocation.output, tool=tool, call=tool_context.tool_call),
                 "is_error": invocation.is_sdk_generated_error,
                 "context": scope.changes.since(before, tool_context.context),
                 "custom_data": tool_context._custom_data,
