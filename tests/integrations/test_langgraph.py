@@ -1,6 +1,7 @@
 """The LangGraph adapter on one real replica. A failed attempt stands for a takeover: both rerun the handler."""
 
 import asyncio
+import contextlib
 import gc
 import json
 import operator
@@ -347,6 +348,44 @@ async def test_effects_run_once_through_retries_interrupts_and_turns(lg, turn):
     assert await turn(sending(lg.Command(resume="yes"))) == ["second"]
     assert await turn(sending(lg.Command(resume="no"))) == ["one", "two", "no"]
     assert sent == ["one", "two", "yes"]
+
+
+@pytest.mark.parametrize("ending", ["interrupt", "error"])
+async def test_an_effect_that_outlasts_its_node_is_not_repeated_by_the_next_turn(lg, turn, ending):
+    """`asyncio.gather`, as in a `ToolNode`, raises while its other calls go on."""
+    sent, is_sending, has_ended = [], asyncio.Event(), asyncio.Event()
+
+    @lg.effect
+    async def send():
+        sent.append("mail")
+        is_sending.set()
+        await has_ended.wait()
+
+    async def ask():
+        await is_sending.wait()
+        if has_ended.is_set():
+            return
+        asyncio.get_running_loop().call_later(0.2, has_ended.set)
+        if ending == "error":
+            raise ConnectionError
+        lg.interrupt("pay?")
+
+    async def node(state):
+        await asyncio.gather(send(), ask())
+
+    graph = lg.durable(lg.StateGraph(Log).add_node("node", node).add_edge(lg.START, "node").compile())
+
+    async def first(ctx):
+        with contextlib.suppress(ConnectionError):
+            await graph.ainvoke({"log": []})
+
+    async def second(ctx):
+        await has_ended.wait()
+        await graph.ainvoke(lg.Command(resume="yes") if ending == "interrupt" else None)
+
+    await turn(first)
+    await turn(second)
+    assert sent == ["mail"]
 
 
 async def test_an_effect_in_doubt_is_not_repeated_by_a_later_turn(lg, turn):

@@ -229,6 +229,11 @@ async def perform_effect(effect: EffectCall, context: Context) -> Any:
     call = _Call(run, config, effect.name)
     if call.is_finished:
         return call.recorded_result()
+    with run.effect_under_way():
+        return await _perform(effect, context, run, call)
+
+
+async def _perform(effect: EffectCall, context: Context, run: Run, call: _Call) -> Any:
     await call.enter()
     options = effect.options(key=f"{call.key}.{call.pauses}", returns=Any)
     with call.running(), call.keeping_doubt():

@@ -130,9 +130,7 @@ class _Durable:
             with call.ending():
                 async with aclosing(self._plain.astream(call.input, call.config, **call.options)) as chunks:
                     while True:
-                        with call.advancing():
-                            chunk = await anext(chunks, _DONE)
-                            await asyncio.sleep(0)  # LangGraph stores the writes behind a chunk in a task of its own
+                        chunk = await call.next_chunk(chunks)
                         if chunk is _DONE:
                             break
                         if call.pass_on(chunk):
@@ -235,6 +233,20 @@ class _Call:
         """The block in which LangGraph runs. It must not span a `yield`, or the reader's code would be inside it."""
         with self._run.advancing(), performing(perform_effect):
             yield
+
+    async def next_chunk(self, chunks: AsyncIterator[Any]) -> Any:
+        """The next chunk, or `_DONE`. Where the run stops, it first waits for the effects that its nodes have left."""
+        run = self._run
+        try:
+            with self.advancing():
+                chunk = await anext(chunks, _DONE)
+                await asyncio.sleep(0)  # LangGraph stores the writes behind a chunk in a task of its own
+        except Exception:
+            await run.await_effects()
+            raise
+        if chunk is _DONE or run.is_interrupted:
+            await run.await_effects()
+        return chunk
 
     def pass_on(self, chunk: Any) -> bool:
         """Record a chunk. Returns whether the reader gets it."""

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import anyio.to_thread
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
-from actonce import ConfigError, Context
+from actonce import ConfigError, Context, GateClosed
 from actonce.integrations.langgraph import failures
 from actonce.integrations.langgraph.items import write_item
 from actonce.integrations.langgraph.journal import Journal
@@ -78,6 +78,7 @@ class Run:
         """LangGraph is repeating a superstep whose chunks were recovered."""
         self._writing: asyncio.Task[None] | None = None
         self._checkpoint_added = asyncio.Event()
+        self._effects: set[asyncio.Event] = set()
         self._previous = session.journals.get(self.thread.id)
         if self._previous is not None and self._previous.is_advancing:
             raise ConfigError(f"the thread {self.thread.id!r} is running already: await one call, then make the next")
@@ -218,6 +219,33 @@ class Run:
             await self.flush()
         elif self._writing is not None:
             await asyncio.shield(self._writing)
+
+    @contextmanager
+    def effect_under_way(self) -> Iterator[None]:
+        """The block in which an effect is made and recorded, on the handler's event loop.
+
+        Raises:
+            GateClosed: the run has ended, so the next turn would not know of the effect.
+        """
+        if self.journal.is_ended:
+            raise GateClosed("the graph's run has ended, and no effect of its nodes begins any more")
+        ended = asyncio.Event()
+        self._effects.add(ended)
+        try:
+            yield
+        finally:
+            self._effects.discard(ended)
+            ended.set()
+
+    async def await_effects(self) -> None:
+        """`asyncio.gather`, as in a `ToolNode`, raises while its other calls go on. Their results must be saved too."""
+
+        async def wait() -> None:
+            while self._effects:
+                await next(iter(self._effects)).wait()
+
+        if self._effects:
+            await self.on_loop(wait)
 
     def save(self) -> None:
         """Write the threads to memory."""
