@@ -39,8 +39,6 @@ SIMULATED = ("actonce.lab.sim.", "asyncio", "_asyncio")
 """Modules whose objects are not looked into: they are not the replica's."""
 ONCE = ("_known", "_logs", "_deleted", "_hashes", "read", "line.told", "notes")
 """These grow with replica starts (see runtime/docs/internals/storage.md), or have a limit of their own."""
-ALIVE = ("ledger.state.", "ledger.document.")
-"""What is alive, which comes and goes, and is looked at by `all_forgotten`."""
 
 
 class Touchy(FeedSink):
@@ -129,7 +127,7 @@ async def work(batches: int) -> list[dict[str, Counter[str]]]:
 
 def sizes(engine: Engine) -> Iterator[tuple[str, int]]:
     """Where a container is, and how many things are in all that are there."""
-    seen: set[int] = set()
+    seen = {id(engine.ledger.state), id(engine.ledger.document)}  # they come and go: `all_forgotten` looks at them
     total: Counter[str] = Counter()
     todo: list[tuple[str, Any]] = [("engine", engine)]
     while todo:
@@ -157,9 +155,7 @@ def grown(found: list[dict[str, Counter[str]]]) -> dict[str, int]:
         f"{name}: {path}": after[path] - found[0][name][path]
         for name, after in found[-1].items()
         for path in after
-        if after[path] - found[0][name][path] > BATCH
-        and not path.rstrip("[]").endswith(ONCE)
-        and not any(part in path for part in ALIVE)
+        if after[path] - found[0][name][path] > BATCH and not path.rstrip("[]").endswith(ONCE)
     }
 
 

@@ -719,8 +719,8 @@ def late_signal_wins(patch):
 def deadline_starts_over(patch):
     begin = service.Waits.begin
 
-    def restarted(self, run, wait, reply):
-        begin(self, run, replace(wait, until_ms=int(self._wall_ms()) + wait.until_ms - wait.since_ms), reply)
+    def restarted(self, run, wait, reply, **options):
+        begin(self, run, replace(wait, until_ms=int(self._wall_ms()) + wait.until_ms - wait.since_ms), reply, **options)
 
     patch.setattr(service.Waits, "begin", restarted)
 
