@@ -392,14 +392,17 @@ class StepRunner:
         replay = self.replay
         flow = step.caller.flow
         signature = step.signature
-        with replay.checking():
-            if step.made is not None and not step.is_identified:
+        replay.check()
+        is_rerun = not replay.history.is_empty
+        if is_rerun and step.made is not None and not step.is_identified:
+            with replay.checking():
                 signature = replay.matcher.match_call(step.made, flow, signature)
         replay.let_others_begin(step.operation)
         plan = await self._ask(step.name, step.before, signature)
         step.label = plan.label
-        with replay.checking():
-            replay.matcher.check_question(step.label, flow, may_skip_steps=replay.may_skip_steps)
+        if is_rerun:
+            with replay.checking():
+                replay.matcher.check_question(step.label, flow, may_skip_steps=replay.may_skip_steps)
         if isinstance(plan, Raised) or plan.once_raised:
             self._calls.failed(step)
         if isinstance(plan, Known):

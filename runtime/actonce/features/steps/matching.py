@@ -418,7 +418,7 @@ class Matcher:
         Raises:
             Divergence: it is not.
         """
-        if not label.startswith(QUESTIONS) or start_of_wait(label) or self._history.is_empty:
+        if not label.startswith(QUESTIONS) or start_of_wait(label):
             return
         asked = flow.asked
         differing = flow.differing

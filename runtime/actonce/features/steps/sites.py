@@ -102,15 +102,21 @@ def current_site() -> Site:
     ends_in_raise = False
     running: FrameType | None = sys._getframe(1)
     while running is not None and len(frames) < FRAMES_MAX:
-        module = str(running.f_globals.get("__name__"))
-        if module.startswith(_LOOPS) or (frames and module.startswith(_OUTERMOST)):
+        is_loop, is_outermost, is_skipped = _roles(running.f_globals.get("__name__"))
+        if is_loop or (frames and is_outermost):
             break
-        if not module.startswith(_SKIPPED):
+        if not is_skipped:
             frame, raises = _read_frame(running.f_code, running.f_lasti)
             frames.append(frame)
             ends_in_raise |= raises
         running = running.f_back
     return Site(tuple(reversed(frames)), ends_in_raise)
+
+
+@lru_cache(maxsize=1024)
+def _roles(module: object) -> tuple[bool, bool, bool]:
+    name = str(module)
+    return name.startswith(_LOOPS), name.startswith(_OUTERMOST), name.startswith(_SKIPPED)
 
 
 @lru_cache(maxsize=4096)
