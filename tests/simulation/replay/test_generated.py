@@ -9,7 +9,9 @@ from actonce.features.steps.order import DeliveryOrder
 from actonce.features.steps.sites import Frame
 
 
-@pytest.mark.parametrize("seed", first_is_quick([1, 2, 3, 5, 8, 12, 15, 47, 80, 81, 92, 101, 137, 187, 253, 591]))
+@pytest.mark.parametrize(
+    "seed", first_is_quick([1, 2, 3, 5, 8, 12, 15, 47, 80, 81, 92, 101, 137, 253, 591, 2668, 2674, 2826, 2847, 2886])
+)
 def test_a_rerun_equals_an_uninterrupted_run_or_stops(seed):
     assert list(check(seed)) == []
 

@@ -66,6 +66,7 @@ class Flow:
     """The latest outcome that it has awaited, which may be a new one."""
     asked: Moment = BEGINNING
     """The latest of its posts since its last question, which may be a new one."""
+    last_post: Made | None = None
     differing: str = ""
     """The latest effect since its last question that was sent with other content."""
 

@@ -105,6 +105,11 @@ class Matcher:
 
     # Records
 
+    @property
+    def has_no_records(self) -> bool:
+        """Whether every operation without a key is new, as in a first run."""
+        return not self._unused
+
     def add(self, record: Made) -> None:
         """Take in a record of an earlier run."""
         self._count(record)
@@ -132,12 +137,13 @@ class Matcher:
         self._note(Note.MADE, made.id, made.pack())
         if made.group.type == POST:
             flow.asked = NOW
+            flow.last_post = made
 
     def goes_on(self, flow: Flow) -> None:
         """The flow begins new work. When that is replayed, it must not count as having passed what still lies ahead."""
         for record in self._ahead.get(flow.digest, ()):
             if record.id not in self._history.horizons:
-                self._history.horizons[record.id] = self._reached
+                self._history.horizons[record.id] = NOW
                 self._note(Note.AHEAD, record.id, b"")
 
     def retry_scope(self, scope: str) -> None:
@@ -163,8 +169,6 @@ class Matcher:
         Raises:
             Divergence: it may have been made already, or an earlier operation was taken for it.
         """
-        if self._history.is_empty and not self._unused:
-            return None
         candidates = partial(self._candidates, made, flow, is_present)
         record = self._with_input(made)
         if record is None:
@@ -236,7 +240,9 @@ class Matcher:
         is_at_site = record.site.is_same(made.site)
         is_in_round = not self._is_other_round(record, made)
         if record.flow != flow.digest:  # the arguments of an asyncio task, and so its digest, can differ in a rerun
-            return is_at_site and is_in_round and not is_present(record.flow)
+            is_same_function = record.flow.rpartition(":")[0] == flow.digest.rpartition(":")[0]
+            is_alike = is_same_function if _was_edited(record, made) else is_in_round
+            return is_at_site and is_alike and not is_present(record.flow)
         if self._is_ahead(record):
             return is_in_round or _was_edited(record, made)
         is_moved = is_at_site and _was_edited(record, made) and not made.site.has_lost_twin(record.site)
@@ -249,7 +255,11 @@ class Matcher:
         if theirs.name != mine.name or theirs.label == mine.label:
             return False
         is_retry = bool(mine.arguments) and mine.arguments == theirs.arguments
-        return not is_retry and theirs.label in self._history.recorded.outcomes
+        outcomes = self._history.recorded.outcomes
+        if is_retry or theirs.label not in outcomes:
+            return False
+        have_both_ended = theirs.label in self.delivered and mine.label in outcomes and record.flow == made.flow
+        return not (have_both_ended and outcomes[mine.label].moment < record.moment)  # else they changed places
 
     def _is_overtaken(self, record: Made, made: Made) -> bool:
         """Whether parallel results have come in another order: this run lacks one that it had, and has a later one."""
@@ -318,6 +328,7 @@ class Matcher:
             self._pass(flow, record.moment, record.group.scope)
         if record.group.type == POST:
             flow.asked = max(flow.asked, record.moment)
+            flow.last_post = made
         if record.input == made.input and record.group == made.group:
             return
         if not record.is_sent:
@@ -431,6 +442,7 @@ class Matcher:
             )
         outcome = self._history.recorded.outcomes.get(label)
         if outcome is None:
+            self._check_no_open_question(label, flow)
             return
         if differing:
             self.answered_otherwise.append(differing)
@@ -443,6 +455,22 @@ class Matcher:
                 if left_out.moment < outcome.moment and not other.startswith("ctx."):
                     why = f"{label!r} was recorded after step {other!r}, which a new step replaces: {ASK_AGAIN}"
                     raise Divergence(why)
+
+    def _check_no_open_question(self, label: str, flow: Flow) -> None:
+        """The last post may be a question whose wait had not begun. Its answer would go to one that was inserted."""
+        mine = flow.last_post
+        ahead = (one for one in reversed(self._ahead.get(flow.digest, {})) if one.group.type == POST and one.is_sent)
+        last = next(ahead, None)
+        if mine is None or last is None or not _was_edited(last, mine):
+            return
+        fork = mine.site.fork(last.site)
+        until = self._history.horizons.get(last.id, NOW)
+        is_followed = any(last.moment < one.moment < until for one in self._history.recorded.outcomes.values())
+        if fork is not None and fork[0].precedes(fork[1]) and not is_followed:
+            raise Divergence(
+                f"the new {label!r} comes before {last.id!r}, which is sent, and could take an answer to that: "
+                "roll back, or use `ctx.patched`"
+            )
 
     def _question_before(self, moment: Moment, flow: Flow) -> Made | None:
         """The flow's last post before the wait that began at this moment."""

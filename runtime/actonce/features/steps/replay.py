@@ -7,7 +7,7 @@ import logging
 import sys
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from functools import partial
+from functools import cache, partial
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -114,15 +114,17 @@ class Replay:
 
     def match(self, made: Made, caller: Caller) -> Made | None:
         """As `Matcher.match`. Raises `StepsChanged`."""
-        has_scanned = False
+        if self.matcher.has_no_records:
+            return None
+
+        @cache
+        def unknown_siblings() -> set[str]:
+            """The digests of the tasks that run the caller's function, and have made no operation yet."""
+            tasks = asyncio.all_tasks().difference(self._task_flows) if caller.task is not None else ()
+            return {_digest_of(task) for task in tasks if _code_of(task) is _code_of(caller.task)}
 
         def is_present(digest: str) -> bool:
-            nonlocal has_scanned
-            if digest not in self._digests and not has_scanned and caller.task is not None:
-                has_scanned = True
-                code = _code_of(caller.task)
-                self._digests.update(_digest_of(task) for task in asyncio.all_tasks() if _code_of(task) is code)
-            return digest in self._digests
+            return digest in self._digests or digest in unknown_siblings()
 
         with self.checking():
             return self.matcher.match(made, caller.flow, is_present)
@@ -220,10 +222,10 @@ def _is_lenient(run: Run, history: History) -> bool:
     return run.reopened and all(moment_of(step)[0] <= run.reopened_epoch for step in results)
 
 
-def _code_of(task: asyncio.Task[Any]) -> object:
-    return getattr(task.get_coro(), "cr_code", None)
+def _code_of(task: asyncio.Task[Any] | None) -> object:
+    return task and getattr(task.get_coro(), "cr_code", None)
 
 
 def _digest_of(task: asyncio.Task[Any]) -> str:
     frame = getattr(task.get_coro(), "cr_frame", None)
-    return THREAD if frame is None else identity.of_branch(frame)
+    return THREAD if frame is None else f"{frame.f_code.co_name}:{identity.of_branch(frame)}"
