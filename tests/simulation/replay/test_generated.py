@@ -10,7 +10,8 @@ from actonce.features.steps.sites import Frame
 
 
 @pytest.mark.parametrize(
-    "seed", first_is_quick([1, 2, 3, 5, 8, 12, 15, 47, 80, 81, 92, 101, 137, 253, 591, 2668, 2674, 2826, 2847, 2886])
+    "seed",
+    first_is_quick([1, 2, 3, 5, 8, 12, 15, 47, 80, 81, 92, 101, 137, 253, 591, 1160, 2668, 2826, 2886, 2947, 3321]),
 )
 def test_a_rerun_equals_an_uninterrupted_run_or_stops(seed):
     assert list(check(seed)) == []

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from tests.simulation.replay.programs import Generator, source
 
 from actonce import Agent, CallableSink, TaskFailed, idempotency_key
+from actonce.engine.queries import Queries
 from actonce.testing import Harness
 
 ROUNDS_MAX = 400
@@ -102,6 +103,7 @@ class Trial:
         self.bot = bot
         self.world = world
         self.answered = set()
+        self.was_retried = False
         self.task = bot.submit("main", key="k")
 
     def finish(self):
@@ -124,7 +126,8 @@ class Trial:
 
     def answer(self):
         for body in self.bot.posts():
-            if ("signal" in body or "message" in body) and body["id"] not in self.answered:
+            is_due = "signal" in body or ("message" in body and (not self.was_retried or self.waits_for_message()))
+            if is_due and body["id"] not in self.answered:
                 self.answered.add(body["id"])
                 if "signal" in body:
                     self.task.signal(body["signal"], body["id"], key=body["id"])
@@ -133,11 +136,16 @@ class Trial:
                 return True
         return False
 
+    def waits_for_message(self):
+        waits = Queries(self.bot._replica.engine).explain(self.task.id)["waiting_for"]
+        return any(wait["type"] == "message" for wait in waits)
+
     def retry(self):
         """A message that came before a late post is a turn of its own, so the person sends it again."""
         for turn in self.bot.tasks("main")[1:]:
             if turn.state != "done" or turn.result() is not None:
                 self.answered.discard(turn.id.rpartition(" ")[2])
+        self.was_retried = True
         self.task.retry()
 
     def outcome(self, error):
@@ -193,7 +201,7 @@ def check(seed, totals=None):
     edited, kind = generator.edit(program)
     new, _ = run(source(edited))
     for index, point in enumerate(old.points):
-        if point in ("before return a", "before return b"):  # of a child, perhaps after the handler has ended
+        if point.startswith(("before return a", "before return b")):  # of a child, perhaps after the handler has ended
             continue
         edit = "same" if (seed + index) % 2 else kind
         outcome, retried = run(text, point=point, then=text if edit == "same" else source(edited))

@@ -283,7 +283,7 @@ class StepRunner:
         if options.key is None:
             check_has_position(f"step {name!r}")
         is_ordered = self.is_main_flow()
-        is_positional = is_ordered and options.key is None and not name.startswith(BUILT_IN)
+        has_site = options.key is None and not name.startswith(BUILT_IN)
         self.has_waited_for_message |= name.startswith(MESSAGES)
         self.thread_writes.own_threads.add(threading.get_ident())
         if options.key is not None or not is_ordered:
@@ -301,12 +301,12 @@ class StepRunner:
             args=args,
             kwargs=kwargs,
             returns=result_type(fn) if options.returns is None else options.returns,
-            caller=self.replay.caller(has_site=is_positional),
+            caller=self.replay.caller(has_site=has_site),
             is_effect=is_effect,
             is_per_branch=is_draw,
         )
         self._calls.add(made, is_ordered=is_ordered)
-        if is_positional and not made.is_identified:
+        if has_site and is_ordered and not made.is_identified:
             self._describe(made)
         return made
 

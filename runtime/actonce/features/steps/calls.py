@@ -110,6 +110,7 @@ class Call:
             overlaps=self.overlaps,
             ambiguous=self.ambiguous,
             is_effect=self.is_effect,
+            site=self.caller.site if self.branch else Site(),
         )
 
 

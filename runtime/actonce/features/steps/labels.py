@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from actonce.core.errors import KeyReused
+from actonce.features.steps.sites import Site
 from actonce_crdt import pack_value, unpack_value
 
 
@@ -27,6 +28,7 @@ class Signature:
     ambiguous: bool = False
     """Its digest may also be that of a different call."""
     is_effect: bool = False
+    site: Site = field(default_factory=Site)
     label: str = ""
     """The label of the record that it was matched with, if its position does not lead there."""
     avoid: frozenset[str] = frozenset()
@@ -50,13 +52,15 @@ class Binding:
     def pack(self) -> bytes:
         """What is recorded beside `label` and `before`."""
         call = self.signature
-        return pack_value([self.name, call.digest, call.branch, call.overlaps, call.ambiguous, self.shift])
+        site = call.site.to_data()
+        return pack_value([self.name, call.digest, call.branch, call.overlaps, call.ambiguous, self.shift, site])
 
     @classmethod
     def unpack(cls, label: str, before: str, packed: bytes) -> Binding:
         """The inverse of `pack`."""
-        name, digest, branch, overlaps, ambiguous, shift, *_ = unpack_value(packed)
-        signature = Signature(digest=digest, branch=branch, overlaps=overlaps, ambiguous=ambiguous)
+        name, digest, branch, overlaps, ambiguous, shift, *more = unpack_value(packed)
+        site = Site.from_data(more[0]) if more else Site()
+        signature = Signature(digest=digest, branch=branch, overlaps=overlaps, ambiguous=ambiguous, site=site)
         return cls(label=label, name=name, before=before, signature=signature, shift=shift)
 
 
@@ -168,7 +172,7 @@ class Labels:
         is_shared = call.overlaps or name in self._overlapping
         if is_shared and not call.is_effect:
             return None
-        free = self._free[name].values()
+        free = (one for one in self._free[name].values() if not one.signature.site.is_in_sequence_with(call.site))
         changed = next((one for one in free if one.signature.branch == call.branch and one.shift == shift), None)
         if changed is not None and is_shared:
             raise Mismatch(changed.label)

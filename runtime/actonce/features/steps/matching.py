@@ -295,8 +295,7 @@ class Matcher:
             its_type, target, scope = record.group
             if (its_type, scope) != (made.group.type, made.group.scope) or target == made.group.target:
                 continue
-            fork = record.site.fork(made.site)
-            is_another = fork is not None and (fork[0].precedes(fork[1]) or fork[1].precedes(fork[0]))
+            is_another = record.site.is_in_sequence_with(made.site)
             is_open = record.is_sent and record.id not in self._history.pins
             if is_another or not is_open or self._is_other_round(record, made):
                 continue
@@ -310,7 +309,10 @@ class Matcher:
 
     def _is_apology(self, record: Made) -> bool:
         """Whether it belongs to a failure of the handler, which a later attempt need not repeat."""
-        return record.site.ends_in_raise or (record.follows_error and record.attempt < self._attempt)
+        error = self._history.recorded.outcomes.get(record.anchor.label)
+        is_replayed = error is not None and error.raised
+        has_failed = record.follows_error and record.attempt < self._attempt and not is_replayed
+        return record.site.ends_in_raise or has_failed
 
     def _check_not_mistaken(self, made: Made) -> None:
         if (record := self._inexact.get((made.group, made.input))) is not None:
@@ -457,19 +459,17 @@ class Matcher:
                     raise Divergence(why)
 
     def _check_no_open_question(self, label: str, flow: Flow) -> None:
-        """The last post may be a question whose wait had not begun. Its answer would go to one that was inserted."""
+        """The last post may be a question whose wait had not begun. After an edit, this wait would get its answer."""
         mine = flow.last_post
         ahead = (one for one in reversed(self._ahead.get(flow.digest, {})) if one.group.type == POST and one.is_sent)
         last = next(ahead, None)
-        if mine is None or last is None or not _was_edited(last, mine):
+        if mine is None or last is None or not last.site.is_question or not _was_edited(last, mine):
             return
-        fork = mine.site.fork(last.site)
         until = self._history.horizons.get(last.id, NOW)
-        is_followed = any(last.moment < one.moment < until for one in self._history.recorded.outcomes.values())
-        if fork is not None and fork[0].precedes(fork[1]) and not is_followed:
+        if not any(last.moment < one.moment < until for one in self._history.recorded.outcomes.values()):
             raise Divergence(
-                f"the new {label!r} comes before {last.id!r}, which is sent, and could take an answer to that: "
-                "roll back, or use `ctx.patched`"
+                f"{label!r} could take the answer to {last.id!r}, which is sent and no longer comes before it: "
+                f"roll back, or go on with `actonce dead retry --repeat {last.id}`"
             )
 
     def _question_before(self, moment: Moment, flow: Flow) -> Made | None:

@@ -28,6 +28,7 @@ _JUMPS = frozenset(dis.hasjrel)
 _ALWAYS_JUMP = ("JUMP_FORWARD", "JUMP_BACKWARD")
 _EXITS = ("RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS", "RERAISE")
 _NAMED = ("LOAD_", "KW_NAMES")
+_WAITS = frozenset(map(ascii, ("wait_for", "next_message")))
 
 _Span = tuple[tuple[int, int], tuple[int, int]]
 
@@ -56,6 +57,8 @@ class Site:
     frames: tuple[Frame, ...] = ()
     ends_in_raise: bool = False
     """A `raise` statement always follows."""
+    is_question: bool = False
+    """The next call waits for a signal or a message."""
 
     def is_same(self, other: Site) -> bool:
         """Whether both are known, and are the same place."""
@@ -76,6 +79,11 @@ class Site:
         pairs = zip(self.frames, other.frames, strict=False)
         return next(((mine, theirs) for mine, theirs in pairs if mine.call != theirs.call), None)
 
+    def is_in_sequence_with(self, other: Site) -> bool:
+        """Whether one of the two can follow the other, so that they are different operations."""
+        fork = self.fork(other)
+        return fork is not None and (fork[0].precedes(fork[1]) or fork[1].precedes(fork[0]))
+
     def is_same_code(self, other: Site) -> bool:
         """Whether no function was edited that leads to both."""
         for mine, theirs in zip(self.frames, other.frames, strict=False):
@@ -86,31 +94,33 @@ class Site:
     def to_data(self) -> list[Any]:
         """As plain data."""
         frames = [one.call + one.function + bytes([one.twins]) + one.following for one in self.frames]
-        return [frames, self.ends_in_raise]
+        return [frames, self.ends_in_raise, self.is_question]
 
     @classmethod
     def from_data(cls, data: list[Any]) -> Site:
         """The inverse of `to_data`."""
         size = DIGEST_BYTES
         frames = (Frame(one[:size], one[size : 2 * size], one[2 * size], one[2 * size + 1 :]) for one in data[0])
-        return cls(tuple(frames), data[1])
+        return cls(tuple(frames), *data[1:3])
 
 
 def current_site() -> Site:
     """The site of the handler's code that is calling into the runtime."""
     frames: list[Frame] = []
     ends_in_raise = False
+    is_question = False
     running: FrameType | None = sys._getframe(1)
     while running is not None and len(frames) < FRAMES_MAX:
         is_loop, is_outermost, is_skipped = _roles(running.f_globals.get("__name__"))
         if is_loop or (frames and is_outermost):
             break
         if not is_skipped:
-            frame, raises = _read_frame(running.f_code, running.f_lasti)
+            frame, raises, asks = _read_frame(running.f_code, running.f_lasti)
             frames.append(frame)
             ends_in_raise |= raises
+            is_question |= asks
         running = running.f_back
-    return Site(tuple(reversed(frames)), ends_in_raise)
+    return Site(tuple(reversed(frames)), ends_in_raise, is_question)
 
 
 @lru_cache(maxsize=1024)
@@ -120,7 +130,7 @@ def _roles(module: object) -> tuple[bool, bool, bool]:
 
 
 @lru_cache(maxsize=4096)
-def _read_frame(code: CodeType, offset: int) -> tuple[Frame, bool]:
+def _read_frame(code: CodeType, offset: int) -> tuple[Frame, bool, bool]:
     function = _read_function(code)
     index = max(index for index, one in enumerate(function.instructions) if one.offset <= offset)
     span = _span(function.instructions[index])
@@ -128,7 +138,8 @@ def _read_frame(code: CodeType, offset: int) -> tuple[Frame, bool]:
     spans = (_span(function.instructions[one]) for one in function.reachable(index))
     following = dict.fromkeys(function.calls[one] for one in spans if one in function.calls and one != span)
     frame = Frame(call, function.digest, function.twins.get(span, 1), b"".join(list(following)[:FOLLOWING_MAX]))
-    return frame, function.always_raises(index)
+    next_call = next((one for one in following if one != call), None)
+    return frame, function.always_raises(index), next_call in function.waits
 
 
 class _Function:
@@ -153,6 +164,7 @@ class _Function:
             if span[1] not in twins:
                 twins.append(span[1])
             self.calls[span] = _digest((*words[span], str(twins.index(span[1]))))
+        self.waits = {self.calls[span] for span in spans if not _WAITS.isdisjoint(words[span])}
         self.twins = {span: min(len(ends[words[span]]), 255) for span in spans}
         self.digest = _digest(one.hex() for one in dict.fromkeys(self.calls.values()))
 
