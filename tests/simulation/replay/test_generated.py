@@ -8,11 +8,11 @@ from actonce.features.steps.matching import Matcher
 from actonce.features.steps.order import DeliveryOrder
 from actonce.features.steps.sites import Frame
 
+SEEDS = [1, 2, 3, 5, 8, 12, 15, 47, 80, 81, 92, 101, 137, 253, 591]
+SEEDS += [1160, 1592, 2668, 2826, 2886, 2947, 3321, 3470, 3550]
 
-@pytest.mark.parametrize(
-    "seed",
-    first_is_quick([1, 2, 3, 5, 8, 12, 15, 47, 80, 81, 92, 101, 137, 253, 591, 1160, 2668, 2826, 2886, 2947, 3321]),
-)
+
+@pytest.mark.parametrize("seed", first_is_quick(SEEDS))
 def test_a_rerun_equals_an_uninterrupted_run_or_stops(seed):
     assert list(check(seed)) == []
 

@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 
 from actonce.features.steps.history import CHILD, MAIN, POST, Anchor, Flow, Group, History, Made, Pin
 from actonce.features.steps.labels import Signature, numbered
@@ -22,6 +23,7 @@ from actonce.features.steps.recorded import (
     Recorded,
     start_of_wait,
 )
+from actonce.features.steps.sites import Site
 from actonce_crdt import Note, same_value
 
 ASK_AGAIN = "`actonce dead retry --from STEP --void-answers` asks again"
@@ -93,6 +95,8 @@ class Matcher:
         """The records that were used for another input."""
         self._used: dict[str, list[Made]] = defaultdict(list)
         """By scope."""
+        self._current_sites: dict[tuple[bytes, ...], Site] = {}
+        """The recorded sites that this run has come to, with the control flow of the code that runs now."""
         self._highest = Counter[tuple[str, str]]()
         self._unseen = dict(history.intents)
         self._reached = BEGINNING
@@ -246,7 +250,7 @@ class Matcher:
         if self._is_ahead(record):
             return is_in_round or _was_edited(record, made)
         is_moved = is_at_site and _was_edited(record, made) and not made.site.has_lost_twin(record.site)
-        return is_moved and is_in_round
+        return is_moved and (is_in_round or made.site.has_lost_successor(record.site))
 
     def _is_other_round(self, record: Made, made: Made) -> bool:
         """Whether the two follow different calls of one step, other than a call and its retry."""
@@ -267,7 +271,10 @@ class Matcher:
             return False
         if self._history.is_redone or record.flow is None:
             return False
-        return any(outcome.moment < record.moment for _, outcome in self._undelivered())
+        recorded = self._history.recorded
+        parallel = (recorded.outcomes.get(label) for label in recorded.bindings.keys() - self.delivered)
+        lacking = chain((outcome for _, outcome in self._undelivered()), filter(None, parallel))  # provisional ones too
+        return any(outcome.moment < record.moment for outcome in lacking)
 
     def _borrow(self, made: Made, candidates: Iterator[Made]) -> Made | None:
         """The next record that is this operation in other words, or in another branch of an `if`."""
@@ -275,7 +282,7 @@ class Matcher:
             is_like_made = made.site.ends_in_raise or (made.follows_error and not record.site.ends_in_raise)
             if record.id in self._history.pins or (self._is_apology(record) and not is_like_made):
                 continue
-            fork = record.site.fork(made.site)
+            fork = self._current_sites.get(record.site.calls, record.site).fork(made.site)
             if fork is None:
                 return record
             theirs, mine = fork
@@ -325,6 +332,8 @@ class Matcher:
         is_at_site = record.site.is_same(made.site)
         self._remove(record)
         self._used[record.group.scope].append(record)
+        if is_at_site:
+            self._current_sites[made.site.calls] = made.site
         is_in_place = record.flow is None or (is_at_site and record.anchor.label == made.anchor.label)
         if is_in_place and (record.flow or MAIN) == flow.digest:
             self._pass(flow, record.moment, record.group.scope)

@@ -46,8 +46,13 @@ class Frame(NamedTuple):
 
     def precedes(self, other: Frame) -> bool:
         """Whether, in this frame's version of the function, the other call can come after this one."""
+        return other.call in self.successors
+
+    @property
+    def successors(self) -> list[bytes]:
+        """The calls that can come after it, the nearest first."""
         starts = range(0, len(self.following), DIGEST_BYTES)
-        return any(self.following.startswith(other.call, start) for start in starts)
+        return [call for start in starts if (call := self.following[start : start + DIGEST_BYTES]) != self.call]
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +70,11 @@ class Site:
         return bool(self.frames) and len(self.frames) == len(other.frames) and self.fork(other) is None
 
     @property
+    def calls(self) -> tuple[bytes, ...]:
+        """What names the place in every version of the code."""
+        return tuple(frame.call for frame in self.frames)
+
+    @property
     def has_twins(self) -> bool:
         """Whether another call reads the same, so that an edit could exchange the two unnoticed."""
         return any(frame.twins > 1 for frame in self.frames)
@@ -73,6 +83,11 @@ class Site:
         """Whether a call that read the same was removed, so that this one may only seem to be the earlier one."""
         pairs = zip(self.frames, earlier.frames, strict=False)
         return any(mine.call == theirs.call and mine.twins < theirs.twins for mine, theirs in pairs)
+
+    def has_lost_successor(self, earlier: Site) -> bool:
+        """Whether the call that came next no longer follows, as when the two have changed places."""
+        pairs = zip(self.frames, earlier.frames, strict=False)
+        return any(call not in mine.successors for mine, theirs in pairs for call in theirs.successors[:1])
 
     def fork(self, other: Site) -> tuple[Frame, Frame] | None:
         """The outermost calls in which the two differ."""
