@@ -9,7 +9,7 @@ from actonce.features.steps.order import DeliveryOrder
 from actonce.features.steps.sites import Frame
 
 SEEDS = [1, 2, 3, 5, 8, 12, 15, 47, 80, 81, 92, 101, 137, 253, 591]
-SEEDS += [1160, 1592, 2668, 2826, 2886, 2947, 3321, 3470, 3550]
+SEEDS += [1160, 1592, 2220, 2668, 2826, 2886, 2947, 3321, 3470, 3550, 4219]
 
 
 @pytest.mark.parametrize("seed", first_is_quick(SEEDS))

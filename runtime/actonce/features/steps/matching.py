@@ -95,6 +95,7 @@ class Matcher:
         """The records that were used for another input."""
         self._used: dict[str, list[Made]] = defaultdict(list)
         """By scope."""
+        self._recorded_sites: dict[tuple[bytes, ...], Site] = {}
         self._current_sites: dict[tuple[bytes, ...], Site] = {}
         """The recorded sites that this run has come to, with the control flow of the code that runs now."""
         self._highest = Counter[tuple[str, str]]()
@@ -117,6 +118,7 @@ class Matcher:
     def add(self, record: Made) -> None:
         """Take in a record of an earlier run."""
         self._count(record)
+        self._recorded_sites.setdefault(record.site.calls, record.site)
         if record.id not in self._history.repeated:
             self._offer(record)
 
@@ -246,11 +248,17 @@ class Matcher:
         if record.flow != flow.digest:  # the arguments of an asyncio task, and so its digest, can differ in a rerun
             is_same_function = record.flow.rpartition(":")[0] == flow.digest.rpartition(":")[0]
             is_alike = is_same_function if _was_edited(record, made) else is_in_round
-            return is_at_site and is_alike and not is_present(record.flow)
+            return is_at_site and is_alike and not self._has_records(flow) and not is_present(record.flow)
         if self._is_ahead(record):
             return is_in_round or _was_edited(record, made)
         is_moved = is_at_site and _was_edited(record, made) and not made.site.has_lost_twin(record.site)
         return is_moved and (is_in_round or made.site.has_lost_successor(record.site))
+
+    def _has_records(self, flow: Flow) -> bool:
+        """Whether an earlier run knew this branch by the same digest, so that no other records are its own."""
+        branch = flow.digest.rpartition(":")[2]
+        bindings = self._history.recorded.bindings.values()
+        return bool(branch) and (flow.digest in self._ahead or any(one.signature.branch == branch for one in bindings))
 
     def _is_other_round(self, record: Made, made: Made) -> bool:
         """Whether the two follow different calls of one step, other than a call and its retry."""
@@ -290,9 +298,14 @@ class Matcher:
                 if self._is_lenient or record.site.is_same_code(made.site) or not record.is_sent:
                     return None
                 raise Divergence(f"a new {_title(made)} comes before {record.id!r}, which is recorded", restarts=True)
-            if not theirs.precedes(mine):
+            if not theirs.precedes(mine) and not self._was_in_sequence(made, record):
                 return record
         return None
+
+    def _was_in_sequence(self, made: Made, record: Made) -> bool:
+        """Whether the code that made the record had this call too, as when a loop comes round after an edit."""
+        earlier = self._recorded_sites.get(made.site.calls)
+        return earlier is not None and earlier.is_in_sequence_with(record.site)
 
     def _retargeted(self, made: Made, flow: Flow) -> Made | None:
         """The record of this post to another sink, as after a sink was renamed. For a child that is a divergence."""
