@@ -116,8 +116,9 @@ def render(statement):
     sink = '"a"' if statement.choice else '"b"'
     body = f'{{"id": {me}, "v": v, "text": "{statement.wording}"}}'
     inner = ["\n".join(indented(render_block(block))) for block in statement.blocks] + ["", ""]
+    name = '"model"' if statement.choice else f'"s{n}"'
     templates = {
-        "step": f'v = world.expect(await ctx.step("s{n}", world.work, {me}, {a}), {me})',
+        "step": f"v = world.expect(await ctx.step({name}, world.work, {me}, {a}), {me})",
         "helper_step": f"v = world.expect(await ask(ctx, {me}, {a}), {me})",
         "keyed_step": f'v = world.expect(await ctx.step(Step("keyed", key={me}), world.work, {me}, {a}), {me})',
         "draw": f"world.stays({me}, str(await ctx.uuid(key={me})))",

@@ -402,3 +402,112 @@ def test_records_of_earlier_releases_have_no_site(old, new, state, words, monkey
         bot.deploy(release(new))
         task.signal("approval")
         assert (task.state, sorted(post.split()[0] for post in bot.posts())) == (state, words)
+
+
+def model(prompt):
+    return f"about {prompt}"
+
+
+async def drafts(ctx, payload):
+    return [await ctx.step("model", model, "draft")]
+
+
+async def plans_and_drafts(ctx, payload):
+    return [await ctx.step("model", model, "plan"), await ctx.step("model", model, "draft")]
+
+
+async def drafts_and_plans(ctx, payload):
+    return [await ctx.step("model", model, "draft"), await ctx.step("model", model, "plan")]
+
+
+async def drafts_from_a_variable(ctx, payload):
+    prompt = "draft"
+    return [await ctx.step("model", model, prompt)]
+
+
+async def plans_and_drafts_from_a_variable(ctx, payload):
+    prompt = "plan"
+    plan = await ctx.step("model", model, prompt)
+    prompt = "draft"
+    return [plan, await ctx.step("model", model, prompt)]
+
+
+def plans_and_drafts_in_a_thread(ctx, payload):
+    return [ctx.step("model", model, "plan"), ctx.step("model", model, "draft")]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "topics"),
+    [
+        (drafts, plans_and_drafts, ["plan", "draft"]),
+        (drafts, plans_and_drafts_in_a_thread, ["plan", "draft"]),
+        (plans_and_drafts, drafts, ["draft"]),
+        (plans_and_drafts, drafts_and_plans, ["draft", "plan"]),
+        (drafts_from_a_variable, plans_and_drafts_from_a_variable, ["plan", "draft"]),
+        (plans_and_drafts_from_a_variable, drafts_from_a_variable, ["draft"]),
+    ],
+)
+def test_a_step_never_takes_the_result_of_another_with_its_name(old, new, topics):
+    bot, task = deployed(old, new, "after step model")
+    with bot:
+        with pytest.raises(TaskFailed, match=r"StepsChanged: .*step 'model'"):
+            task.result()
+        task.retry()
+        assert task.result() == [f"about {topic}" for topic in topics]
+
+
+def test_a_step_with_the_same_name_may_be_added_after_the_recorded_one_or_behind_a_patch():
+    async def patched(ctx, payload):
+        prompt = "plan"
+        plans = [await ctx.step("model", model, prompt)] if ctx.patched("plan") else []
+        prompt = "draft"
+        return [*plans, await ctx.step("model", model, prompt)]
+
+    bot, task = deployed(drafts, drafts_and_plans, "after step model")
+    with bot:
+        assert task.result() == ["about draft", "about plan"]
+    bot, task = deployed(drafts_from_a_variable, patched, "after step model")
+    with bot:
+        assert task.result() == ["about draft"]
+
+
+def test_an_equal_call_may_be_added_after_a_wait():
+    async def once(ctx, payload):
+        draft = await ctx.step("model", model, payload)
+        await ctx.wait_for("approval")
+        return draft
+
+    async def twice(ctx, payload):
+        payload = await ctx.step("model", model, payload)
+        await ctx.wait_for("approval")
+        return await ctx.step("model", model, payload)
+
+    bot, task = deployed(once, twice)
+    with bot:
+        task.signal("approval")
+        assert task.result() == "about about None"
+
+
+def test_a_retry_does_not_swap_the_approved_draft_for_the_result_of_a_removed_step():
+    async def old(ctx, payload):
+        await ctx.step("model", model, "plan")
+        draft = await ctx.step("model", model, "draft")
+        await ctx.post("out", draft)
+        await ctx.wait_for("approval")
+        await ctx.post("other", draft)
+
+    async def new(ctx, payload):
+        draft = await ctx.step("model", model, "draft")
+        await ctx.post("out", draft)
+        await ctx.wait_for("approval")
+        await ctx.post("other", draft)
+
+    bot, task = deployed(old, new)
+    with bot:
+        task.retry()
+        with pytest.raises(TaskFailed, match="--void-answers"):
+            task.result()
+        assert bot.posts("other") == []
+        task.retry(from_step="model", void_answers=True)
+        task.signal("approval")
+        assert bot.posts("other") == ["about draft"]

@@ -8,7 +8,7 @@ from actonce.features.steps.matching import Matcher
 from actonce.features.steps.order import DeliveryOrder
 from actonce.features.steps.sites import Frame
 
-SEEDS = [1, 2, 3, 5, 8, 12, 15, 47, 80, 81, 92, 101, 137, 253, 591]
+SEEDS = [1, 2, 3, 5, 8, 12, 15, 47, 80, 81, 92, 101, 137, 253, 562, 591]
 SEEDS += [1160, 1592, 2220, 2668, 2826, 2886, 2947, 3321, 3470, 3550, 4219]
 
 
@@ -51,6 +51,10 @@ def overtaking_unseen(patch):
     patch.setattr(Matcher, "_is_overtaken", lambda *args: False)
 
 
+def namesakes_unchecked(patch):
+    patch.setattr(Matcher, "check_namesakes", lambda *args, **kwargs: None)
+
+
 PLANTED = [
     (matched_by_position, 1, "was done 2 times"),
     (matched_by_input_alone, 5, "was done 2 times"),
@@ -58,6 +62,7 @@ PLANTED = [
     (control_flow_unknown, 81, "is missing"),
     (apologies_borrowed, 137, "it stopped"),
     (overtaking_unseen, 80, "got the result of"),
+    (namesakes_unchecked, 562, "got the result of"),
 ]
 
 

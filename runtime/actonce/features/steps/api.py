@@ -29,6 +29,7 @@ from actonce.features.steps.options import Step, keyed_name, wants_retry
 from actonce.features.steps.recorded import (
     BESIDE,
     CANCELLED,
+    MARK,
     MESSAGES,
     NOTHING_BEFORE,
     NOW,
@@ -239,12 +240,15 @@ class StepRunner:
         services.watch("step ran", self.run, label)
         packed = services.values.pack(f"the result of step {label!r}", value, with_notes=has_model(returns))
         result = _restore(packed, returns, label)
+        before = step.before
+        if step.is_positional and services.values.blobs.keeps_notes:
+            before += MARK + step.caller.site.mark.hex()
         try:
             with Hold() as hold:
                 stored = await services.values.store(packed, self.run, self.deadline, hold=hold)
                 with order.ticket(None, is_alone=step.operation.is_alone) as ticket:
                     with self.deadline.for_others(services.gate, self.run):
-                        await services.wait(partial(services.steps.finish, self.run, label, step.before, stored))
+                        await services.wait(partial(services.steps.finish, self.run, label, before, stored))
                     await order.turn(ticket)
         except asyncio.CancelledError as error:
             if not step.is_effect:  # the handler goes on without the result, and so must a replay
@@ -406,6 +410,8 @@ class StepRunner:
         if isinstance(plan, Raised) or plan.once_raised:
             self._calls.failed(step)
         if isinstance(plan, Known):
+            if step.is_positional:
+                replay.check_namesakes(step.name, step.label, step.caller)
             return await self._replay_result(step, plan)
         if isinstance(plan, Raised):
             rebuilt = rebuild_error(plan.error, self.home)

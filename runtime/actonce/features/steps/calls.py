@@ -94,6 +94,11 @@ class Call:
         return identity.of_call(self.fn, self.args, self.kwargs)
 
     @property
+    def is_positional(self) -> bool:
+        """Whether a rerun finds its record by name and position alone."""
+        return self.made is None and not self.is_identified and bool(self.caller.site.frames)
+
+    @property
     def anchor(self) -> Anchor:
         """What a post or a child that follows it records of it."""
         has_digest = "identity" in vars(self)

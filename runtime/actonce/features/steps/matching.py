@@ -23,7 +23,7 @@ from actonce.features.steps.recorded import (
     Recorded,
     start_of_wait,
 )
-from actonce.features.steps.sites import Site
+from actonce.features.steps.sites import CallMark, Site
 from actonce_crdt import Note, same_value
 
 ASK_AGAIN = "`actonce dead retry --from STEP --void-answers` asks again"
@@ -219,6 +219,30 @@ class Matcher:
         made.id = record.id
         has_moved = record.id != by_position or (record.input == made.input and self._newest_parallel > BEGINNING)
         return replace(signature, label=record.id) if has_moved else signature
+
+    def check_namesakes(self, name: str, label: str, site: Site, *, is_on_old_path: bool) -> None:
+        """A step that only its name and position identify is about to get a recorded result. That must be its own.
+
+        Args:
+            is_on_old_path: `ctx.patched` has said that the run leaves out new code.
+
+        Raises:
+            Divergence: it may be that of another call with the same name.
+        """
+        recorded = self._history.recorded
+        outcome = recorded.outcomes.get(label)
+        if outcome is None or not outcome.mark or recorded.is_provisional(outcome):
+            return
+        theirs = CallMark.from_hex(outcome.mark)
+        mine = site.mark
+        is_in_doubt = (theirs.call, theirs.twins) != (mine.call, mine.twins) and theirs.namesakes != mine.namesakes
+        if theirs.twins == mine.twins and theirs.call in site.namesakes:
+            why = f"step {label!r} was recorded for another call with that name"
+        elif is_in_doubt and not is_on_old_path and not recorded.has_other_step_after(name, outcome.before):
+            why = f"a call of step {name!r} was added or removed, so {label!r} may be the result of another one"
+        else:
+            return
+        raise Divergence(f"{why}: {ASK_AGAIN}" if outcome.is_kept else why, restarts=not outcome.is_kept)
 
     def _with_input(self, made: Made) -> Made | None:
         unused = self._unused.get(made.group, ())

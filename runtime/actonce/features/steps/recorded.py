@@ -30,6 +30,8 @@ QUESTIONS = ("ctx.wait_for ", MESSAGES)
 WAITS = ("ctx.sleep", *QUESTIONS)
 VOID_ANSWER = "ctx.void_answer "
 """Begins the label of a result that only keeps a signal consumed."""
+MARK = "@"
+"""From mesh version 3, the fingerprint of a result may be followed by this and a `CallMark`."""
 
 Moment = tuple[float, int]
 """Orders the entries of a task: their writer's epoch, and their stamp."""
@@ -55,6 +57,7 @@ class Outcome:
     moment: Moment
     is_kept: bool
     """It has outlasted a restart, and is matched by its label alone."""
+    mark: str
 
 
 class Recorded:
@@ -85,11 +88,12 @@ class Recorded:
         retried_from = max((position for position in asked if steps[position].epoch <= reopened_epoch), default=-1)
         for position, step in enumerate(steps):
             note, label, before = read_note(step)
+            before, _, mark = before.partition(MARK)
             if note is None or note is Note.RAISED:
                 self.results.pop(label, None)
                 self.cancelled.pop(label, None)
                 self.outcomes[label] = Outcome(
-                    before, step.result, note is not None, position, moment_of(step), is_kept=position < kept
+                    before, step.result, note is not None, position, moment_of(step), is_kept=position < kept, mark=mark
                 )
             if note is None:
                 self.results[label] = step
@@ -128,6 +132,14 @@ class Recorded:
         """Whether it was recorded after an error that the handler may not see again."""
         spans = (self._error_spans[label] for label in self._distrusted)
         return any(start < outcome.position < end for start, end in spans)
+
+    def has_other_step_after(self, name: str, before: str) -> bool:
+        """Whether the ordered steps of this name that begin at this fingerprint are followed by one of another name."""
+        labels = {outcome.before: label for label, outcome in self.outcomes.items() if not outcome.is_kept}
+        while (label := labels.get(before := fingerprint(before, name))) is not None:
+            if label.rpartition("#")[0] != name:
+                return True
+        return False
 
     def find_displaced(self, name: str, before: str, taken: Mapping[str, str]) -> str | None:
         """The label of another step that was recorded in this place and has not come yet."""

@@ -129,6 +129,12 @@ class Replay:
         with self.checking():
             return self.matcher.match(made, caller.flow, is_present)
 
+    def check_namesakes(self, name: str, label: str, caller: Caller) -> None:
+        """As `Matcher.check_namesakes`. Raises `StepsChanged`."""
+        if self._run.spec.on_changed != "keep":
+            with self.checking():
+                self.matcher.check_namesakes(name, label, caller.site, is_on_old_path=not all(self._patches.values()))
+
     # Divergence
 
     @contextmanager

@@ -10,9 +10,10 @@ import dis
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
-from functools import lru_cache
+from dataclasses import dataclass, field
+from functools import cached_property, lru_cache
 from hashlib import blake2b
+from itertools import pairwise
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
@@ -55,6 +56,24 @@ class Frame(NamedTuple):
         return [call for start in starts if (call := self.following[start : start + DIGEST_BYTES]) != self.call]
 
 
+class CallMark(NamedTuple):
+    """What the record of a step holds of its call, to tell it from the other calls that give a step the same name."""
+
+    call: bytes
+    twins: int
+    namesakes: int
+
+    def hex(self) -> str:
+        """As it is recorded."""
+        return (self.call + bytes([self.twins, self.namesakes])).hex()
+
+    @classmethod
+    def from_hex(cls, text: str) -> CallMark:
+        """The inverse of `hex`."""
+        data = bytes.fromhex(text)
+        return cls(data[:DIGEST_BYTES], data[DIGEST_BYTES], data[DIGEST_BYTES + 1])
+
+
 @dataclass(frozen=True, slots=True)
 class Site:
     """The calls that lead to an operation, the outermost first. Empty if they are not known."""
@@ -64,6 +83,14 @@ class Site:
     """A `raise` statement always follows."""
     is_question: bool = False
     """The next call waits for a signal or a message."""
+    namesakes: frozenset[bytes] = field(default=frozenset(), compare=False)
+    """Of a step in the running code: the calls that can come before or after it, and give a step the same name."""
+
+    @property
+    def mark(self) -> CallMark:
+        """Of the innermost call."""
+        frame = self.frames[-1]
+        return CallMark(frame.call, frame.twins, min(len(self.namesakes), 255))
 
     def is_same(self, other: Site) -> bool:
         """Whether both are known, and are the same place."""
@@ -124,18 +151,20 @@ def current_site() -> Site:
     frames: list[Frame] = []
     ends_in_raise = False
     is_question = False
+    namesakes: frozenset[bytes] = frozenset()
     running: FrameType | None = sys._getframe(1)
     while running is not None and len(frames) < FRAMES_MAX:
         is_loop, is_outermost, is_skipped = _roles(running.f_globals.get("__name__"))
         if is_loop or (frames and is_outermost):
             break
         if not is_skipped:
-            frame, raises, asks = _read_frame(running.f_code, running.f_lasti)
+            frame, raises, asks, alike = _read_frame(running.f_code, running.f_lasti)
+            namesakes = namesakes if frames else alike
             frames.append(frame)
             ends_in_raise |= raises
             is_question |= asks
         running = running.f_back
-    return Site(tuple(reversed(frames)), ends_in_raise, is_question)
+    return Site(tuple(reversed(frames)), ends_in_raise, is_question, namesakes)
 
 
 @lru_cache(maxsize=1024)
@@ -145,16 +174,16 @@ def _roles(module: object) -> tuple[bool, bool, bool]:
 
 
 @lru_cache(maxsize=4096)
-def _read_frame(code: CodeType, offset: int) -> tuple[Frame, bool, bool]:
+def _read_frame(code: CodeType, offset: int) -> tuple[Frame, bool, bool, frozenset[bytes]]:
     function = _read_function(code)
     index = max(index for index, one in enumerate(function.instructions) if one.offset <= offset)
     span = _span(function.instructions[index])
-    call = function.calls.get(span) or _digest(_words(function.instructions, span))
+    call = function.calls.get(span) or _digest(_words(function.loads, span))
     spans = (_span(function.instructions[one]) for one in function.reachable(index))
     following = dict.fromkeys(function.calls[one] for one in spans if one in function.calls and one != span)
     frame = Frame(call, function.digest, function.twins.get(span, 1), b"".join(list(following)[:FOLLOWING_MAX]))
     next_call = next((one for one in following if one != call), None)
-    return frame, function.always_raises(index), next_call in function.waits
+    return frame, function.always_raises(index), next_call in function.waits, function.namesakes(index)
 
 
 class _Function:
@@ -162,6 +191,7 @@ class _Function:
 
     def __init__(self, code: CodeType) -> None:
         self.instructions = list(dis.get_instructions(code))
+        self.loads = list(_loads(self.instructions))
         self._indexes = {one.offset: index for index, one in enumerate(self.instructions)}
         self._handlers = {
             index: self._indexes[entry.target]
@@ -172,7 +202,7 @@ class _Function:
         self.calls: dict[_Span, bytes] = {}
         """The digest of each call or `await`. It stands for both where a call is awaited at once."""
         spans = sorted({_span(one) for one in self.instructions if _is_call(one)})
-        words = {span: _words(self.instructions, span) for span in spans}
+        words = {span: _words(self.loads, span) for span in spans}
         ends: dict[tuple[str, ...], list[tuple[int, int]]] = defaultdict(list)
         for span in spans:
             twins = ends[words[span]]  # equal calls are told apart by their order
@@ -182,6 +212,36 @@ class _Function:
         self.waits = {self.calls[span] for span in spans if not _WAITS.isdisjoint(words[span])}
         self.twins = {span: min(len(ends[words[span]]), 255) for span in spans}
         self.digest = _digest(one.hex() for one in dict.fromkeys(self.calls.values()))
+        self._later_steps: dict[int, set[int]] = {}
+
+    def namesakes(self, index: int) -> frozenset[bytes]:
+        """See `Site.namesakes`."""
+        end = _span(self.instructions[index])[1]
+        mine = next((one for one in self._steps if _span(self.instructions[one])[1] == end), None)
+        if mine is None:
+            return frozenset()
+        alike = (one for one, name in self._steps.items() if name == self._steps[mine] and one != mine)
+        in_sequence = (one for one in alike if one in self._steps_after(mine) or mine in self._steps_after(one))
+        return frozenset(self.calls[_span(self.instructions[one])] for one in in_sequence)
+
+    def _steps_after(self, step: int) -> set[int]:
+        if step not in self._later_steps:
+            self._later_steps[step] = self._steps.keys() & self.reachable(step)
+        return self._later_steps[step]
+
+    @cached_property
+    def _steps(self) -> dict[int, object]:
+        """The calls of a method `step`, each with the first name or constant among its arguments."""
+        found: dict[int, object] = {}
+        for index, one in enumerate(self.instructions):
+            if one.opname in ("LOAD_METHOD", "LOAD_ATTR") and one.argval == "step":
+                rest = list(enumerate(self.instructions[index + 1 :], index + 1))
+                loads = (other.argval for _, other in rest if other.opname.startswith("LOAD_"))
+                name = next((value for value in loads if value != "Step"), None)
+                call = next((at for at, other in rest if _is_call(other) and _span(other)[0] <= _span(one)[0]), None)
+                if call is not None:
+                    found[call] = name[0] if isinstance(name, tuple) and name else name  # one instruction may load two
+        return found
 
     def reachable(self, start: int) -> list[int]:
         """The instructions that can follow this one, without another round of a loop.
@@ -238,14 +298,27 @@ def _span(instruction: dis.Instruction) -> _Span:
     return (at.lineno or 0, at.col_offset or 0), (at.end_lineno or 0, at.end_col_offset or 0)
 
 
-def _words(instructions: list[dis.Instruction], span: _Span) -> tuple[str, ...]:
+def _loads(instructions: list[dis.Instruction]) -> Iterator[tuple[_Span, object]]:
+    """The names and constants of a function, each with its place.
+
+    From Python 3.13, one instruction may stand for two, and has the place of the first.
+    """
+    for one, following in pairwise(instructions):
+        if one.opname.count("_FAST") == 2 and "LOAD_FAST" in one.opname:
+            first, second = one.argval
+            if one.opname.startswith(_NAMED):
+                yield _span(one), first
+            yield _span(following if following.opname in ("LOAD_ATTR", "PUSH_NULL") else one), second
+        elif one.opname.startswith(_NAMED):
+            yield _span(one), one.argval
+
+
+def _words(loads: list[tuple[_Span, object]], span: _Span) -> tuple[str, ...]:
     """The names and constants in a part of the source. Their order and their instructions depend on the Python."""
     words: set[str] = set()
-    for one in instructions:
-        if one.opname.startswith(_NAMED):
-            start, end = _span(one)
-            if span[0] <= end <= span[1] and start < span[1]:
-                words.update(_words_of(one.argval))
+    for (start, end), value in loads:
+        if span[0] <= end <= span[1] and start < span[1]:
+            words.update(_words_of(value))
     return tuple(sorted(words))
 
 
