@@ -11,7 +11,8 @@ import gc
 import math
 from collections.abc import AsyncGenerator, Coroutine, Generator, Iterable, Iterator
 from contextlib import suppress
-from types import MethodType
+from itertools import zip_longest
+from types import FunctionType, MethodType
 from typing import Any
 
 import anyio
@@ -115,15 +116,22 @@ def _await_chain(awaited: object) -> Iterator[object]:
 
 
 def _held_by(coroutine: object) -> Iterator[Timer]:
-    for held in gc.get_referents(coroutine):
-        if isinstance(held, asyncio.TimerHandle):  # as in `asyncio.wait`
-            yield held
-        elif isinstance(held, MethodType):  # the exit of a `with` block
-            manager = held.__self__
-            if isinstance(manager, asyncio.Timeout | anyio.CancelScope):
-                yield manager
-            elif (generator := getattr(manager, "__dict__", {}).get("gen")) is not None:  # as `anyio.fail_after`
-                yield from _held_by(generator)
+    held = gc.get_referents(coroutine)
+    yield from (one for one in held if isinstance(one, asyncio.TimerHandle))  # as in `asyncio.wait`
+    for manager in _open_managers(held):
+        if isinstance(manager, asyncio.Timeout | anyio.CancelScope):
+            yield manager
+        elif (generator := getattr(manager, "__dict__", {}).get("gen")) is not None:  # as `anyio.fail_after`
+            yield from _held_by(generator)
+
+
+def _open_managers(held: list[object]) -> Iterator[object]:
+    """A `with` block holds its exit as a bound method, or from Python 3.14 as a function and then its object."""
+    for one, following in zip_longest(held, held[1:]):
+        if isinstance(one, MethodType):
+            yield one.__self__
+        elif isinstance(one, FunctionType) and one.__name__ in ("__exit__", "__aexit__"):
+            yield following
 
 
 def _deadline(timer: Timer) -> float:
