@@ -144,12 +144,14 @@ class DiscordSource:
         try:
             await gateway.start(self._token)
         finally:
-            with anyio.move_on_after(2, shield=True):
-                await gateway.close_socket()
-            with anyio.move_on_after(2, shield=True):
-                await gateway.close()
-            with anyio.move_on_after(2, shield=True):
-                await gateway.http.close()  # in case `close` hung on a dead connection
+            try:
+                with anyio.move_on_after(2, shield=True):
+                    await gateway.close_socket()
+                with anyio.move_on_after(2, shield=True):
+                    await gateway.close()
+            finally:  # `close` may hang on a dead connection, or be cancelled by a replica that stops
+                with anyio.move_on_after(2, shield=True):
+                    await gateway.http.close()
 
     async def history(self, place: Place, *, after_s: float, until_s: float) -> list[Message]:
         """As `LiveService.history`."""

@@ -207,10 +207,12 @@ class SlackSource:
         finally:
             socket.stale = True
             follower.disconnected()
-            with anyio.move_on_after(2, shield=True):
-                await socket.close()
-            with anyio.move_on_after(2, shield=True):
-                await socket.aiohttp_client_session.close()  # in case `close` hung on a dead connection
+            try:
+                with anyio.move_on_after(2, shield=True):
+                    await socket.close()
+            finally:  # `close` may hang on a dead connection, or be cancelled by a replica that stops
+                with anyio.move_on_after(2, shield=True):
+                    await socket.aiohttp_client_session.close()
 
     async def _on_frame(self, follower: Follower, socket: _Socket, frame: Any) -> None:
         match frame:

@@ -231,6 +231,27 @@ def test_a_connection_that_the_service_ends_is_replaced(server, tmp_path):
 
 
 @only("slack", "discord")
+def test_a_stop_that_interrupts_the_goodbye_still_closes_the_connection(server, tmp_path, monkeypatch):
+    import aiohttp
+
+    connect = aiohttp.ClientSession.ws_connect
+    sessions = []
+
+    def remember_session(session, *arguments, **options):
+        sessions.append(session)
+        return connect(session, *arguments, **options)
+
+    async def slow_goodbye(*arguments, **options):
+        await asyncio.sleep(60)
+
+    monkeypatch.setattr(aiohttp.ClientSession, "ws_connect", remember_session)
+    with running(echo(server), tmp_path / "a"):
+        server.until(server.is_listening)
+        monkeypatch.setattr(aiohttp.http.WebSocketWriter, "close", slow_goodbye)
+    assert {session.closed for session in sessions} == {True}
+
+
+@only("slack", "discord")
 def test_live_messages_pass_if_the_history_is_closed(server, tmp_path, caplog):
     server.history_status = 403
     with running(echo(server), tmp_path / "a"):
