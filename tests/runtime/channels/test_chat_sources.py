@@ -241,13 +241,13 @@ def test_a_stop_that_interrupts_the_goodbye_still_closes_the_connection(server, 
         sessions.append(session)
         return connect(session, *arguments, **options)
 
-    async def slow_goodbye(*arguments, **options):
-        await asyncio.sleep(60)
+    async def hung_goodbye(*arguments, **options):
+        await asyncio.Event().wait()
 
     monkeypatch.setattr(aiohttp.ClientSession, "ws_connect", remember_session)
     with running(echo(server), tmp_path / "a"):
         server.until(server.is_listening)
-        monkeypatch.setattr(aiohttp.http.WebSocketWriter, "close", slow_goodbye)
+        monkeypatch.setattr(aiohttp.http.WebSocketWriter, "close", hung_goodbye)
     assert {session.closed for session in sessions} == {True}
 
 
