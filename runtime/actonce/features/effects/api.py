@@ -255,6 +255,7 @@ class Effect:
             if not left:  # a sink may ask more than once
                 left = True
                 services.tell(lambda: services.outbox.leaving(run, key))
+            services.gate.check(run)  # again, and last: waking the engine can take this thread off the processor
 
         try:
             receipt = await self._pool.publish(unpack_value(self._bodies.get(body, body)), key, run.fence, gate)

@@ -39,10 +39,11 @@ class WatchedSink(HttpSink):
         def watched() -> None:
             try:
                 gate()
+                event_log.write(PASSED, key, fence)
+                gate()  # the process may have been stopped in that write
             except GateClosed:
                 event_log.write(REFUSED, key, fence)
                 raise
-            event_log.write(PASSED, key, fence)
 
         await anyio.sleep(GATE_DELAY_S)
         assert isinstance(body, dict)
