@@ -61,15 +61,15 @@ from actonce.core.errors import (
 if TYPE_CHECKING:
     from actonce.client.async_client import Client, ClientHandle
     from actonce.client.sync_client import SyncClient, SyncClientHandle
+    from actonce.core.auth.tls_options import Tls
     from actonce.core.extras import needs_extra
     from actonce.core.logs import JsonLogFormatter, add_log_context
     from actonce.core.placement import Traits
     from actonce.core.settings import LAN, LAPTOP, WAN, Settings
     from actonce.core.sink import Sink
     from actonce.core.streams import StreamReset
-    from actonce.core.tls_options import Tls
-    from actonce.core.typed import to_json
     from actonce.core.url_keys import mask_url_keys
+    from actonce.core.values.typed import to_json
     from actonce.engine.context import Child, Context, SyncContext, current_context
     from actonce.features.conversations.api import Conversation
     from actonce.features.effects.endpoints import Failover
@@ -97,8 +97,8 @@ _LAZY = {
     "actonce.core.settings": ("LAN", "LAPTOP", "WAN", "Settings"),
     "actonce.core.sink": ("Sink",),
     "actonce.core.streams": ("StreamReset",),
-    "actonce.core.tls_options": ("Tls",),
-    "actonce.core.typed": ("to_json",),
+    "actonce.core.auth.tls_options": ("Tls",),
+    "actonce.core.values.typed": ("to_json",),
     "actonce.core.url_keys": ("mask_url_keys",),
     "actonce.engine.context": ("Child", "Context", "SyncContext", "current_context"),
     "actonce.features.conversations.api": ("Conversation",),

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import LAN, Settings
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.engine import Engine
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.world import SimWorld

@@ -5,8 +5,8 @@ from collections import Counter
 from dataclasses import replace
 
 from actonce import Agent
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import EAGER_ARCHIVE
+from actonce.core.values.payloads import pack_payload
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
 from actonce.storage.archive_rows import task_key

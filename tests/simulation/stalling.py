@@ -9,8 +9,8 @@ from tests.simulation.mesh import broken
 
 from actonce import Agent, Item, NotSettled, Polled
 from actonce.core.ownership import Member, owner
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import LAN
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.queries import Queries
 from actonce.lab.sim.checkers import no_long_wait
 from actonce.lab.sim.feed import FeedSink

@@ -10,8 +10,8 @@ from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import KeyReused, PayloadTooLarge, ValueUnavailable
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import INLINE_BYTES_LIMIT, LAN
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.queries import Queries
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.run import Scenario, Work, run_seed

@@ -10,7 +10,7 @@ from tests.simulation.test_waits import MIXED
 from tests.simulation.waiting import ARCHIVING, Desk, agent_maker
 
 from actonce.core.archive import RowFlag
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 from actonce.engine import census
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries

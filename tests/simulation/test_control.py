@@ -8,7 +8,7 @@ import re
 import pytest
 
 from actonce.core.errors import Draining, NoSuchTarget, PayloadInvalid
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.context import Context
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.feed import Feed

@@ -8,9 +8,9 @@ from tests.runtime.harness import Lab, run
 from tests.runtime.server.exact_agent import Change, Charge
 
 from actonce import Agent, Step
-from actonce.core import payloads
-from actonce.core.payloads import pack_payload
-from actonce.core.typed import unpack_typed
+from actonce.core.values import payloads
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import unpack_typed
 from actonce.mesh.blobs.service import Blobs
 from actonce_crdt import decode, has_notes, parse_ref, parse_update
 from actonce_crdt.blobs import VALUE_FIELDS

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 import actonce.mesh.compaction
 import actonce.mesh.followers.link_router
 from actonce.core.errors import ConfigError, NotAMember
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import LAN
+from actonce.core.values.payloads import pack_payload
 from actonce.lab.sim.cluster import Node
 from actonce.lab.sim.disk import Disk
 from actonce.mesh.followers.overlay import ACTIVE_MAX

@@ -16,7 +16,7 @@ from tests.runtime.features.effects.test_api import Room
 from tests.runtime.harness import Lab
 
 from actonce.core.ownership import owner
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.context import Context
 from actonce.engine.engine import Engine
 from actonce.engine.status import reporting

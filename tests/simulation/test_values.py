@@ -11,7 +11,7 @@ from tests.runtime.harness import Lab, run
 
 from actonce import Agent, Item, Polled
 from actonce.core.errors import KeyReused, MemoryInvalid, PayloadInvalid, raise_if_error
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.status.reporting import status
 from actonce_crdt import place, unpack_value
 

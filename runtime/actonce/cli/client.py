@@ -19,10 +19,10 @@ from actonce.client.exchange import Answer, Request, part
 from actonce.client.network import BlockingNetwork, Fault, run_blocking
 from actonce.client.router import READY, GaveUp, Problem, Router
 from actonce.client.session import await_outcome
+from actonce.core.auth.secret_checks import exposed_file_warning, short_secret_warning
+from actonce.core.auth.secret_list import parse_secrets
 from actonce.core.errors import ActonceError, ConfigError
 from actonce.core.http_protocol import DAMAGED_HEADER, JSON, MSGPACK, ROWS_MAX
-from actonce.core.secret_checks import exposed_file_warning, short_secret_warning
-from actonce.core.secret_list import parse_secrets
 from actonce_crdt.packing import pack_extended
 from actonce_transports.address import Address
 

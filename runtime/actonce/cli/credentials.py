@@ -9,10 +9,10 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
+from actonce.core.auth.secret_checks import exposed_file_warning
+from actonce.core.auth.tokens import checked_token
 from actonce.core.errors import ConfigError
-from actonce.core.secret_checks import exposed_file_warning
 from actonce.core.text_files import NotText, decode_file
-from actonce.core.tokens import checked_token
 
 TOKEN_VARIABLE = "ACTONCE_TOKEN"
 _TOKEN_FILE = "actonce.token_file"

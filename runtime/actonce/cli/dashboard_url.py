@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from actonce.core.tls_options import Tls
+from actonce.core.auth.tls_options import Tls
 
 LOOPBACK_OF_ALL_INTERFACES = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]"}
 

@@ -10,7 +10,7 @@ from actonce.cli.client import one_address
 from actonce.cli.credentials import given_token
 from actonce.cli.options import client_options, read_secret
 from actonce.cli.show import print_json, print_lines
-from actonce.core.secret_list import parse_secrets
+from actonce.core.auth.secret_list import parse_secrets
 from actonce.model.webhooks import check_path
 from actonce.server.http.webhooks import hook_token
 

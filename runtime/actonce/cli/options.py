@@ -12,9 +12,9 @@ import click
 
 from actonce.cli.credentials import token_option
 from actonce.cli.tls_options import client_tls_options
+from actonce.core.auth.secret_list import is_secret_list, parse_secrets
 from actonce.core.errors import ConfigError
 from actonce.core.naming import trim_secret
-from actonce.core.secret_list import is_secret_list, parse_secrets
 from actonce.core.text_files import find_padding
 
 DEFAULT_AT = "127.0.0.1:7420"

@@ -21,10 +21,10 @@ from actonce.cli.telemetry import exporting_spans, log_options, set_up_logging
 from actonce.cli.terminal import styles_kept
 from actonce.cli.tls_options import given_tls, replica_tls_options
 from actonce.cli.watching import watch, watch_leaving
+from actonce.core.auth.secret_checks import exposed_file_warning
 from actonce.core.errors import ActonceError
 from actonce.core.naming import parse_duration_s
 from actonce.core.placement import Traits
-from actonce.core.secret_checks import exposed_file_warning
 from actonce.core.settings import LAN, MIB, PRESETS
 from actonce.model.agent import Agent
 from actonce.model.loading import load_agent

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
-from actonce.core.tls_options import Tls
+from actonce.core.auth.tls_options import Tls
 from actonce.model.agent import Agent
 
 Command = TypeVar("Command", bound=Callable[..., Any])

@@ -17,8 +17,8 @@ from actonce.cli.stopping import INTERRUPTED
 from actonce.cli.terminal import make_console
 from actonce.core.errors import ConfigError
 from actonce.core.naming import parse_duration_s
-from actonce.core.payloads import pack_payload
 from actonce.core.text_files import NotText, decode_file
+from actonce.core.values.payloads import pack_payload
 from actonce.lab.sim.batch import REFUSED, Order, Summary, run_batch
 from actonce.lab.sim.checkers import MISSING, UNDONE
 from actonce.lab.sim.plan import Mix

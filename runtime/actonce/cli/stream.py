@@ -14,7 +14,7 @@ from actonce.cli.options import client_options
 from actonce.client.streaming import StreamEnd, StreamReader
 from actonce.core.controls import escape_controls
 from actonce.core.streams import StreamReset
-from actonce.core.typed import json_default
+from actonce.core.values.typed import json_default
 
 
 @click.command(epilog="Example: actonce stream reply/message-1 --text")

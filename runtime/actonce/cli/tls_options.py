@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from actonce.core.tls_options import Tls, checked_tls
+from actonce.core.auth.tls_options import Tls, checked_tls
 
 _KEY = "actonce.tls"
 

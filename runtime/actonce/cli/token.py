@@ -10,9 +10,9 @@ from actonce.cli.client import Client, part
 from actonce.cli.credentials import warn
 from actonce.cli.options import client_options
 from actonce.cli.show import cell, print_json, print_lines, print_rows
+from actonce.core.auth.tokens import token_id
 from actonce.core.durations import read_seconds
 from actonce.core.times import read_time_s
-from actonce.core.tokens import token_id
 
 COLUMNS = ("id", "name", "scopes", "state", "created", "expires")
 

@@ -3,7 +3,7 @@
 | Address     | Who vouches for the other end                                                              |
 |-------------|--------------------------------------------------------------------------------------------|
 | `https://`  | an authority, for the host name                                                            |
-| `host:port` | the replica itself, with the token's digest (`core/certificate_proof.py`)                  |
+| `host:port` | the replica itself, with the token's digest (`core/auth/certificate_proof.py`)                  |
 |             | without TLS: release 0.1.0, with the secret (`actonce_transports/release_check.py`)        |
 
 Without a token there is nothing to protect, and nothing to vouch with: such a client talks to its own host, in clear.
@@ -25,10 +25,10 @@ import h11
 import httpcore
 
 from actonce.client.refusals import Refusal
-from actonce.core import certificate_proof
-from actonce.core.certificate_proof import PROOF_PATH, SWAPPED_STATUS, Challenge
+from actonce.core.auth import certificate_proof
+from actonce.core.auth.certificate_proof import PROOF_PATH, SWAPPED_STATUS, Challenge
+from actonce.core.auth.tokens import token_digest, token_id
 from actonce.core.errors import ConfigError
-from actonce.core.tokens import token_digest, token_id
 from actonce_transports import Tls, TlsInvalid, handshake
 from actonce_transports.address import Address
 from actonce_transports.release_check import Finding, ReleaseCheck

@@ -11,9 +11,9 @@ from urllib.parse import quote, urlencode
 
 from actonce.client.network import Fault, Message, Network, NoAnswer, Response
 from actonce.client.refusals import Refusal
+from actonce.core.auth.secret_list import parse_secrets
 from actonce.core.errors import NeedsUpgrade, PayloadInvalid, PayloadTooLarge
 from actonce.core.http_protocol import ERROR_HEADER, JSON, MSGPACK, http_token
-from actonce.core.secret_list import parse_secrets
 from actonce.core.settings import REQUEST_BYTES_MAX
 from actonce_crdt import ValueInvalid, version_1_form
 from actonce_crdt.packing import unpack_extended

@@ -25,9 +25,9 @@ import httpcore
 
 from actonce.client.blocking_stream import BlockingStream
 from actonce.client.connecting import Connector, Destination, Untrusted, Use, refused_certificate
+from actonce.core.auth.tls_options import Tls, checked_tls
 from actonce.core.errors import ConfigError
 from actonce.core.http_protocol import HEALTH_PATHS
-from actonce.core.tls_options import Tls, checked_tls
 from actonce.core.ulid import ENTROPY_BYTES, make_ulid
 from actonce_transports.address import Address
 

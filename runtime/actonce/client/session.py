@@ -17,6 +17,7 @@ from actonce.client.network import Network
 from actonce.client.refusals import Refusal
 from actonce.client.router import GaveUp, Router
 from actonce.client.streaming import StreamReader
+from actonce.core.auth.tokens import checked_token
 from actonce.core.durations import Duration
 from actonce.core.errors import (
     ConfigError,
@@ -29,10 +30,9 @@ from actonce.core.errors import (
 )
 from actonce.core.http_protocol import JSON, MSGPACK, ROWS_MAX
 from actonce.core.naming import as_seconds, key_text, parse_duration_s, trim_secret
-from actonce.core.payloads import pack_payload
-from actonce.core.tokens import checked_token
 from actonce.core.trace_context import current_trace_headers
-from actonce.core.typed import has_model, restore
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import has_model, restore
 from actonce_crdt import notes_of, without_notes
 from actonce_transports.address import Address
 

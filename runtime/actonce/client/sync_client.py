@@ -9,9 +9,9 @@ from typing import Any, Self, TypeVar, overload
 from actonce.client.network import BlockingNetwork, run_blocking
 from actonce.client.session import TIMEOUT_S, Session, check_task
 from actonce.client.streaming import StreamEnd
+from actonce.core.auth.tls_options import Tls
 from actonce.core.durations import Duration
 from actonce.core.naming import Key
-from actonce.core.tls_options import Tls
 
 _Result = TypeVar("_Result")
 

@@ -19,8 +19,8 @@ from actonce.core.errors import (
     told,
 )
 from actonce.core.logs import LogScope
-from actonce.core.refused_payloads import refusal_in
-from actonce.core.typed import unpack_typed
+from actonce.core.values.refused_payloads import refusal_in
+from actonce.core.values.typed import unpack_typed
 from actonce.engine.calling import ReplayAttempt, call_handler, trace
 from actonce.engine.conclusion import conclude
 from actonce.engine.context import Context

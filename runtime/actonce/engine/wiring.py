@@ -17,8 +17,8 @@ from functools import partial
 from actonce.core.errors import ActonceError
 from actonce.core.journal import Recovered
 from actonce.core.ownership import Member, View
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import Settings
+from actonce.core.values.payloads import pack_payload
 from actonce.core.world import Cancel, World
 from actonce.engine.census import Census
 from actonce.engine.retirement import Retirement

@@ -18,7 +18,7 @@ from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, PayloadInvalid, SinkRefused, SinkUnknown
 from actonce.core.naming import key_text, parse_duration_s
 from actonce.core.sink import Gate
-from actonce.core.typed import to_json
+from actonce.core.values.typed import to_json
 from actonce.jetstream.server import Server, close, subject_token
 from actonce_crdt import Json
 from actonce_transports import Tls

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from actonce.core.auth.tls_options import Tls, checked_tls
 from actonce.core.errors import ConfigError
 from actonce.core.lock_address import LockAddress, parse_lock_url
 from actonce.core.lock_service import (
@@ -12,7 +13,6 @@ from actonce.core.lock_service import (
     LockUnreachable,
     Register,
 )
-from actonce.core.tls_options import Tls, checked_tls
 from actonce.locks.etcd import EtcdLocks
 
 __all__ = [

@@ -8,16 +8,16 @@ from dataclasses import dataclass, field, replace
 from datetime import tzinfo
 from typing import Any, Literal, TypedDict, TypeVar
 
+from actonce.core.auth.tls_options import Tls, checked_tls
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
 from actonce.core.lock_address import parse_lock_url
 from actonce.core.lock_service import LockService
 from actonce.core.naming import check_name, parse_duration_s
-from actonce.core.payloads import PACKED_NONE, pack_payload
 from actonce.core.placement import SPREAD, Placement, Way
 from actonce.core.sink import Sink
-from actonce.core.tls_options import Tls, checked_tls
-from actonce.core.typed import FunctionTypes, unpack_typed
+from actonce.core.values.payloads import PACKED_NONE, pack_payload
+from actonce.core.values.typed import FunctionTypes, unpack_typed
 from actonce.model.conversations import NOT_LOCAL, KeyFunction, check_key_function
 from actonce.model.merges import Merge, MergeDeclarations
 from actonce.model.quotas import CALENDAR, REQUESTS, QuotaSpec, make_quota

@@ -7,10 +7,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
+from actonce.core.auth.signatures import Secrets
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
 from actonce.core.naming import Key, check_name, parse_duration_s
-from actonce.core.signatures import Secrets
 from actonce.model.conversations import KeyFunction, check_key_function
 from actonce.model.webhooks import Webhook, make_webhook
 

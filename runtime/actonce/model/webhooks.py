@@ -6,8 +6,8 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from actonce.core.auth.signatures import TELEGRAM_HEADER, Secrets, Verifier
 from actonce.core.errors import ConfigError
-from actonce.core.signatures import TELEGRAM_HEADER, Secrets, Verifier
 from actonce.model.conversations import KeyFunction
 
 PATH_CHARS_MAX = 100

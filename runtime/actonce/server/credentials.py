@@ -10,9 +10,9 @@ from pathlib import Path
 import anyio
 import anyio.to_thread
 
+from actonce.core.auth.secret_checks import short_secret_warning
+from actonce.core.auth.secret_list import parse_secrets
 from actonce.core.errors import ConfigError
-from actonce.core.secret_checks import short_secret_warning
-from actonce.core.secret_list import parse_secrets
 from actonce_transports import Tls, TlsInvalid, WebsocketTransport
 
 POLL_S = 0.5

@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from actonce.core.auth.tls_options import Tls
 from actonce.core.errors import NotSettled
 from actonce.core.settings import LAN
-from actonce.core.tls_options import Tls
 from actonce.engine.dry_run.findings import Finding
 from actonce.engine.dry_run.runs import DryRuns
 from actonce.engine.queries import Queries

@@ -9,7 +9,7 @@ from typing import Any
 from actonce.core.durations import Duration
 from actonce.core.errors import TaskFailed, raise_if_error
 from actonce.core.naming import Key, as_seconds
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.commands import Commands
 from actonce.features.streams.api import follow
 from actonce.features.streams.readers import Position, Reading

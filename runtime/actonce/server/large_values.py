@@ -11,8 +11,8 @@ import anyio
 import anyio.to_thread
 
 from actonce.core.errors import ActonceError, ValueUnavailable, raise_if_error
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import INLINE_BYTES_LIMIT
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.status.blobs import Placeholder, show_value
 from actonce_crdt import BlobRef, ValueInvalid, parse_ref, unpack_value
 

@@ -23,19 +23,19 @@ from typing import Any, NamedTuple, TypeVar
 import anyio
 import anyio.to_thread
 
+from actonce.core.auth.secret_checks import short_secret_warning
+from actonce.core.auth.tls_options import Tls, checked_tls
 from actonce.core.controls import guard_loggers
 from actonce.core.durations import Duration
 from actonce.core.errors import ActonceError, NotSettled, PayloadInvalid, ReplicaFailed, raise_if_error
 from actonce.core.files import require_posix
 from actonce.core.http_protocol import NO_KEY
 from actonce.core.naming import Key, as_seconds, key_text
-from actonce.core.payloads import pack_payload
 from actonce.core.placement import NO_TRAITS, Traits
-from actonce.core.secret_checks import short_secret_warning
 from actonce.core.settings import LAN, Settings
 from actonce.core.thread_bridge import ask, ask_unless, wait
-from actonce.core.tls_options import Tls, checked_tls
 from actonce.core.trace_context import current_trace_context
+from actonce.core.values.payloads import pack_payload
 from actonce.core.world import Cancel
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine

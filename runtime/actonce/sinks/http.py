@@ -26,8 +26,8 @@ from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown, told
 from actonce.core.limit_headers import COOL_S_MAX, PAUSES, exhausted_s
 from actonce.core.naming import as_seconds
-from actonce.core.payloads import well_formed
 from actonce.core.trace_context import current_trace_headers
+from actonce.core.values.payloads import well_formed
 from actonce.sinks import responses
 from actonce.sinks.http_stream import GateTransport
 from actonce.sinks.responses import Response, Verdict

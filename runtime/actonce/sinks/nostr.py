@@ -25,7 +25,7 @@ from websockets.uri import parse_uri
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown
 from actonce.core.naming import as_seconds
-from actonce.core.payloads import well_formed
+from actonce.core.values.payloads import well_formed
 from actonce.sinks.http_stream import all_addresses
 from actonce.sinks.routes import choose_proxy, tls_context
 from actonce_crdt import Json

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from actonce.core.errors import Draining, KeyReused, UnknownKind
 from actonce.core.naming import key_text
 from actonce.core.placement import Way
-from actonce.core.refused_payloads import refusal_in
+from actonce.core.values.refused_payloads import refusal_in
 from actonce.core.world import World, nothing
 from actonce.mesh.membership import Membership
 from actonce.model.agent import Agent

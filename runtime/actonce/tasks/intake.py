@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 
 from actonce.core.errors import ActonceError, raise_if_error
-from actonce.core.refused_payloads import refusal_in
+from actonce.core.values.refused_payloads import refusal_in
 from actonce.core.world import World
 from actonce.mesh.blobs.service import Blobs
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from actonce.core.errors import PayloadInvalid
 from actonce.core.placement import Way
-from actonce.core.refused_payloads import refusal_in
-from actonce.core.typed import unpack_typed
+from actonce.core.values.refused_payloads import refusal_in
+from actonce.core.values.typed import unpack_typed
 from actonce.model.agent import Agent, TaskSpec
 from actonce.model.conversations import NOT_LOCAL, call_key_function, conversation_id
 from actonce.tasks.readiness import Terms

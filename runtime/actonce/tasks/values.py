@@ -14,10 +14,10 @@ from typing import Any
 
 from actonce.core.blob_store import BlobStore
 from actonce.core.errors import ActonceError, GateClosed, PayloadTooLarge, raise_if_error
-from actonce.core.payloads import before_upgrade, pack_payload
 from actonce.core.settings import INLINE_BYTES_LIMIT, PAYLOAD_BYTES_MAX
 from actonce.core.thread_bridge import ThreadBridge
-from actonce.core.typed import Packed
+from actonce.core.values.payloads import before_upgrade, pack_payload
+from actonce.core.values.typed import Packed
 from actonce.core.world import nothing
 from actonce.mesh.blobs.service import Blobs, too_large_before_upgrade
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms

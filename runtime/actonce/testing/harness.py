@@ -12,11 +12,11 @@ from typing import Any
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, PayloadInvalid
 from actonce.core.naming import Key, as_seconds, key_text, parse_duration_s
-from actonce.core.payloads import pack_payload
 from actonce.core.placement import SPREAD, Way
 from actonce.core.settings import LAN, Settings
 from actonce.core.sink import Sink
 from actonce.core.times import read_time_s
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.queries import Queries
 from actonce.engine.status.blobs import Placeholder
 from actonce.engine.status.steps import finish

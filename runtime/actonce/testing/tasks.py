@@ -8,7 +8,7 @@ from typing import Any, Literal
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, NoSuchTask, TaskFailed, WrongState
 from actonce.core.naming import Key, parse_duration_s
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.status.reporting import task_state
 from actonce.engine.status.states import effect_state, outcome_state
 from actonce.features.steps.rewinds import RewindRequest

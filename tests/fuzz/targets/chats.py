@@ -14,7 +14,7 @@ from actonce.channels.matrix.homeserver import MatrixError, parse_response
 from actonce.channels.matrix.rooms import MatrixRooms, is_joining, list_of, part_of, position_in
 from actonce.channels.messages import Message
 from actonce.core.errors import SinkError
-from actonce.core.typed import restore
+from actonce.core.values.typed import restore
 from actonce.sinks.responses import Response
 from actonce_crdt import pack_value
 

@@ -18,8 +18,8 @@ from websockets.frames import Frame, Opcode
 
 from actonce.client import connecting
 from actonce.client.refusals import Refusal
-from actonce.core.certificate_proof import Challenge
-from actonce.core.tokens import token_digest
+from actonce.core.auth.certificate_proof import Challenge
+from actonce.core.auth.tokens import token_digest
 from actonce_transports import HandshakeFailed, Identity, Tls
 from actonce_transports.address import Address
 from actonce_transports.handshake import NONCE_BYTES, Channel, Handshake, Protection

@@ -11,9 +11,9 @@ from tests.fuzz.mutation import mutate_body, mutate_headers, mutate_text, one_of
 from tests.fuzz.registry import Refused, target
 from tests.runtime.core.test_signatures import VECTORS
 
+from actonce.core.auth.signatures import SignatureInvalid, Verifier
+from actonce.core.auth.tokens import token_digest
 from actonce.core.http_protocol import http_token
-from actonce.core.signatures import SignatureInvalid, Verifier
-from actonce.core.tokens import token_digest
 from actonce.engine.commands import Commands
 from actonce.engine.status.selection import Cursor
 from actonce.features.tokens.service import NewToken

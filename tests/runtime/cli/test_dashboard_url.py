@@ -3,7 +3,7 @@
 import pytest
 
 from actonce.cli.dashboard_url import dashboard_url
-from actonce.core.tls_options import Tls
+from actonce.core.auth.tls_options import Tls
 
 
 @pytest.mark.parametrize(

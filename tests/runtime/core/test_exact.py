@@ -19,9 +19,9 @@ import pydantic
 import pytest
 
 from actonce.core.errors import PayloadInvalid
-from actonce.core.exact.notes import distrust, without_hidden
-from actonce.core.payloads import pack_payload
-from actonce.core.typed import unpack_typed
+from actonce.core.values.exact.notes import distrust, without_hidden
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import unpack_typed
 from actonce_crdt import BlobRef, add_notes, notes_of, same_value, unpack_value, without_notes
 
 from .generated_models import Generator, anatomy

@@ -3,7 +3,7 @@
 import pytest
 
 from actonce import ConfigError
-from actonce.core.signatures import TOLERANCE_S, SignatureInvalid, Verifier
+from actonce.core.auth.signatures import TOLERANCE_S, SignatureInvalid, Verifier
 
 SLACK_BODY = (
     b"token=xyzz0WbapA4vBCDEFasx0q6G&team_id=T1DC2JH3J&team_domain=testteamnow&channel_id=G8PSS9T3V&channel_name=foobar"

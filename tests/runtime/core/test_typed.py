@@ -22,8 +22,8 @@ import pytest
 import actonce
 from actonce.core.errors import PayloadInvalid
 from actonce.core.naming import key_text
-from actonce.core.payloads import pack_payload
-from actonce.core.typed import payload_type, restore, return_type, to_json
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import payload_type, restore, return_type, to_json
 from actonce.lab.sim.examples import make_example
 from actonce_crdt import same_value, unpack_value
 
@@ -382,7 +382,7 @@ def test_no_example_is_made_up_against_the_checks_of_a_type():
 def test_pydantic_is_never_imported():
     program = """
 import dataclasses, sys, actonce
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 Order = dataclasses.make_dataclass("Order", [("id", int)])
 actonce.Replica
 pack_payload("the payload", Order(1), fits=Order)

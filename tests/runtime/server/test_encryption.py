@@ -16,9 +16,9 @@ from tests.transports.middle import Middle, Mode, claim_old_release, trusting_co
 import actonce
 from actonce import Agent, Client, Replica, SyncClient, Tls
 from actonce.cli.main import commands
-from actonce.core import certificate_proof
+from actonce.core.auth import certificate_proof
+from actonce.core.auth.tls_options import checked_tls
 from actonce.core.http_protocol import http_token
-from actonce.core.tls_options import checked_tls
 from actonce.server import credentials
 from actonce_transports import listener
 

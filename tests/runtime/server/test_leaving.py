@@ -13,7 +13,7 @@ from tests.runtime.server.test_replica import SOON, WAIT_S, Work, replica, sees
 
 from actonce import LAN, Agent, CallableSink, Context, Handle, Replica
 from actonce.core.errors import JournalFailed, ReplicaFailed
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 from actonce.server.engine_thread import EngineThread
 
 pytestmark = pytest.mark.anyio

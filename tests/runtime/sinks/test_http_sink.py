@@ -14,8 +14,8 @@ import pytest
 
 from actonce.core.errors import ConfigError, GateClosed, SinkError, SinkRefused, SinkUnknown
 from actonce.core.limit_headers import RETRY_AFTER_S_MAX
-from actonce.core.payloads import pack_payload
 from actonce.core.sink import Sink
+from actonce.core.values.payloads import pack_payload
 from actonce.lab.demo.feed import Feed
 from actonce.sinks.http import RECEIPT_BYTES_MAX, HttpSink
 from actonce.sinks.sink import FileSink

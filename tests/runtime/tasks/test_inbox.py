@@ -9,8 +9,8 @@ import pytest
 from tests.runtime.harness import Lab, run, turns
 
 from actonce.core.errors import KeyReused, PayloadInvalid, PayloadTooLarge, UnknownKind
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import INLINE_BYTES_LIMIT, KEY_BYTES_MAX, LAN, PAYLOAD_BYTES_MAX
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.context import Context
 from actonce.model.agent import Agent
 from actonce.tasks.inbox import CROWD, Inbox, Submitted, task_id

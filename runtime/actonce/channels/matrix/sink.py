@@ -22,7 +22,7 @@ from actonce.channels.matrix.homeserver import Homeserver, MatrixError, NotSent,
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, SinkRefused, SinkUnknown
 from actonce.core.naming import as_seconds
-from actonce.core.payloads import well_formed
+from actonce.core.values.payloads import well_formed
 from actonce_crdt import Json
 
 MESSAGE = "m.room.message"

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from actonce.core.errors import PayloadInvalid
-from actonce.core.refused_payloads import refusal_in
-from actonce.core.typed import unpack_typed
+from actonce.core.values.refused_payloads import refusal_in
+from actonce.core.values.typed import unpack_typed
 from actonce.engine.calling import ReplayAttempt, call_handler
 from actonce.engine.conclusion import conclude, differences_of
 from actonce.engine.context import Context

@@ -29,7 +29,7 @@ from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from actonce.core.typed import json_default, to_json
+from actonce.core.values.typed import json_default, to_json
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.steps import Steps, finish, slices
 from actonce.features.memory.scopes import CONVERSATION_INDEX, is_scoped, local_name

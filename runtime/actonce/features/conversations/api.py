@@ -7,7 +7,7 @@ from typing import Any
 
 from actonce.core.errors import ConfigError
 from actonce.core.thread_bridge import ThreadBridge
-from actonce.core.typed import unpack_typed
+from actonce.core.values.typed import unpack_typed
 from actonce.features.conversations.messages import MESSAGE, Messages
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.scopes import scope_of

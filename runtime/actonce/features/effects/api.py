@@ -22,10 +22,10 @@ from actonce.core.errors import (
     raise_if_error,
     storable,
 )
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import Settings
 from actonce.core.sink import RecipientPaused, Sink, is_stamping
 from actonce.core.thread_bridge import ThreadBridge
+from actonce.core.values.payloads import pack_payload
 from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.endpoints import EndpointPool, EndpointPools
 from actonce.features.effects.outbox import Outbox, Plan, Publish, Refuse, Replay, Settle

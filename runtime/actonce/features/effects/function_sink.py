@@ -12,9 +12,9 @@ from typing import Any
 import anyio
 
 from actonce.core.errors import ConfigError, GateClosed, PayloadInvalid, PayloadTooLarge, SinkError, SinkUnknown, told
-from actonce.core.payloads import pack_payload
 from actonce.core.sink import Gate
 from actonce.core.thread_bridge import ThreadBridge
+from actonce.core.values.payloads import pack_payload
 from actonce.features.effects.options import Effect
 from actonce.features.steps.functions import call
 

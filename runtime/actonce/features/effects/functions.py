@@ -17,8 +17,8 @@ from functools import partial
 from typing import Any
 
 from actonce.core.errors import ConfigError, EffectFailed, EffectInDoubt, KeyReused, SinkError, SinkRefused
-from actonce.core.payloads import PACKED_NONE
-from actonce.core.typed import has_model, unpack_typed
+from actonce.core.values.payloads import PACKED_NONE
+from actonce.core.values.typed import has_model, unpack_typed
 from actonce.features.effects import api
 from actonce.features.effects.api import EffectServices
 from actonce.features.effects.endpoints import EndpointPool, endpoint_pool

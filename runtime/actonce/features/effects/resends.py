@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 from actonce.core.errors import EffectFailed, WrongState
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 from actonce.features.effects.outbox import is_open
 from actonce.storage.ledger import Ledger
 from actonce.tasks.commands import TaskCommands

@@ -15,8 +15,8 @@ from actonce.core.archive import ARCHIVE_VERSION
 from actonce.core.blob_store import BlobStore
 from actonce.core.errors import MemoryFull, MemoryInvalid, PayloadInvalid, PayloadTooLarge
 from actonce.core.naming import as_text, is_key_text
-from actonce.core.payloads import before_upgrade, pack_typed
 from actonce.core.settings import PAYLOAD_BYTES_MAX
+from actonce.core.values.payloads import before_upgrade, pack_typed
 from actonce.features.memory.scopes import local_name
 from actonce.features.memory.store import MemoryStore
 from actonce.mesh.blobs.service import too_large_before_upgrade

@@ -12,7 +12,7 @@ from typing import Any
 from actonce.core.durations import Duration
 from actonce.core.errors import ArchiveDamaged, MemoryFull, MemoryInvalid
 from actonce.core.naming import parse_duration_s
-from actonce.core.typed import unpack_typed
+from actonce.core.values.typed import unpack_typed
 from actonce.core.world import nothing
 from actonce.features.memory.scopes import local_name
 from actonce.features.memory.service import COUNT_MAX, VALUES_MAX, Memory, Value, check_shape, shape_of

@@ -34,9 +34,9 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from actonce.core.errors import PollInvalid
-from actonce.core.refused_payloads import ITEM_BYTES_MAX
 from actonce.core.settings import KEY_BYTES_MAX, PAYLOAD_BYTES_MAX
 from actonce.core.text_files import SNIFF_BYTES, NotText, decode, detect_encoding, split_lines
+from actonce.core.values.refused_payloads import ITEM_BYTES_MAX
 from actonce.features.sources.jsonl_edits import extend_recent, find_landmark
 from actonce.features.sources.listeners import RetentionWindow, SourceContext, add_dead_letter, retention_window
 from actonce.model.sources import Item, Polled

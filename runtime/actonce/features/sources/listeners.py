@@ -34,10 +34,10 @@ from actonce.core.errors import (
     told,
 )
 from actonce.core.naming import Key, key_text
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import Settings
 from actonce.core.thread_bridge import ThreadBridge
-from actonce.core.typed import has_model
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import has_model
 from actonce.core.world import Cancel
 from actonce.features.conversations.service import Conversations
 from actonce.features.sources.backoff import pause_s

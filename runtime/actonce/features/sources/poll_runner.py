@@ -11,10 +11,10 @@ from typing import Any
 import anyio
 
 from actonce.core.errors import PayloadInvalid, PayloadTooLarge, PollInvalid, storable, told
-from actonce.core.payloads import pack_payload
 from actonce.core.placement import Way
-from actonce.core.refused_payloads import refusal_in
-from actonce.core.typed import has_model, unpack_typed
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.refused_payloads import refusal_in
+from actonce.core.values.typed import has_model, unpack_typed
 from actonce.features.sources.listeners import SourceContext, SourceServices
 from actonce.features.sources.polls import Batch
 from actonce.features.sources.refusals import refuse

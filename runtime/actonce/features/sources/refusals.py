@@ -7,8 +7,8 @@ from hashlib import blake2b
 
 from actonce.core.errors import printable
 from actonce.core.naming import as_text, is_key_text
-from actonce.core.refused_payloads import pack_refused
 from actonce.core.settings import KEY_BYTES_MAX
+from actonce.core.values.refused_payloads import pack_refused
 
 log = logging.getLogger("actonce.sources")
 

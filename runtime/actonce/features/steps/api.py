@@ -15,7 +15,7 @@ import anyio
 
 from actonce.core.errors import ConfigError, GateClosed, KeyReused, StepTimeout, told
 from actonce.core.thread_bridge import ThreadBridge
-from actonce.core.typed import has_model, unpack_typed
+from actonce.core.values.typed import has_model, unpack_typed
 from actonce.core.world import RunAsync, nothing
 from actonce.features.steps.calls import Call, OpenCalls, current_task, is_on_loop, origin
 from actonce.features.steps.errors import is_control, is_non_retryable, pack_error, rebuild_error, related

@@ -13,7 +13,7 @@ from weakref import WeakKeyDictionary
 
 from actonce.core.errors import ConfigError, GateClosed
 from actonce.core.thread_bridge import ThreadBridge
-from actonce.core.typed import return_type
+from actonce.core.values.typed import return_type
 from actonce.core.world import RunAsync
 
 inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)

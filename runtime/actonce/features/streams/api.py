@@ -10,8 +10,8 @@ from typing import Any
 import anyio.lowlevel
 
 from actonce.core.errors import ActonceError, PayloadTooLarge
-from actonce.core.payloads import pack_payload
 from actonce.core.streams import EVENT_BYTES_MAX
+from actonce.core.values.payloads import pack_payload
 from actonce.core.world import HandlerRunner
 from actonce.features.streams.buffer import Emitted, EventQueue
 from actonce.features.streams.readers import Ended, Position, Reading

@@ -14,9 +14,9 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from actonce.core.auth.tokens import HOOK_SCOPE, Scope
 from actonce.core.errors import NoSuchTarget, PayloadInvalid, WrongState
 from actonce.core.naming import is_key_text
-from actonce.core.tokens import HOOK_SCOPE, Scope
 from actonce.storage.ledger import Ledger
 from actonce.tasks.turn_intake import TurnIntake
 from actonce_crdt import Token

@@ -19,7 +19,7 @@ from actonce.core.errors import ActonceError, ConfigError, GateClosed, PayloadIn
 from actonce.core.naming import parse_duration_s
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.times import LATEST_S, read_time_s
-from actonce.core.typed import unpack_typed
+from actonce.core.values.typed import unpack_typed
 from actonce.core.world import RunAsync
 from actonce.features.steps.api import StepRunner, inside
 from actonce.features.steps.calls import origin

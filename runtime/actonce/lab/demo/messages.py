@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 from actonce.core.errors import ActonceError, ConfigError, PayloadTooLarge
-from actonce.core.payloads import pack_payload
 from actonce.core.settings import INLINE_BYTES_LIMIT
 from actonce.core.text_files import NotText, decode, read_lines
+from actonce.core.values.payloads import pack_payload
 from actonce.tasks.inbox import task_id
 
 BUNDLED_COUNT = 150

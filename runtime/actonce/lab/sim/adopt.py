@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 from actonce.lab.sim.examples import make_example
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.run import Work

@@ -20,9 +20,9 @@ from actonce.core.errors import (
     raise_if_error,
 )
 from actonce.core.events import Event
-from actonce.core.payloads import pack_payload
 from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import LAN, Settings
+from actonce.core.values.payloads import pack_payload
 from actonce.core.world import Cancel, ProcessId
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine

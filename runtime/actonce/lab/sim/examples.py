@@ -12,10 +12,17 @@ from uuid import UUID
 
 import msgspec
 
-from actonce.core.annotations import bare, field_types, is_named_tuple, is_pydantic_model, is_typed_dict, is_union
 from actonce.core.errors import PayloadInvalid
-from actonce.core.payloads import pack_payload
-from actonce.core.restoring import MAPPINGS, SEQUENCES
+from actonce.core.values.annotations import (
+    bare,
+    field_types,
+    is_named_tuple,
+    is_pydantic_model,
+    is_typed_dict,
+    is_union,
+)
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.restoring import MAPPINGS, SEQUENCES
 
 DEPTH_MAX = 4
 """From here on, optional values are None and collections are empty, which ends a recursive type."""

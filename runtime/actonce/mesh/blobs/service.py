@@ -8,8 +8,8 @@ from functools import partial
 
 from actonce.core.blob_store import BlobSlice, BlobStatus, WriteFailed
 from actonce.core.errors import ActonceError, PayloadInvalid, PayloadTooLarge, ValueUnavailable
-from actonce.core.payloads import before_upgrade, suits_version_1
 from actonce.core.settings import INLINE_BYTES_LIMIT, PAYLOAD_BYTES_MAX, Settings
+from actonce.core.values.payloads import before_upgrade, suits_version_1
 from actonce.core.world import World
 from actonce.mesh.blobs.downloads import Download, Downloads
 from actonce.mesh.blobs.repair import BlobRepair

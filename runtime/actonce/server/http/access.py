@@ -19,10 +19,10 @@ from dataclasses import dataclass, replace
 
 import anyio
 
+from actonce.core.auth.signatures import SignatureInvalid
+from actonce.core.auth.tokens import HOOK_SCOPE, Scope, allows, token_digest, token_id
 from actonce.core.errors import NotSettled
 from actonce.core.http_protocol import ERROR_HEADER, JSON, http_token
-from actonce.core.signatures import SignatureInvalid
-from actonce.core.tokens import HOOK_SCOPE, Scope, allows, token_digest, token_id
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.status.tokens import iso_time

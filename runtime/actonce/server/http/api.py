@@ -13,6 +13,8 @@ from typing import Any, cast
 import anyio
 import anyio.lowlevel
 
+from actonce.core.auth.signatures import Scheme, SignatureInvalid
+from actonce.core.auth.tokens import new_token
 from actonce.core.durations import advice_for, read_seconds
 from actonce.core.errors import (
     ActonceError,
@@ -37,11 +39,9 @@ from actonce.core.http_protocol import ERROR_HEADER, NO_KEY, ROWS_MAX
 from actonce.core.http_protocol import http_token as http_token
 from actonce.core.naming import as_text
 from actonce.core.settings import INLINE_BYTES_LIMIT
-from actonce.core.signatures import Scheme, SignatureInvalid
 from actonce.core.times import TIME_ADVICE
-from actonce.core.tokens import new_token
 from actonce.core.trace_context import read_trace_headers
-from actonce.core.typed import json_default
+from actonce.core.values.typed import json_default
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries

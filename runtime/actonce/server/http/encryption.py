@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 
-from actonce.core.certificate_proof import PROOF_PATH, SWAPPED_STATUS, Challenge
+from actonce.core.auth.certificate_proof import PROOF_PATH, SWAPPED_STATUS, Challenge
+from actonce.core.auth.tokens import token_digest
 from actonce.core.http_protocol import HEALTH_PATHS, JSON, http_token
-from actonce.core.tokens import token_digest
 from actonce.engine.queries import Queries
 from actonce.server.http.access import Access
 from actonce_transports import HttpHandler, HttpRequest, HttpResponse

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from actonce.core.errors import PayloadInvalid
-from actonce.core.exact.notes import distrust, without_hidden
 from actonce.core.http_protocol import MSGPACK
-from actonce.core.payloads import pack_payload
-from actonce.core.typed import Packed
+from actonce.core.values.exact.notes import distrust, without_hidden
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import Packed
 from actonce_crdt import add_notes, notes_of, unpack_value
 from actonce_crdt.packing import pack_extended, unpack_extended
 from actonce_transports import HttpRequest, HttpResponse

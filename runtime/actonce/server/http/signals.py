@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from actonce.core.errors import PayloadInvalid
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 from actonce.server.http.msgpack_body import with_notes
 
 FIELDS = frozenset({"task", "name", "value", "key", "request_id", "notes"})

@@ -14,7 +14,7 @@ import anyio.lowlevel
 
 from actonce.core.errors import ActonceError, PayloadInvalid, StreamLost, raise_if_error
 from actonce.core.streams import KEEP_ALIVE_S
-from actonce.core.typed import json_default
+from actonce.core.values.typed import json_default
 from actonce.engine.commands import Commands
 from actonce.engine.status.blobs import show_value
 from actonce.features.streams.readers import Batch, Ended, Position, Reading

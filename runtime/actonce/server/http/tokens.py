@@ -6,10 +6,10 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
+from actonce.core.auth.tokens import token_digest, token_id
 from actonce.core.durations import advice_for, read_seconds
 from actonce.core.errors import PayloadInvalid
 from actonce.core.times import LATEST_S, read_time_s
-from actonce.core.tokens import token_digest, token_id
 from actonce.features.tokens.service import NewToken
 
 FIELDS = frozenset({"scopes", "name", "expires_in", "expires_at"})

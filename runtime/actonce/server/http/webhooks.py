@@ -21,9 +21,9 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
+from actonce.core.auth.signatures import Scheme, standard_prefix
 from actonce.core.naming import is_key_text
 from actonce.core.settings import KEY_BYTES_MAX
-from actonce.core.signatures import Scheme, standard_prefix
 from actonce.model.webhooks import Webhook
 from actonce.server.http.json_body import parse_json
 from actonce_crdt import Json

@@ -19,7 +19,7 @@ import anyio
 from actonce.core.errors import GateClosed, WorkerCrashed
 from actonce.core.logs import log_scope
 from actonce.core.trace_context import current_trace_context
-from actonce.core.typed import Packed
+from actonce.core.values.typed import Packed
 from actonce.engine.calling import WORKER_TRACEBACK, ReplayAttempt
 from actonce.engine.context import Context, handling
 from actonce.engine.services import HandlerServices

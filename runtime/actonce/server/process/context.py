@@ -16,8 +16,8 @@ from typing import Any, TypeVar
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge, StepTimeout
 from actonce.core.naming import Key, key_text
-from actonce.core.payloads import pack_payload
-from actonce.core.typed import Packed, has_model, unpack_typed
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import Packed, has_model, unpack_typed
 from actonce.engine.context import Child, Context, SyncContext
 from actonce.engine.eager import eager
 from actonce.features.effects.function_sink import describe_call

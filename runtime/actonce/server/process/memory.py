@@ -7,7 +7,7 @@ from functools import partial
 from threading import RLock
 from typing import Any, NamedTuple, cast
 
-from actonce.core.typed import Packed, unpack_typed
+from actonce.core.values.typed import Packed, unpack_typed
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.transaction import Transaction
 from actonce.server.process.link import Link

@@ -17,9 +17,9 @@ from typing import Any, TypeAlias
 import msgspec
 
 from actonce.core.errors import ConfigError, told
-from actonce.core.exact.classes import model_class
 from actonce.core.logs import LogScope
 from actonce.core.trace_context import TraceContext
+from actonce.core.values.exact.classes import model_class
 from actonce.features.steps.sites import Site
 from actonce.server.process.errors import SentError
 from actonce.server.process.target import Target

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Any, Protocol
 
 from actonce.core.errors import GateClosed
-from actonce.core.typed import Packed
+from actonce.core.values.typed import Packed
 from actonce.engine.context import Context
 from actonce.engine.services import HandlerServices
 from actonce.features.conversations.api import message_spec

@@ -20,8 +20,8 @@ from typing import Any
 from actonce.core.controls import guard_loggers
 from actonce.core.errors import ConfigError, told
 from actonce.core.logs import add_log_context, log_scope
-from actonce.core.payloads import pack_payload
-from actonce.core.typed import unpack_typed
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import unpack_typed
 from actonce.engine.context import set_current_context
 from actonce.features.steps.functions import inside
 from actonce.model.agent import TaskSpec

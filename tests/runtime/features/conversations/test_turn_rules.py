@@ -9,7 +9,7 @@ from tests.runtime.harness import Lab, run
 from tests.simulation.conversing import Chat
 
 from actonce import Agent, ConfigError, Item, KeyReused, NeedsUpgrade, PayloadInvalid
-from actonce.core.payloads import pack_payload
+from actonce.core.values.payloads import pack_payload
 from actonce.engine.queries import Queries
 from actonce.engine.status.selection import Selection
 from actonce.engine.status.steps import paced

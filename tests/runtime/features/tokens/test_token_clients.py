@@ -10,9 +10,9 @@ from tests.fuzz.mesh import make_agent
 
 from actonce import Client, ConfigError, Replica
 from actonce.cli.main import commands
+from actonce.core.auth.secret_checks import exposed_file_warning, short_secret_warning
+from actonce.core.auth.tokens import token_id
 from actonce.core.http_protocol import http_token
-from actonce.core.secret_checks import exposed_file_warning, short_secret_warning
-from actonce.core.tokens import token_id
 
 pytestmark = pytest.mark.anyio
 SECRET = b"0123456789abcdef" * 4

@@ -10,9 +10,9 @@ from tests.fuzz.mesh import make_agent
 from tests.fuzz.targets.routes import REQUESTS, request
 from tests.runtime.harness import Lab, run
 
+from actonce.core.auth.tokens import token_digest, token_id
 from actonce.core.http_protocol import http_token
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.core.tokens import token_digest, token_id
 from actonce.engine.queries import Queries
 from actonce.features.tokens import service
 from actonce.server.http.api import HttpApi

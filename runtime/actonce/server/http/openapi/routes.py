@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from actonce.core.certificate_proof import SWAPPED_STATUS
+from actonce.core.auth.certificate_proof import SWAPPED_STATUS
 from actonce.core.http_protocol import DAMAGED_HEADER, ROWS_MAX
 from actonce.engine.retirement import Retired
 from actonce.engine.status import results

@@ -16,11 +16,11 @@ from enum import Enum, IntEnum
 from functools import partial
 from typing import Any, get_args, get_origin
 
-from actonce.core.annotations import Scope, Unresolved, bare, closure, is_model, is_union, local_scope, resolve
 from actonce.core.errors import PayloadInvalid
-from actonce.core.exact.reading import read_notes
-from actonce.core.plain_values import to_plain
-from actonce.core.restoring import MAPPINGS, SEQUENCES, TEXT_TYPES, Misfit, build
+from actonce.core.values.annotations import Scope, Unresolved, bare, closure, is_model, is_union, local_scope, resolve
+from actonce.core.values.exact.reading import read_notes
+from actonce.core.values.plain_values import to_plain
+from actonce.core.values.restoring import MAPPINGS, SEQUENCES, TEXT_TYPES, Misfit, build
 from actonce_crdt import ValueInvalid, notes_of, unpack_value
 
 log = logging.getLogger("actonce.handlers")

@@ -13,8 +13,8 @@ from typing import Annotated, Any, Literal, get_args, get_origin
 
 import msgspec
 
-from actonce.core.annotations import bare, field_types, is_model, is_pydantic_model, is_union
-from actonce.core.exact.notes import ROOT, Field, Outline
+from actonce.core.values.annotations import bare, field_types, is_model, is_pydantic_model, is_union
+from actonce.core.values.exact.notes import ROOT, Field, Outline
 
 _ADDRESS = re.compile(" at 0x[0-9a-fA-F]+")
 _VALIDATORS = ("validators", "field_validators", "root_validators", "model_validators")

@@ -1,7 +1,7 @@
 """The plain form of typed values: what is stored for a dataclass, a pydantic model, a datetime and the like.
 
 The plain form is JSON-like and names no class, so reading it never imports or runs anything that the reader did not
-annotate. `core/restoring.py` is the way back, and `core/exact/` keeps what the plain form leaves out.
+annotate. `core/values/restoring.py` is the way back, and `core/values/exact/` keeps what the plain form leaves out.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from uuid import UUID
 
 import msgspec
 
-from actonce.core.annotations import is_pydantic_model
 from actonce.core.errors import told
+from actonce.core.values.annotations import is_pydantic_model
 from actonce_crdt import VALUE_DEPTH_MAX, ValueInvalid, pack_value, sorted_form
 from actonce_crdt.values import field_path, plain_key
 

@@ -23,7 +23,8 @@ from uuid import UUID
 
 import msgspec
 
-from actonce.core.annotations import (
+from actonce.core.errors import printable, told
+from actonce.core.values.annotations import (
     bare,
     field_types,
     is_model,
@@ -32,8 +33,7 @@ from actonce.core.annotations import (
     is_typed_dict,
     is_union,
 )
-from actonce.core.errors import printable, told
-from actonce.core.plain_values import to_plain
+from actonce.core.values.plain_values import to_plain
 from actonce_crdt import ValueInvalid
 from actonce_crdt.values import field_path
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from actonce.core.errors import PayloadInvalid, PayloadTooLarge
-from actonce.core.exact.writing import write_notes
-from actonce.core.plain_values import to_plain
 from actonce.core.settings import PAYLOAD_BYTES_MAX
-from actonce.core.typed import Packed, has_model, root_name, unpack_typed
+from actonce.core.values.exact.writing import write_notes
+from actonce.core.values.plain_values import to_plain
+from actonce.core.values.typed import Packed, has_model, root_name, unpack_typed
 from actonce_crdt import ValueInvalid, add_notes, pack_value, unpack_value, version_1_form, without_notes
 
 PACKED_NONE = pack_value(None)

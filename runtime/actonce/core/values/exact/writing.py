@@ -11,12 +11,25 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
-from actonce.core.annotations import is_model, is_named_tuple
 from actonce.core.errors import told
-from actonce.core.exact import notes
-from actonce.core.exact.classes import ModelClass, model_class
-from actonce.core.exact.notes import Absent, Derived, Items, Lost, Model, Named, Note, Notes, Own, Pairs, Same, Zoned
-from actonce.core.plain_values import is_numpy_scalar, member_order, to_plain
+from actonce.core.values.annotations import is_model, is_named_tuple
+from actonce.core.values.exact import notes
+from actonce.core.values.exact.classes import ModelClass, model_class
+from actonce.core.values.exact.notes import (
+    Absent,
+    Derived,
+    Items,
+    Lost,
+    Model,
+    Named,
+    Note,
+    Notes,
+    Own,
+    Pairs,
+    Same,
+    Zoned,
+)
+from actonce.core.values.plain_values import is_numpy_scalar, member_order, to_plain
 from actonce_crdt import VALUE_DEPTH_MAX, ValueInvalid, pack_value, unpack_value
 
 _PLAIN_SCALARS = frozenset({str, int, float, bool, bytes, type(None)})

@@ -20,11 +20,11 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
 
-from actonce.core.annotations import bare, field_types, is_model, is_named_tuple, is_typed_dict, is_union
 from actonce.core.errors import told
-from actonce.core.exact import notes
-from actonce.core.exact.classes import ModelClass, model_class
-from actonce.core.exact.notes import (
+from actonce.core.values.annotations import bare, field_types, is_model, is_named_tuple, is_typed_dict, is_union
+from actonce.core.values.exact import notes
+from actonce.core.values.exact.classes import ModelClass, model_class
+from actonce.core.values.exact.notes import (
     Absent,
     Derived,
     Field,
@@ -39,8 +39,8 @@ from actonce.core.exact.notes import (
     Same,
     Zoned,
 )
-from actonce.core.plain_values import to_plain
-from actonce.core.restoring import MAPPINGS, SEQUENCES, Misfit, build, conforms, item_type
+from actonce.core.values.plain_values import to_plain
+from actonce.core.values.restoring import MAPPINGS, SEQUENCES, Misfit, build, conforms, item_type
 from actonce_crdt.values import field_path
 
 _MISSING = dataclasses.MISSING

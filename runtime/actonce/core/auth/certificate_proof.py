@@ -12,7 +12,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from actonce.core.tokens import token_digest, token_id
+from actonce.core.auth.tokens import token_digest, token_id
 
 PROOF_PATH = "/proof"
 SWAPPED_STATUS = 421
