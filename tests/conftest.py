@@ -1,6 +1,7 @@
 """Settings for all tests.
 
 - Tests marked `slow` run only when `-m` selects them or their file is named on the command line.
+- Tests marked `soak` run only when `-m` names that mark.
 - A simulated engine that raises fails the test: a real one would have stopped, whatever the test saw afterwards.
 - The garbage collector runs less often. A simulation makes many objects and few cycles, so a collection every 700
   objects takes a tenth of its time. (Not `gc.freeze`: Hypothesis asks the collector for the referrers of its inputs.)
@@ -35,17 +36,19 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselect the slow tests that were not asked for. `-m "not slow"` in `addopts` would also apply to named files."""
-    if config.option.markexpr:
-        return
+    """Deselect the long tests that were not asked for. `-m "not slow"` in `addopts` would also apply to named files."""
+    marks = config.option.markexpr
     named = {(config.invocation_params.dir / argument.partition("::")[0]).resolve() for argument in config.args}
     selected = []
     deselected = []
     for item in items:
-        if item.get_closest_marker("slow") is None or item.path.resolve() in named:
-            selected.append(item)
+        if item.get_closest_marker("soak") is not None:
+            is_wanted = "soak" in marks
+        elif item.get_closest_marker("slow") is not None:
+            is_wanted = bool(marks) or item.path.resolve() in named
         else:
-            deselected.append(item)
+            is_wanted = True
+        (selected if is_wanted else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
     items[:] = selected
 
