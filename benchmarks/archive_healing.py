@@ -25,7 +25,7 @@ from actonce.lab.bench.worker import Start
 from actonce.lab.demo.mesh import free_port
 from actonce.lab.demo.proxy import Proxy
 from actonce.lab.demo.wire import Wire
-from benchmarks.dashboard_archive import write_journal
+from benchmarks.large_archive import write_journal
 from benchmarks.tables import spread
 
 TASKS = 100_000

@@ -16,9 +16,9 @@ from actonce.lab.bench.speed import spreads
 from actonce.storage import gc_pause
 from actonce_crdt import Change, Document, State, Task, decode, encode, pack_value
 from benchmarks.document import cpu_ms
-from benchmarks.entries import STAMP
 from benchmarks.tables import spread, table
 
+STAMP = 1_700_000_000_000 << 16
 MIB = 2**20
 SHAPES = ((16 * MIB, 2_000), (32 * MIB, 2_000), (4 * MIB, 20))
 """The bytes of a document, and of each payload."""

@@ -27,7 +27,7 @@ HEADS = (
     "CPU a turn, ms",
     "step, p50 / p99 ms",
     "post, p50 / p99 ms",
-    "turn, p50 ms",
+    "turn, p50 / p99 ms",
     "memory, MB",
     "disk, MB",
 )
@@ -124,13 +124,12 @@ async def _resume(system: System, runs: int, *, silent: bool) -> str:
 def _cells(found: dict[str, Any]) -> list[str]:
     latencies = [
         f"{found[f'{name}_p50_ms']:.1f} / {found[f'{name}_p99_ms']:.1f}" if f"{name}_p50_ms" in found else "-"
-        for name in ("step", "post")
+        for name in ("step", "post", "turn")
     ]
     return [
         spread(found, "turns_per_s"),
         spread(found, "cpu_ms_per_turn", 1),
         *latencies,
-        spread(found, "turn_p50_ms", 1),
         f"{found['memory_mb']:,.0f}",
         f"{found['disk_mb']:,.0f}",
     ]

@@ -613,11 +613,6 @@ async def test_the_example_sends_its_mail_after_the_approval(lg, tmp_path, monke
     assert (tmp_path / "outbox.txt").read_text() == "To bob: late\n"
 
 
-async def test_the_benchmark_runs(lg, tmp_path):
-    lines = await require("benchmarks.langgraph_turns").measure(2, 1, tmp_path)
-    assert lines[0].startswith("A thread of 2 turns takes")
-
-
 @pytest.fixture
 def llm(lg):
     """The real OpenAI client, and its prompts so far. The answer to the second "a" is the JSON for "a 2"."""

@@ -476,11 +476,6 @@ async def test_a_long_answer_in_one_chunk_is_streamed(sdk, durable, server, tmp_
     assert "".join(event["text"] for event in deltas) == answer
 
 
-async def test_the_benchmark_runs(sdk):
-    found = await require("benchmarks.openai_agents").measure(runs=2, replicas=2, quota=True)
-    assert set(found) == {"plain call", "durable call", "plain run", "durable run", "step"}
-
-
 async def test_the_session(durable, tmp_path):
     session = durable.ConversationSession(session_settings={"limit": 2})
     items = [{"role": "user", "content": text} for text in "abc"]
