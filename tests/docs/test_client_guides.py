@@ -1,4 +1,4 @@
-"""Runs the client and FastAPI guides on real processes. Only their addresses are replaced, by free ports."""
+"""Runs the client guide on real processes. Only its addresses are replaced, by free ports."""
 
 import asyncio
 import contextlib
@@ -24,8 +24,8 @@ REQUESTS = 60
 
 
 class Guide:
-    def __init__(self, name, replicas):
-        found = blocks(DOCS / "howto" / f"{name}.md")
+    def __init__(self, replicas):
+        found = blocks(DOCS / "howto" / "client.md")
         self.programs = [block for language, block in found if language == "python"]
         self.commands = [line for language, block in found if language == "console" for line in commands(block)]
         self.replicas = replicas
@@ -57,7 +57,7 @@ def replicas(tmp_path):
 
 
 def test_the_client_programs_need_only_one_of_the_replicas(replicas, capsys):
-    guide = Guide("client", replicas)
+    guide = Guide(replicas)
     guide.start_replicas()
     runpy.run_path(guide.save("asynchronous.py", guide.programs[1]))
     replicas.kill("a")
@@ -86,9 +86,9 @@ def uvicorn(words, folder):
 
 @pytest.mark.anyio
 async def test_four_workers_answer_every_request_while_a_replica_is_killed(replicas):
-    guide = Guide("fastapi", replicas)
+    guide = Guide(replicas)
     guide.start_replicas()
-    guide.save("app.py", guide.programs[1])
+    guide.save("app.py", guide.programs[3])
     _, _, method, url = guide.command("curl")
 
     async def send(number):

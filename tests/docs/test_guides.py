@@ -25,10 +25,10 @@ RESULTS: dict[str, object] = {
     "chat-bot": "You said: hello",
     "conversations": ["tea"],
     "cpu-bound": ["3", "12"],
-    "custom-sink": 1,
     "memory": "Welcome",
     "quotas": "[hello]",
     "retries": "fetched news in attempt 2",
+    "sinks": 1,
     "steps": "[summarize [notes on herons] [notes on owls]]",
     "streaming": "All about herons",
     "tasks": ["All about herons", "All about owls"],
@@ -44,8 +44,6 @@ NEEDS_EXTRA = {"channels", "langgraph", "openai-agents", "pydantic-ai"}
 @pytest.fixture(autouse=True)
 def empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("MATRIX_HOMESERVER", "http://127.0.0.1:8008")  # The Matrix example is loaded, never started.
-    monkeypatch.setenv("MATRIX_TOKEN", "token")
 
 
 def load(guide: str, feed_url: str = "http://127.0.0.1:7430", *, index: int = 0) -> dict[str, Any]:
@@ -85,6 +83,14 @@ def test_the_opening_example_declares_a_valid_agent(guide: str) -> None:
     assert agent.tasks
 
 
+def test_the_matrix_example_declares_a_valid_agent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("MATRIX_HOMESERVER", "http://127.0.0.1:8008")  # The example is loaded, never started.
+    monkeypatch.setenv("MATRIX_TOKEN", "token")
+    agent = load("channels", index=1)["agent"]
+    agent.check()
+    assert list(agent.tasks) == ["answer"]
+
+
 @pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.parametrize("guide", RESULTS)
@@ -111,7 +117,7 @@ async def test_the_signal_approves_the_refund() -> None:
 
 
 def test_the_custom_sink_finds_only_what_it_published() -> None:
-    example = load("custom-sink")
+    example = load("sinks")
     receipt = example["publish"]({"text": "hello"}, "note/1/#1")
     assert example["lookup"]("note/1/#1") == receipt
     assert example["lookup"]("note/2/#1") is None
@@ -152,9 +158,9 @@ def test_the_example_tests_pass() -> None:
 
 
 def test_the_fastapi_app_with_an_embedded_replica_answers_the_curl_command(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "bot", SimpleNamespace(agent=load("fastapi")["agent"]))
-    app = load("fastapi", index=-1)["app"]
-    _, _, method, url = command("fastapi", "curl")
+    monkeypatch.setitem(sys.modules, "bot", SimpleNamespace(agent=load("client")["agent"]))
+    app = load("client", index=-1)["app"]
+    _, _, method, url = command("client", "curl")
 
     async def request() -> httpx.Response:
         transport = httpx.ASGITransport(app)  # In process: no socket is opened for the URL.

@@ -1,5 +1,5 @@
 """Sinks that misbehave and handlers that do, on a real replica: the outcomes match the table in
-runtime/docs/reference/effects.md."""
+runtime/docs/howto/sinks.md."""
 
 from __future__ import annotations
 
@@ -9,12 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.docs.pages import DOCS
 from tests.runtime.engine.listed import dead, posts
 from tests.runtime.features.effects.test_api import Room
 from tests.runtime.harness import Lab, run
 from tests.runtime.sinks.test_http_sink import http, serving
 from tests.runtime.sinks.test_responses import NGINX_503
-from tests.simulation.outbox_table import PAGE, cells
+from tests.simulation.outbox_table import cells
 
 from actonce import Agent, Context, GateClosed, HttpSink, Replica, SinkUnknown
 from actonce.core.errors import TaskFailed
@@ -44,7 +45,7 @@ ANSWERS: dict[str, list[bytes]] = {
 
 def documented() -> dict[str, tuple[str, str]]:
     """(how the sink misbehaves) -> (state of the effect, what the handler gets), from that page."""
-    lines = PAGE.read_text(encoding="utf-8").splitlines()
+    lines = (DOCS / "howto" / "sinks.md").read_text(encoding="utf-8").splitlines()
     rows = [cells(line) for line in lines]
     start = rows.index(["a sink that cannot be asked, and keeps no keys, ...", "the effect is", "ctx.post"])
     found: dict[str, tuple[str, str]] = {}
