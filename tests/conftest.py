@@ -20,6 +20,7 @@ from actonce.lab.sim.cluster import Cluster
 
 OBJECTS_BETWEEN_COLLECTIONS = 50_000
 
+pytest.register_assert_rewrite("tests.simulation.archive.scenarios")
 gc.set_threshold(OBJECTS_BETWEEN_COLLECTIONS, 20, 20)
 
 settings.register_profile("tests", deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow])

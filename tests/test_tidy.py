@@ -223,6 +223,15 @@ def sleeping_tests(root: Path) -> Iterator[str]:
                 yield f"{name}:{node.lineno}: sleeps on real time; wait for an event, with a timeout"
 
 
+def imported_tests(root: Path) -> Iterator[str]:
+    """What several simulation tests share belongs in a module without tests."""
+    for name, tree in modules(root, ("tests",)):
+        for line, imported in imports(name, tree):
+            is_simulation = name.startswith("tests/simulation/") or imported.startswith("tests.simulation.")
+            if is_simulation and any(part.startswith("test_") for part in imported.split(".")):
+                yield f"{name}:{line}: imports {imported}; move it out of the test module"
+
+
 def left_behind(root: Path) -> Iterator[str]:
     rules = {
         "a path of one machine": re.compile(r"(^|[^.\w])/(home|root|tmp|work)/[a-z]"),
@@ -264,6 +273,7 @@ RULES: tuple[Rule, ...] = (
     reaching_through_engine,
     undeclared,
     sleeping_tests,
+    imported_tests,
     left_behind,
     dead_links,
 )
@@ -308,6 +318,8 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (undeclared, {"crdt/actonce_crdt/a.py": "import json, h2.config"}, "a.py:1: imports h2.config"),
     (sleeping_tests, {"tests/crdt/test_a.py": "import time\ntime.sleep(0.1)"}, "test_a.py:2: sleeps"),
     (sleeping_tests, {"tests/test_a.py": "from asyncio import sleep"}, "import the module"),
+    (imported_tests, {"tests/simulation/a/test_a.py": "from .test_b import x"}, "test_a.py:1: imports"),
+    (imported_tests, {"tests/test_a.py": "from tests.simulation.a import test_b"}, "tests.simulation.a.test_b;"),
     (left_behind, {"crdt/README.md": "see " + "/" + "home/someone/x"}, "a path of one machine"),
     (left_behind, {".ci/run": f"# {TO_DO}: later"}, "work left open"),
     (left_behind, {"constraints.txt": "--index-" + "url x"}, "an index host"),

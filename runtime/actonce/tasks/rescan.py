@@ -4,7 +4,7 @@ A task's owner depends on who is in play, who can run its kind and who is leavin
 often than these change, and scanning a hundred thousand open tasks takes a second, during which the replica hears peers
 but claims nothing. So a task is skipped if a scan would find the same as before and do nothing: it is not running here,
 and either it waits for its start time or the replicas are unchanged. New entries for a task trigger their own scan.
-`tests/simulation/test_rescan.py` scans the skipped tasks too and checks that nothing changes.
+`tests/simulation/tasks/test_rescan.py` scans the skipped tasks too and checks that nothing changes.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.runtime.features.effects.test_api import Room, make_lab
+from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.harness import Lab, run
 from tests.runtime.tasks.test_inbox import make_agent
 

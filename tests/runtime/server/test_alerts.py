@@ -10,8 +10,8 @@ from pathlib import Path
 import httpx
 import pytest
 from tests.runtime.harness import Lab, run
-from tests.runtime.server.test_metrics import scrape
-from tests.simulation.test_meters import make_agent
+from tests.runtime.server.scraping import scrape
+from tests.simulation.telemetry.metered import make_agent
 from tests.test_tidy import ROOT, headings
 
 from actonce import Replica

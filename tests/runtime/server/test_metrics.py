@@ -1,19 +1,15 @@
 """What a replica counts, as a collector of Prometheus reads it."""
 
-import re
 from typing import Any
 
 from tests.runtime.harness import Lab, run
+from tests.runtime.server.scraping import read, scrape
 
 from actonce.engine.context import Context
-from actonce.engine.queries import Queries
-from actonce.engine.status.steps import paced
 from actonce.model.agent import Agent
 from actonce.server.http.api import PAGES, HttpApi
-from actonce.server.http.metrics import CONTENT_TYPE, _escape, metrics
+from actonce.server.http.metrics import CONTENT_TYPE, _escape
 from actonce_transports import HttpRequest
-
-SAMPLE = re.compile(r'([a-z_]+)((?:\{(?:[a-z_]+="(?:[^"\\\n]|\\["\\n])*",?)+\})?) (-?[0-9.e+]+)\n')
 
 
 def make_agent() -> Agent:
@@ -26,28 +22,6 @@ def make_agent() -> Agent:
             pass
 
     return agent
-
-
-def read(text: str) -> dict[str, float]:
-    """Every line is a comment on the family that follows, or a sample of it."""
-    found: dict[str, float] = {}
-    family = ""
-    for line in text.splitlines(keepends=True):
-        if line.startswith("# HELP "):
-            family = line.split()[2]
-        elif line.startswith("# TYPE "):
-            assert line.split()[2:] in ([family, "gauge"], [family, "counter"], [family, "histogram"])
-        else:
-            match = SAMPLE.fullmatch(line)
-            assert match is not None, line
-            assert match[1] in (family, f"{family}_bucket", f"{family}_sum", f"{family}_count")
-            assert match[1] + match[2] not in found
-            found[match[1] + match[2]] = float(match[3])
-    return found
-
-
-async def scrape(engine) -> dict[str, float]:
-    return read(await paced(metrics(Queries(engine))))
 
 
 def test_what_is_counted() -> None:

@@ -4,7 +4,7 @@ import json
 
 import anyio
 import pytest
-from tests.runtime.features.effects.test_api import Room, make_lab
+from tests.runtime.features.effects.room import Room, make_lab
 from tests.runtime.harness import run
 from tests.runtime.sinks.test_http_sink import BODY, failing, http, opened, published, serving, using
 

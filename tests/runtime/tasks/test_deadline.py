@@ -5,7 +5,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.runtime.features.effects.test_api import Room, make_lab, taken_over
+from tests.runtime.features.effects.room import Room, make_lab
+from tests.runtime.features.effects.test_api import taken_over
 from tests.runtime.guards.test_majority import FIRST_OF_A
 from tests.runtime.harness import Lab, run
 

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import anyio
 import pytest
-from tests.simulation.replay.test_deploys import deployed, release
+from tests.simulation.replay.deploying import deployed, release
 
 from actonce import MemoryInvalid, NonRetryable, TaskFailed, WrongState
 from actonce.testing import Harness

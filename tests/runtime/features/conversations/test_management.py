@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 from tests.runtime.harness import run
 from tests.runtime.server.test_http_api import JSON, Api
-from tests.simulation.conversing import HOUR_S, Chat
+from tests.simulation.conversations.conversing import HOUR_S, Chat
 
 from actonce import LAN, Agent, PayloadInvalid, Replica
 from actonce.cli.main import commands

@@ -6,7 +6,7 @@ from uuid import UUID
 import anyio
 import pytest
 from tests.runtime.harness import Lab, run
-from tests.simulation.conversing import Chat
+from tests.simulation.conversations.conversing import Chat
 
 from actonce import Agent, ConfigError, Item, KeyReused, NeedsUpgrade, PayloadInvalid
 from actonce.core.values.payloads import pack_payload

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 from tests.docs.pages import DOCS
 from tests.runtime.engine.listed import dead, posts
-from tests.runtime.features.effects.test_api import Room
+from tests.runtime.features.effects.room import Room
 from tests.runtime.harness import Lab, run
 from tests.runtime.sinks.test_http_sink import http, serving
 from tests.runtime.sinks.test_responses import NGINX_503
-from tests.simulation.outbox_table import cells
+from tests.simulation.effects.outbox_table import cells
 
 from actonce import Agent, Context, GateClosed, HttpSink, Replica, SinkUnknown
 from actonce.core.errors import TaskFailed

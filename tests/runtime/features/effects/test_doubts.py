@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 from tests.runtime.engine.listed import posts, tasks
-from tests.runtime.features.effects.test_api import EFFECT, Room, make_lab, taken_over
+from tests.runtime.features.effects.room import Room, make_lab
+from tests.runtime.features.effects.test_api import EFFECT, taken_over
 from tests.runtime.harness import Lab, run
 
 from actonce.core.breaker import FAILURES_MAX

@@ -9,7 +9,8 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.runtime.features.effects.test_api import EFFECT, Room, make_lab
+from tests.runtime.features.effects.room import Room, make_lab
+from tests.runtime.features.effects.test_api import EFFECT
 from tests.runtime.harness import run
 from tests.runtime.sinks.test_http_sink import opened
 

@@ -1,7 +1,7 @@
 """SIGKILL on a real process, with an effect stopped at each point of its way to each sink that ships: what happens is
 what runtime/docs/howto/effects.md says. All effects of a case stop, one process is killed, another takes over.
 
-The simulator does every cell (`simulation/test_outbox_table.py`); with KILLS_ALL in the environment, this does so, too.
+The simulator does every cell (`simulation/effects/`); with KILLS_ALL in the environment, this does so, too.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import pytest
 from tests.runtime.cli.test_processes import Process, actonce
 from tests.runtime.sinks.relay import Relay, relaying
 from tests.runtime.sinks.test_sink_contract import HttpService
-from tests.simulation.outbox_table import POINTS, documented
+from tests.simulation.effects.outbox_table import POINTS, documented
 
 from actonce.lab.demo.wire import Wire
 from actonce.model.agent import OnDoubt

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 import pytest
-from tests.runtime.features.effects.test_api import Room
+from tests.runtime.features.effects.room import Room
 from tests.runtime.harness import Lab, run
 
 from actonce.core.errors import EffectFailed, SinkRefused

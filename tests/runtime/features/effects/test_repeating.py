@@ -6,7 +6,8 @@ import asyncio
 import math
 
 import pytest
-from tests.runtime.features.effects.test_api import EFFECT, Room, attempt, make_lab, taken_over
+from tests.runtime.features.effects.room import Room, make_lab
+from tests.runtime.features.effects.test_api import EFFECT, attempt, taken_over
 from tests.runtime.features.effects.test_doubts import answer, over
 from tests.runtime.harness import run
 

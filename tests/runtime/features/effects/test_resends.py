@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
-from tests.runtime.features.effects.test_api import EFFECT, Room
+from tests.runtime.features.effects.room import Room
+from tests.runtime.features.effects.test_api import EFFECT
 from tests.runtime.features.effects.test_doubts import answer
 from tests.runtime.harness import Lab, run
 from tests.runtime.server.test_http_api import JSON, Api

@@ -1,4 +1,4 @@
-"""Declaring merges, and what a merge does with what it does not expect: see tests/simulation/test_merges.py, too."""
+"""Declaring merges, and what a merge does with what it does not expect: see tests/simulation/memory/, too."""
 
 from collections.abc import Callable
 from typing import Any

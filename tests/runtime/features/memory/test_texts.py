@@ -1,6 +1,6 @@
 """`ctx.memory.text`: one handler after the other and at once, limits, the journal, the wire, `/memory`.
 
-That nothing is lost, whatever is cut or crashes: tests/simulation/test_texts.py.
+That nothing is lost, whatever is cut or crashes: tests/simulation/memory/test_texts.py.
 """
 
 import asyncio

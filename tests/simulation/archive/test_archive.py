@@ -1,0 +1,57 @@
+"""The archive in the simulator: the scenarios of `scenarios.py`, and mixed faults.
+
+`test_archive_planted.py` removes the rules one by one and expects these scenarios to fail.
+"""
+
+import os
+
+import pytest
+from tests.marks import first_is_quick
+from tests.simulation import planted
+from tests.simulation.archive.archiving import Archiving, keys
+from tests.simulation.archive.scenarios import SCENARIOS
+
+from actonce.core.settings import EAGER_ARCHIVE
+from actonce.lab.sim.archive import SimArchive
+from actonce.lab.sim.archive_checkers import OutcomeWitness
+from actonce.lab.sim.cluster import simulate
+from actonce.lab.sim.plan import Mix
+from actonce.lab.sim.run import run_seed
+from actonce.mesh import archive_sync
+
+
+@pytest.fixture(autouse=True)
+def drift_is_noticed_soon(monkeypatch):
+    monkeypatch.setattr(archive_sync, "DRIFT_S", 5.0)
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
+def test_scenario(scenario):
+    simulate(scenario)
+
+
+def test_a_start_reads_no_finished_history(monkeypatch):
+    async def scenario():
+        mesh = Archiving("a")
+        await mesh.form()
+        await mesh.archive("a", keys(100))
+        mesh.kill("a")
+        monkeypatch.setattr(OutcomeWitness, "watch", lambda self, engine: None)  # it looks every outcome up
+        read = []
+        for name in ("get", "by_state", "flagged", "changes"):
+            query = getattr(SimArchive, name)
+            monkeypatch.setattr(SimArchive, name, lambda *args, query=query, **kw: note(read, query(*args, **kw)))
+        mesh.start("a")
+        return len(read)
+
+    def note(read, found):
+        read += found if isinstance(found, list) else [found]
+        return found
+
+    assert simulate(scenario) < 20
+
+
+@pytest.mark.parametrize("seed", first_is_quick(range(1, 1 + int(os.environ.get("ARCHIVE_SEEDS", "8")))))
+def test_mixed_faults(seed):
+    mixed = planted.scenario(8.0, 30, (0.02, 0.3), mix=Mix(between_s=(0.3, 1.5)), settings=EAGER_ARCHIVE, cancels=0.1)
+    assert run_seed(seed, mixed, planted.make_agent).violations == []

@@ -1,0 +1,64 @@
+"""Replicas whose handlers talk, for tests of orders."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from tests.simulation.control.planted_control import SETTINGS, make_agent
+from tests.simulation.mesh import Team
+
+from actonce.core.settings import Settings
+from actonce.lab.sim import ordering
+from actonce.lab.sim.cluster import Cluster
+from actonce.lab.sim.feed import Feed
+from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
+from actonce.lab.sim.world import SimWorld
+from actonce.model.agent import Agent
+from actonce.tasks.control import Ordered
+from actonce.tasks.control_state import Target
+
+AGENT = Target()
+
+
+class Office(Team):
+    """Replicas that talk."""
+
+    def __init__(
+        self,
+        seed: int,
+        names: str,
+        settings: Settings = SETTINGS,
+        agent: Callable[[SimWorld, Feed], Agent] = make_agent,
+    ) -> None:
+        super().__init__(seed, names, agent, settings, roster=tuple(names))
+        self.answers: list[Ordered] = []
+
+    async def form(self) -> None:
+        await super().form()
+        assert await self.until(lambda: all(e.electorate.votes for e in self.live()), 10.0)
+
+    def talk(self, count: int, work_s: float = 0.3, kind: str = "talks", start: int = 0) -> None:
+        names = sorted(self.nodes)
+        for number in range(start, start + count):
+            self.submit(names[number % len(names)], kind, {"work_s": work_s}, f"k{number}")
+
+    def order(self, name: str, mode: str, target: Target = AGENT) -> None:
+        self.engine(name).control.issue(target, mode, "", self.answers.append)
+
+    async def answered(self, timeout_s: float = 5.0) -> Ordered:
+        count = len(self.answers)
+        assert await self.until(lambda: len(self.answers) > count or count > 0, timeout_s)
+        return self.answers.pop()
+
+    async def done(self, timeout_s: float = 60.0) -> bool:
+        return await self.until(lambda: all(not e.claims.open for e in self.live()) and self.converged(), timeout_s)
+
+    def begins(self) -> list[tuple[str, str]]:
+        return [(str(event.facts[0]), str(event.facts[1])) for event in self.history.of("begin")]
+
+    def publishes(self) -> int:
+        return sum(1 for _ in self.history.of("publish"))
+
+
+def broken(cluster: Cluster) -> list[str]:
+    return [text for checker in (*SAFETY, *ordering.SAFETY, *LIVENESS) for text in checker(cluster)]

@@ -1,0 +1,107 @@
+"""A fresh attempt foresees the labels of its plain steps, and a replay finds the same ones."""
+
+import asyncio
+import itertools
+
+import pytest
+from tests.simulation.mesh import Team, broken, run
+
+from actonce import Agent, KeyReused, Step
+from actonce.features.steps.service import Steps
+
+
+def run_handler(handler, **options):
+    """The outcome of one task, and the labels of its steps."""
+
+    def make_agent(world, feed):
+        agent = Agent("kevin")
+        agent.task("turn", **options)(handler)
+        return agent
+
+    async def scenario():
+        team = Team(1, "ab", make_agent)
+        await team.form()
+        assert await team.whole()
+        await asyncio.sleep(1)
+        team.submit("a", "turn", None, "k")
+        ledger = team.engine("a").ledger
+        assert await team.until(lambda: ledger.task("turn/k").done is not None and team.converged(), 60)
+        assert broken(team) == []
+        labels = [step.name for step in ledger.view_of("turn/k").steps_of("turn/k") if "\0" not in step.name]
+        return ledger.task("turn/k").done, labels
+
+    return run(scenario)
+
+
+@pytest.fixture
+def asked(monkeypatch):
+    """The names of the steps that waited for the engine before they began."""
+    names = []
+    begin = Steps.begin
+
+    def noting(self, run, name, *rest):
+        names.append(name)
+        begin(self, run, name, *rest)
+
+    monkeypatch.setattr(Steps, "begin", noting)
+    return names
+
+
+async def echo(value):
+    return value
+
+
+def test_only_the_first_step_asks_and_a_replay_finds_them_all(asked):
+    calls = []
+
+    async def work(number):
+        calls.append(number)
+        return number
+
+    async def turn(ctx, payload):
+        names = ["model", "tool", "model", Step("tool", key="x"), "model"]
+        assert [await ctx.step(name, work, number) for number, name in enumerate(names)] == [0, 1, 2, 3, 4]
+        if ctx.attempt == 1:
+            assert asked == ["model"]
+            raise RuntimeError("once more")
+
+    done, labels = run_handler(turn)
+    assert (done.ok, calls) == (True, [0, 1, 2, 3, 4])
+    assert labels == ["model", "tool", "model#2", "tool:x", "model#3"]
+    assert len(asked) == 1 + 5
+
+
+def test_parallel_steps_count_towards_later_labels():
+    async def turn(ctx, payload):
+        await ctx.step("first", echo, 0)
+        await asyncio.gather(ctx.step("tool", echo, 1), ctx.step("tool", echo, 2))
+        await ctx.step("tool", echo, 3)
+
+    done, labels = run_handler(turn, retries=0)
+    assert (done.ok, sorted(labels)) == (True, ["first", "tool", "tool#2", "tool#3"])
+
+
+@pytest.mark.parametrize("names", [["a", "b#2", "b", "b"], ["a", "b", "b", "b#2"]])
+def test_a_name_that_is_another_steps_label_is_still_refused(names):
+    async def turn(ctx, payload):
+        for name in names[:-1]:
+            await ctx.step(name, echo, name)
+        with pytest.raises(KeyReused):
+            await ctx.step(names[-1], echo, None)
+
+    assert run_handler(turn, retries=0)[0].ok
+
+
+def test_steps_that_raise_at_once_yield_to_the_event_loop():
+    async def fail():
+        raise ValueError
+
+    async def turn(ctx, payload):
+        await ctx.step("first", echo, 0)
+        other = asyncio.ensure_future(asyncio.sleep(0))
+        for number in itertools.takewhile(lambda number: not other.done(), range(100)):
+            with pytest.raises(ValueError, match=r"^$"):
+                await ctx.step(Step("fail", key=str(number)), fail)
+        assert other.done()
+
+    assert run_handler(turn, retries=0)[0].ok

@@ -1,0 +1,341 @@
+"""Replicas that are up but cannot serve: hung disks, blocked handler loops, slow links, and minorities."""
+
+import statistics
+from dataclasses import replace
+
+import pytest
+from msgspec import msgpack
+from msgspec.structs import astuple
+from tests.marks import first_is_quick
+from tests.runtime.harness import run
+from tests.simulation.stalls import planted_stalls, stall_seeds, stalling
+from tests.simulation.stalls.stalling import THINK_S, Chats
+
+from actonce import NotSettled
+from actonce.core.placement import Traits
+from actonce.core.settings import LAN
+from actonce.engine.status.reporting import status
+from actonce.mesh.wire.messages import Heartbeat, decode
+from actonce.tasks.inbox import Submitted
+
+slow = pytest.mark.slow
+
+
+# Disks
+
+
+@pytest.mark.parametrize(
+    "case", first_is_quick([{}, {"journal": False}, {"guard": "majority"}, {"guard": "fenced"}, {"names": "ab"}])
+)
+def test_the_others_go_on_without_a_hung_disk(case):
+    run(lambda: stalling.one_disk_hangs(**case))
+
+
+def test_a_post_that_left_as_the_disk_hung_does_not_hold_its_chat_back():
+    def without_lookup(agent, world):
+        agent.sinks["room"].can_lookup = False
+
+    async def scenario():
+        mesh = Chats(extend=without_lookup)
+        await mesh.form()
+        on_publish = mesh.feed.on_publish
+        mesh.feed.on_publish = lambda *post: (on_publish(*post), mesh.hang("c"))
+        assert await mesh.turn_s(on="c") < 10.0
+        assert len(mesh.feed.posts) == 1
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("seconds", first_is_quick([3.0, 5.0, 12.0]))
+def test_a_pause_of_all_disks_evicts_nobody(seconds):
+    run(stalling.all_disks_pause, seconds)
+
+
+@slow
+def test_a_very_slow_disk_is_excluded_and_stays_out():
+    run(stalling.one_disk_is_very_slow)
+
+
+@slow
+def test_a_mesh_whose_disks_are_all_slow_keeps_working():
+    async def scenario():
+        mesh = Chats()
+        await mesh.form()
+        views = mesh.view_numbers()
+        for node in mesh.nodes.values():
+            node.disk.sync_s = (0.6, 0.8)
+        await mesh.keep_asking(15.0)
+        assert all(map(mesh.is_ready, "abc"))
+        await mesh.settle()
+        assert mesh.view_numbers() == views
+        assert len(mesh.feed.posts) == 30
+
+    run(scenario)
+
+
+@slow
+@pytest.mark.parametrize(("hung_s", "between_s"), [(8.0, 3.0), (8.0, 0.0), (1.0, 0.0)])
+def test_restarted_replicas_go_on_without_a_disk_that_hung_before(hung_s, between_s):
+    async def scenario():
+        mesh = Chats()
+        await mesh.form()
+        mesh.hang("c")
+        await mesh.keep_asking(hung_s)
+        for name in "ab":
+            mesh.kill(name)
+            mesh.start(name)
+            await mesh.lapse(between_s)
+        await mesh.lapse(8.0)
+        views = mesh.view_numbers()
+        assert await mesh.turn_s(on="c") < 1.0
+        await mesh.lapse(5.0)
+        assert mesh.view_numbers() == views
+
+    run(scenario)
+
+
+def test_a_lone_replica_with_a_hung_disk_is_not_ready():
+    async def scenario():
+        mesh = Chats("a", settings=replace(LAN, disk_stall_s=2.0))
+        await mesh.form()
+        recover = mesh.hang("a")
+        number = mesh.ask()
+        await mesh.lapse(2.5)
+        assert not mesh.is_ready("a")
+        recover()
+        await mesh.ended(number)
+        assert mesh.is_ready("a")
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("guard", first_is_quick(["available", "majority", "fenced"]))
+def test_a_caller_at_the_hung_replica_gets_the_outcome_that_counts(guard):
+    async def scenario():
+        mesh = Chats(guard=guard)
+        await mesh.form()
+        number = mesh.ask(on="c")
+        outcomes = []
+        mesh.engine("c").inbox.result(f"chat/{number}", outcomes.append)
+        recoveries = []
+
+        def hang_at_the_outcome(record):
+            if type(record).__name__ == "Done":
+                recoveries.append(mesh.hang("c"))
+
+        mesh.engine("c").ledger.written.subscribe(hang_at_the_outcome)
+        await mesh.ended(number)
+        recoveries[0]()
+        await mesh.settle()
+        assert outcomes == [mesh.engine("a").ledger.task(f"chat/{number}").done]
+
+    run(scenario)
+
+
+@slow
+def test_nobody_is_excluded_while_a_member_runs_an_earlier_release():
+    """That member would keep it in play, with tasks that it may not run."""
+
+    async def scenario():
+        mesh = Chats()
+        await mesh.form()
+        for session in mesh.engine("b").gossip.sessions.values():
+            link = session.link
+            link.send = lambda frame, send=link.send: send(as_release_0_2_0(frame))
+        mesh.slow("c", 0.4)
+        mesh.nodes["c"].disk.sync_s = (0.6, 0.7)
+        await mesh.keep_asking(12.0)
+        assert mesh.members() == "abc"
+        assert "replica c has a hung or very slow disk" in mesh.warnings()
+
+    run(scenario)
+
+
+def as_release_0_2_0(frame):
+    message = decode(frame)
+    return msgpack.encode((1, *astuple(message)[:13])) if isinstance(message, Heartbeat) else frame
+
+
+# Handler loops
+
+
+@slow
+@pytest.mark.parametrize("guard", ["available", "majority", "fenced"])
+def test_a_handler_may_block_its_loop(guard):
+    run(stalling.a_handler_blocks_its_loop, guard)
+
+
+@slow
+@pytest.mark.parametrize("guard", ["available", "fenced"])
+def test_a_loop_that_is_blocked_for_good_is_excluded(guard):
+    run(stalling.a_loop_is_blocked_for_good, guard)
+
+
+@slow
+def test_a_handler_that_never_returns_blocks_two_replicas_at_most():
+    async def scenario():
+        mesh = Chats(timeout="10s")
+        await mesh.form()
+        mesh.ask(blocks_s=1e6)
+        await mesh.lapse(140.0)
+        blocked = {name for _, name in mesh.started}
+        assert len(blocked) == 2
+        (last,) = set("abc") - blocked
+        await mesh.ended(mesh.ask(last), last)
+
+    run(scenario)
+
+
+# Slow links
+
+
+@pytest.mark.parametrize("round_trip_s", first_is_quick([0.1, 0.3, 0.45, 0.6]))
+def test_a_turn_waits_for_a_slow_member_twice_however_many_steps_it_has(round_trip_s):
+    async def scenario():
+        mesh = Chats()
+        await mesh.form()
+        mesh.slow("c", round_trip_s)
+        await mesh.lapse(9.0)
+        views = mesh.view_numbers()
+        is_excluded = round_trip_s > 0.35
+        assert mesh.members() == ("ab" if is_excluded else "abc")
+        median_s = statistics.median([await mesh.turn_s(on=name, steps=5) for name in "abc"])
+        assert median_s < THINK_S + 0.1 + (0 if is_excluded else 2 * round_trip_s)
+        assert f"replica c has {'very ' * is_excluded}slow links, with round trips of" in mesh.warnings()
+        assert status(mesh.engine("a"))["replicas"][2]["state"] == ("excluded" if is_excluded else "member")
+        answers = mesh.offer("c", "turn")
+        await mesh.sure(lambda: answers)
+        assert isinstance(answers[0], NotSettled if is_excluded else Submitted)
+        assert mesh.view_numbers() == views
+        await mesh.settle()
+
+    run(scenario)
+
+
+@slow
+def test_a_member_near_the_threshold_does_not_flap():
+    async def scenario():
+        mesh = Chats()
+        await mesh.form()
+        mesh.slow("c", 0.4)
+        await mesh.sure(lambda: mesh.members() == "ab" and not mesh.engine("a").membership.view.lingering)
+        await mesh.lapse(1.0)
+        views = mesh.view_numbers()
+        for round_trip_s, seconds in ((0.25, 12.0), (0.4, 2.0), (0.0, 5.0), (0.4, 3.0)):
+            mesh.slow("c", round_trip_s)
+            await mesh.lapse(seconds)
+        assert mesh.view_numbers() == views
+        mesh.slow("c", 0.0)
+        await mesh.acting()
+        assert not mesh.warnings()
+
+    run(scenario)
+
+
+@slow
+def test_a_slow_member_returns_when_it_is_needed():
+    async def scenario():
+        mesh = Chats(guard="majority")
+        await mesh.form()
+        mesh.slow("c", 0.36)
+        await mesh.sure(lambda: mesh.members() == "ab")
+        mesh.kill("b")
+        await mesh.lapse(4.0)
+        assert mesh.members() == "ac"
+        await mesh.ended(mesh.ask())
+
+    run(scenario)
+
+
+@slow
+@pytest.mark.parametrize("case", ["all links", "two members", "another region", "a kind of its own"])
+def test_slow_links_that_exclude_nobody(case):
+    def extend(agent, world):
+        if case == "a kind of its own" and world.name == "c":
+            agent.task("rare")(lambda ctx, payload: None)
+
+    async def scenario():
+        mesh = Chats("ac" if case == "two members" else "abc", extend=extend)
+        if case == "another region":
+            mesh.nodes["c"].traits = Traits(region="far")
+        await mesh.form()
+        views = mesh.view_numbers()
+        if case == "all links":
+            mesh.network.delay_s = (0.19, 0.21)
+        else:
+            mesh.slow("c", 0.4)
+        await mesh.keep_asking(12.0)
+        await mesh.settle()
+        assert mesh.view_numbers() == views
+        assert len(mesh.feed.posts) == 24
+
+    run(scenario)
+
+
+def test_a_distant_member_repeats_no_step():
+    run(stalling.near_replicas_die_after_a_step)
+
+
+def test_a_distant_member_repeats_no_post():
+    run(stalling.near_replicas_are_lost_after_a_post)
+
+
+# Minorities
+
+
+@pytest.mark.parametrize("after_s", [0.0, 0.5, 1.2, 3.0])
+def test_a_minority_refuses_a_guarded_turn(after_s):
+    run(stalling.a_guarded_turn_on_a_minority, after_s)
+
+
+def test_sources_on_a_minority_hold_guarded_turns_back():
+    run(stalling.sources_on_a_minority)
+
+
+@pytest.mark.parametrize(
+    ("guard", "is_apart", "has_locks", "expected"),
+    [
+        ("available", True, True, Submitted),
+        ("fenced", True, True, Submitted),
+        ("fenced", False, False, Submitted),
+        ("fenced", True, False, NotSettled),
+    ],
+)
+def test_other_guards_refuse_a_turn_only_where_it_cannot_run(guard, is_apart, has_locks, expected):
+    async def scenario():
+        mesh = Chats(guard=guard)
+        await mesh.form()
+        if is_apart:
+            mesh.isolate("c")
+        if not has_locks:
+            mesh.locks.unreachable.add("c")
+        await mesh.lapse(6.0)
+        answers = mesh.offer("c", "yes")
+        await mesh.sure(lambda: answers)
+        assert isinstance(answers[0], expected)
+
+    run(scenario)
+
+
+# Seeds and planted bugs
+
+
+@slow
+@pytest.mark.parametrize("seed", [2, 3, 4, 5, 7])
+def test_seeds(seed):
+    assert stall_seeds.run_any(seed).violations == []
+
+
+@slow
+@pytest.mark.parametrize(("plant", "seed"), planted_stalls.LONG_WAITS)
+def test_the_checker_of_the_longest_wait_catches_a_planted_bug(plant, seed, monkeypatch):
+    plant(monkeypatch)
+    assert any("the limit is 10 s" in text for text in stall_seeds.run_any(seed).violations)
+
+
+@slow
+@pytest.mark.parametrize(("plant", "scenario"), planted_stalls.SCENARIOS)
+def test_a_scenario_catches_a_planted_bug(plant, scenario, monkeypatch):
+    plant(monkeypatch)
+    with pytest.raises(AssertionError):
+        run(scenario)

@@ -1,0 +1,106 @@
+"""Rolling upgrades in the simulator: the scenarios of `upgrading.py`, their planted bugs, and upgrades under faults."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+from tests.simulation.forgetting.forgetting import NEAR, WORK
+from tests.simulation.mesh import SETTLE_S, run
+from tests.simulation.planted import make_agent
+from tests.simulation.versions import upgrading
+from tests.simulation.versions.planted_versions import BUGS
+from tests.simulation.versions.upgrading import SCENARIOS, OldMesh
+
+from actonce.core.errors import JournalTooNew
+from actonce.lab.sim.cluster import simulate
+from actonce.lab.sim.run import Run, Scenario, run_seed
+from actonce_crdt import VERSION
+
+
+def named(function):
+    return function.__name__
+
+
+@pytest.mark.parametrize(
+    ("old", "seed"), [(1, 1), *(pytest.param(*one, marks=pytest.mark.slow) for one in ((1, 2), (1, 3), (2, 1)))]
+)
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=named)
+def test_scenario(scenario, old, seed, monkeypatch):
+    monkeypatch.setattr(upgrading, "OLD", old)
+    run(scenario, seed)
+
+
+def test_a_mesh_of_three_releases_rises_by_one_version_at_a_time():
+    async def scenario():
+        mesh = OldMesh(1, "abcd")
+        await mesh.form()
+        mesh.ask("k", "d")
+        assert await mesh.quiet()
+        mesh.kill("d")
+        for name, version in (("a", 3), ("b", 2), ("c", 3)):
+            await mesh.replace(name, version=version)
+        await mesh.stays("abc", held_back_by="d")
+        mesh.engine("a").versions.retire(["d"])
+        await mesh.rises("abc")
+        await asyncio.sleep(SETTLE_S)
+        assert mesh.engine("a").versions.holdouts() == ["b"]
+        assert mesh.warns("a", "still at version 2 of 3")
+        await mesh.replace("b", version=3)
+        assert await mesh.until(lambda: mesh.mesh_versions("abc") == {3}, SETTLE_S), mesh.story()
+
+    run(scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("bug", "scenario"), BUGS, ids=named)
+def test_a_planted_bug_is_caught(bug, scenario, monkeypatch):
+    bug(monkeypatch)
+    with pytest.raises((AssertionError, JournalTooNew)):
+        run(scenario, 1)
+
+
+def test_a_replica_stops_on_a_version_that_it_does_not_speak():
+    async def scenario():
+        mesh = OldMesh(1, "a")
+        mesh.nodes["a"].version = 2
+        await mesh.form()
+        mesh.inject("a", "version", "version", 1, "later", 3)
+        return mesh.failures
+
+    assert run(scenario) == ["a: the mesh is at version 3, and this release reads up to 2: upgrade Actonce"]
+
+
+class Upgrading(Run):
+    """Begins at version 1. Each replica runs new code from its next start on, and is stopped if no fault does that."""
+
+    async def _form(self):
+        formed = await super()._form()
+        for node in self.cluster.nodes.values():
+            node.version = VERSION
+        self._spawn(self._restart_the_rest())
+        return formed
+
+    async def _restart_the_rest(self):
+        for name, node in self.cluster.nodes.items():
+            await asyncio.sleep(self.scenario.seconds / 6)
+            if node.engine.metadata.version == 1 and not node.world.dead:
+                self.cluster.kill(name)
+                self.cluster.start(name)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(10))
+def test_an_upgrade_under_mixed_faults(seed):
+    async def scenario():
+        faulty = Upgrading(seed, Scenario(seconds=20.0, work=WORK, version=1), make_agent, None)
+        assert (await faulty.outcome()).violations == []
+        cluster = faulty.cluster
+        assert await cluster.until(lambda: all(one.ledger.mesh_version == VERSION for one in cluster.live()), SETTLE_S)
+
+    simulate(scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(5))
+def test_a_mesh_at_version_1_compacts_under_mixed_faults(seed):
+    assert run_seed(seed, replace(NEAR, version=1), make_agent).violations == []
