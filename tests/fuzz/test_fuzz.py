@@ -1,6 +1,5 @@
 """A short seeded run of every fuzz target, and proof that the harness finds what it claims to."""
 
-import re
 from dataclasses import replace
 from typing import get_args
 
@@ -14,7 +13,7 @@ from tests.marks import require
 
 from actonce.mesh.wire import envelopes
 from actonce.mesh.wire.messages import Message
-from actonce.server.http import api
+from actonce.server.http.api import TABLE
 from actonce_crdt import Record, Unknown
 
 TARGETS = all_targets()
@@ -50,8 +49,9 @@ def test_every_message_and_entry_type_has_a_sample():
 
 
 def test_every_route_has_a_seed():
-    listed = set(re.findall(r" /([a-z]+)", api.PAGES)) - {"ui", "openapi"}
-    assert listed - {path.split("/")[1] for _, path, *_ in REQUESTS} == set(), "add it to tests/fuzz/targets/routes.py"
+    seeded = [TABLE.find(method, path) for method, path, *_ in REQUESTS]
+    missing = [route.line for route in TABLE.routes if route.answers and route not in seeded]
+    assert missing == [], "add it to tests/fuzz/targets/routes.py"
 
 
 def test_a_planted_bug_in_a_parser_is_found(monkeypatch):

@@ -13,12 +13,12 @@ from typing import Any
 from tests.lab.namespaces import Node
 from tests.lab.wire import Wire
 
+from actonce.core.http_protocol import http_token
 from actonce.lab.bench.event_log import Reader
 from actonce.lab.bench.rig import until_whole
 from actonce.lab.demo.feed import Feed, as_json
 from actonce.lab.demo.mesh import Replica
 from actonce.lab.demo.wire import Wire as Http
-from actonce.server.http.api import http_token
 
 ROOT = Path(__file__).resolve().parents[2]
 PORT, FEED_PORT = 7420, 7430

@@ -600,12 +600,7 @@ class Replica:
     def _http(self, engine: Engine) -> TlsFront:
         self._api = HttpApi(engine, self._setup.secret, threads=True)
         self._use_secrets(self._setup.secrets)
-        self._front = TlsFront(
-            handler=self._api,
-            access=self._api.access,
-            queries=Queries(engine),
-            tls_required=self._setup.tls.is_required,
-        )
+        self._front = TlsFront(handler=self._api, access=self._api.access, tls_required=self._setup.tls.is_required)
         return self._front
 
     def _use_secrets(self, secrets: Sequence[bytes]) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 import json
 from contextlib import aclosing
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, urlencode
 
 import h11
 from tests.fuzz.mesh import SIGNING_SECRET, make_agent, start_mesh
@@ -11,6 +11,7 @@ from tests.fuzz.mutation import mutate_body, mutate_headers, mutate_text, one_of
 from tests.fuzz.registry import Refused, target
 from tests.runtime.core.test_signatures import VECTORS
 
+from actonce.core.auth.certificate_proof import Challenge
 from actonce.core.auth.signatures import SignatureInvalid, Verifier
 from actonce.core.auth.tokens import token_digest
 from actonce.core.http_protocol import http_token
@@ -30,6 +31,7 @@ MSGPACK = {"content-type": "application/msgpack", "accept": "application/msgpack
 FORM = {"content-type": "application/x-www-form-urlencoded"}
 EVENT = {"specversion": "1.0", "id": "1", "source": "/shop", "type": "order", "data": {"total": 3}}
 BINARY_EVENT = {"ce-specversion": "1.0", "ce-id": '"1"', "ce-source": "%2Fshop", "ce-type": "order"}
+CHALLENGE = Challenge.make(TOKEN, nonce=bytes(32), fingerprint=bytes(32))
 CURSOR = Cursor(2**60, "echo/1", 0, "").encode()
 
 
@@ -55,6 +57,8 @@ REQUESTS = [
     request(f"GET /tasks?search=ec&kind=echo&cursor={CURSOR}"),
     request("GET /conversations?search=a&after=chat/a"),
     request("GET /activity"),
+    request("GET /openapi.json"),
+    request(f"GET /proof?{urlencode(CHALLENGE.query)}"),
     request("GET /report?limit=1"),
     request("GET /ui/main.js", headers={"if-none-match": "*"}),
     request("GET /result/echo/1?wait=0.1", headers={"authorization": f"Bearer {TOKEN}"}),

@@ -6,10 +6,11 @@ from typing import Any
 import pytest
 from tests.runtime.harness import Lab, run
 
+from actonce.core.http_protocol import http_token
 from actonce.core.settings import PAYLOAD_BYTES_MAX
 from actonce.engine.context import Context
 from actonce.model.agent import Agent
-from actonce.server.http.api import HttpApi, http_token
+from actonce.server.http.api import HttpApi
 from actonce.tasks.control_state import Target
 from actonce_transports import HttpRequest
 

@@ -7,7 +7,7 @@ import pytest
 from tests.runtime.server.test_replica import sees
 
 from actonce import Agent, Client, Replica
-from actonce.server.http.api import http_token
+from actonce.core.http_protocol import http_token
 
 pytestmark = pytest.mark.anyio
 SECRET = b"a secret of the mesh"

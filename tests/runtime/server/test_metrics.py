@@ -7,7 +7,7 @@ from tests.runtime.server.scraping import read, scrape
 
 from actonce.engine.context import Context
 from actonce.model.agent import Agent
-from actonce.server.http.api import PAGES, HttpApi
+from actonce.server.http.api import HttpApi
 from actonce.server.http.metrics import CONTENT_TYPE, _escape
 from actonce_transports import HttpRequest
 
@@ -42,7 +42,6 @@ def test_what_is_counted() -> None:
         response = await HttpApi(engine)(HttpRequest("GET", "/metrics", {}, {"host": "127.0.0.1:7420"}, b"", True))
         assert (response.status, response.headers["Content-Type"]) == (200, CONTENT_TYPE)
         assert read(response.body.decode()).keys() == found.keys()
-        assert "/metrics" in PAGES
 
     run(scenario)
 

@@ -1,25 +1,20 @@
-"""`/openapi.json` names every route, and a real replica answers as it says."""
+"""`/openapi.json` is consistent, and a real replica answers as it says."""
 
-import ast
-import inspect
 import re
 import subprocess
 import sys
-import textwrap
 
 import anyio
 import httpx
 import pytest
 from tests.marks import require
-from tests.release.program import ROOT
 
 from actonce import Agent, CallableSink, Replica, SinkUnknown, TaskFailed
 from actonce.core.http_protocol import http_token
-from actonce.server.http.api import HttpApi
-from actonce.server.http.openapi.document import describe
+from actonce.server.http.api import TABLE
+from actonce.server.http.openapi import describe
 
 SECRET = b"a secret that is long enough to be used"
-BEFORE_THE_ROUTER = {("GET", "healthz"), ("GET", "readyz"), ("GET", "proof")}
 CHECKS = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
 SELECTIONS = {
     "reads": ["--include-method", "GET"],
@@ -41,35 +36,8 @@ unexpected-methods = []
 """
 
 
-def routed():
-    """(method, first segment of the path, ...) of each case of the router; a captured segment is "*"."""
-    tree = ast.parse(textwrap.dedent(inspect.getsource(HttpApi._route)))
-    for case in (node for node in ast.walk(tree) if isinstance(node, ast.match_case)):
-        method, path = case.pattern.patterns
-        first, *rest = path.patterns
-        tail = [one.value.value if isinstance(one, ast.MatchValue) else "*" for one in rest]
-        names = [node.value.value for node in ast.walk(first) if isinstance(node, ast.MatchValue)]
-        yield from ((method.value.value, name, *tail) for name in names)
-
-
-def described():
-    for path, operations in describe()["paths"].items():
-        segments = re.sub("{.*?}", "*", path).split("/")[1:]
-        yield from ((method.upper(), *segments) for method in operations)
-
-
-def test_the_description_has_the_routes_of_the_router():
-    refused = {("GET", "hook", "*")}
-    assert set(described()) == (set(routed()) | BEFORE_THE_ROUTER) - refused
-
-
-def test_the_reference_names_every_route():
-    reference = (ROOT / "runtime/docs/reference/http.md").read_text(encoding="utf-8")
-    assert [route for route in described() if f"/{route[1]}" not in reference] == []
-
-
 def test_every_reference_resolves_and_names_are_unique():
-    document = describe()
+    document = describe(TABLE)
     for kind, name in re.findall(r"#/components/(\w+)/([\w.]+)", str(document)):
         assert name in document["components"][kind]
     names = [one["operationId"] for operations in document["paths"].values() for one in operations.values()]

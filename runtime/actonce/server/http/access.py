@@ -10,7 +10,6 @@ A signed webhook needs a fresh signature instead, which `HttpApi` verifies once 
 from __future__ import annotations
 
 import hmac
-import json
 import math
 import re
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
@@ -22,22 +21,20 @@ import anyio
 from actonce.core.auth.signatures import SignatureInvalid
 from actonce.core.auth.tokens import HOOK_SCOPE, Scope, allows, token_digest, token_id
 from actonce.core.errors import NotSettled
-from actonce.core.http_protocol import ERROR_HEADER, JSON, http_token
+from actonce.core.http_protocol import ERROR_HEADER, http_token
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.status.tokens import iso_time
 from actonce.features.tokens.service import TokenState, token_state
 from actonce.model.webhooks import Webhook
+from actonce.server.http.responses import error_response
+from actonce.server.http.route import RouteTable
 from actonce.server.http.webhooks import hook_token
 from actonce_crdt import Token
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse
 from actonce_transports.address import Address
 
 HOOK = "/hook/"
-PUBLIC_PAGES = ("ui", "openapi.json")
-"""First path segments of static files, which are the same on every mesh."""
-MONITORING = ("/metrics", "/status", "/readyz", "/whoami")
-"""Open to a scoped token while a replica catches up, since they tell why it does."""
 SAFE_METHODS = ("GET", "OPTIONS")
 
 
@@ -54,28 +51,11 @@ ANYBODY = Caller()
 OWNER = Caller(scopes=(Scope.ADMIN,))
 
 
-def scopes_for(request: HttpRequest) -> tuple[str, ...]:
-    """The scopes of which a request needs one; empty if any valid token will do."""
-    if request.path.startswith(HOOK):
-        return (HOOK_SCOPE + request.path.removeprefix(HOOK),)
-    match request.method, request.path.split("/")[1:2]:
-        case "GET", ["whoami"]:
-            return ()
-        case "GET", ["result" | "stream"]:
-            return (Scope.READ, Scope.SUBMIT)
-        case "GET", ["tokens"]:
-            return (Scope.ADMIN,)
-        case "GET", _:
-            return (Scope.READ,)
-        case "POST", ["submit" | "signal"]:
-            return (Scope.SUBMIT,)
-    return (Scope.ADMIN,)
-
-
 class Access:
     """The access rules of one replica. Use it on the engine thread."""
 
-    def __init__(self, queries: Queries, commands: Commands, secret: bytes | None) -> None:
+    def __init__(self, queries: Queries, commands: Commands, secret: bytes | None, table: RouteTable) -> None:
+        self._table = table
         self._queries = queries
         self._commands = commands
         self.secrets: Sequence[bytes] = () if secret is None else (secret,)
@@ -107,29 +87,18 @@ class Access:
         asks_consent = hook is not None and request.method == "OPTIONS"  # as a CloudEvents sender does
         if not self.secrets and not _is_local(request) and not (asks_consent and is_signed):
             return _refusal(403, "a replica without a secret answers programs on its own host only")
-        if asks_consent or _is_public(request):
+        needed = self._scopes_for(request)
+        if asks_consent or needed is None:
             return ANYBODY
         caller = self._identify(request)
-        needed = scopes_for(request)
         if isinstance(caller, HttpResponse) or not needed or allows(caller.scopes, needed):
             return caller
         reason = f"this request needs the scope {' or '.join(needed)[:120]}; the token has {', '.join(caller.scopes)}"
         return _refusal(403, reason, challenge="insufficient_scope")
 
-    def is_admin(self, request: HttpRequest) -> bool:
-        """Whether the request comes from a caller with all rights."""
-        caller = self.admit(request)
-        return isinstance(caller, Caller) and Scope.ADMIN in caller.scopes
-
     def webhook_of(self, request: HttpRequest) -> Webhook | None:
         """The webhook at the request's path, if there is one."""
         return self._queries.webhooks().get(request.path.removeprefix(HOOK)) if request.path.startswith(HOOK) else None
-
-    def whoami(self, caller: Caller) -> dict[str, object]:
-        """The answer to `GET /whoami`."""
-        scopes = list(Scope) if Scope.ADMIN in caller.scopes else caller.scopes
-        token = self._queries.token_row(caller.token) if caller.token is not None else None
-        return {"secured": bool(self.secrets), "scopes": [str(scope) for scope in scopes], "token": token}
 
     async def while_valid(self, token: Token, respond: Callable[[], Awaitable[HttpResponse]]) -> HttpResponse:
         """Answer a read that may wait or stream, and end it when the token expires or is revoked."""
@@ -153,6 +122,15 @@ class Access:
                     return
                 yield part
 
+    def _scopes_for(self, request: HttpRequest) -> tuple[str, ...] | None:
+        """The scopes of which a request needs one; empty if any valid token will do, and None if it needs no token."""
+        if request.path.startswith(HOOK):
+            return _hook_scopes(request)
+        route = self._table.nearest(request.method, request.path)
+        if route is not None and not route.path.startswith(HOOK):
+            return route.scopes
+        return (Scope.READ,) if request.method == "GET" else (Scope.ADMIN,)
+
     def _identify(self, request: HttpRequest) -> Caller | HttpResponse:
         scheme, _, bearer = request.headers.get("authorization", "").partition(" ")
         bearer = bearer.lstrip(" ") if scheme.lower() == "bearer" else ""
@@ -163,7 +141,7 @@ class Access:
             if request.path.startswith(HOOK):
                 own = hook_token(secret, request.path.removeprefix(HOOK))
                 if _is_same(bearer, own) or _is_same(in_url, own):
-                    return Caller(scopes=scopes_for(request))
+                    return Caller(scopes=_hook_scopes(request))
         if (key := token_id(bearer)) is not None:
             return self._identify_scoped(request, key, bearer)
         if (key := token_id(in_url)) is not None:
@@ -188,8 +166,10 @@ class Access:
         if (refusal := self._refuse_ended(token)) is not None:
             return refusal
         is_member = self._queries.write_refusal() is None
-        if is_member and not self._queries.has_caught_up() and request.path not in MONITORING:
-            return _catching_up()  # the token may have been revoked while this replica was down
+        if is_member and not self._queries.has_caught_up():
+            route = self._table.find(request.method, request.path)
+            if route is None or not route.while_catching_up:
+                return _catching_up()  # the token may have been revoked while this replica was down
         return Caller(scopes=token.scopes, token=token)
 
     def _refuse_ended(self, token: Token) -> HttpResponse | None:
@@ -202,8 +182,8 @@ class Access:
                 return None
 
 
-def _is_public(request: HttpRequest) -> bool:
-    return request.method == "GET" and request.path.removeprefix("/").partition("/")[0] in PUBLIC_PAGES
+def _hook_scopes(request: HttpRequest) -> tuple[str, ...]:
+    return (HOOK_SCOPE + request.path.removeprefix(HOOK),)
 
 
 def _is_local(request: HttpRequest) -> bool:
@@ -250,7 +230,7 @@ def _catching_up() -> HttpResponse:
 
 def _refusal(status: int, reason: str, *, challenge: str = "") -> HttpResponse:
     """`challenge` is an error code of RFC 6750, section 3.1."""
-    headers = {"content-type": JSON}
+    headers = {}
     if challenge or status == 401:
         headers["www-authenticate"] = f'Bearer error="{challenge}"' if challenge else 'Bearer realm="actonce"'
-    return HttpResponse(status, json.dumps({"error": reason}).encode() + b"\n", headers)
+    return error_response(status, reason, headers)

@@ -1,40 +1,74 @@
-"""The query parameters of a listing, and the headers of one of its pages."""
+"""The query parameters of a listing, and the answer with one of its pages."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
+from dataclasses import replace
+from typing import Annotated, Any
 from urllib.parse import urlencode
 
-from actonce.core.http_protocol import DAMAGED_HEADER
-from actonce.engine.status.selection import Cursor, Selection
-from actonce_transports import HttpRequest
+from msgspec import Meta
 
+from actonce.core.http_protocol import DAMAGED_HEADER, ROWS_MAX
+from actonce.engine.status.paging import Page
+from actonce.engine.status.selection import Selection
+from actonce.engine.status.steps import Steps, paced
+from actonce.server.http.bodies import one_of
+from actonce.server.http.call import Call
+from actonce.server.http.route import Answer, Parameter
+from actonce_transports import HttpResponse
+
+ROWS_DEFAULT = 100
 FILTERS = ("kind", "state", "since", "until", "waiting_for", "search")
+LIMIT = Parameter("limit", "The most rows to return; 100 by default.", Annotated[int, Meta(ge=0, le=ROWS_MAX)])
+CURSOR = Parameter("cursor", "The next page, from the Link header. It works on every replica.")
+SEARCH = Parameter("search", "Only those whose id or key starts with this text. They are ordered by id.")
 
 
-def read_selection(request: HttpRequest, *, limit: int, states: Sequence[str]) -> Selection:
+def filters(states: Sequence[str]) -> tuple[Parameter, ...]:
+    """The parameters that `read_selection` reads."""
+    return (
+        Parameter("kind", "Only tasks of this kind, or their effects."),
+        Parameter("state", "Only rows in this state.", Annotated[str, one_of(*states)]),
+        Parameter("since", "Only tasks submitted at or after this time: unix seconds, or ISO 8601."),
+        Parameter("until", "Only tasks submitted before this time."),
+        LIMIT,
+        CURSOR,
+    )
+
+
+def page_of(row: Any) -> dict[int, Answer]:
+    """The answer that `answer_page` gives."""
+    headers = {
+        "Link": 'The next page, with rel="next". Follow it until it is absent: a page may be empty.',
+        DAMAGED_HEADER: "The number of damaged archive rows, which are omitted.",
+    }
+    return {200: Answer("One page, newest first.", list[row], headers=headers)}
+
+
+def read_limit(call: Call) -> int:
+    text = call.query.get("limit", "")
+    return min(int(text), ROWS_MAX) if re.fullmatch("[0-9]{1,9}", text) else ROWS_DEFAULT
+
+
+def read_selection(call: Call, states: Sequence[str]) -> Selection:
     """The page that a request asks for.
 
     Raises:
         PayloadInvalid: a filter or the cursor is invalid.
     """
-    query = request.query
-    if request.path == "/tasks" and query.keys() & {*FILTERS, "cursor"} == {"state"}:
-        return Selection(limit=limit, state=query["state"])  # as in release 0.1.0, an unknown state matches nothing
-    return Selection.parse(query, limit=limit, states=states)
+    return Selection.parse(call.query, limit=read_limit(call), states=states)
 
 
-def read_cursor(request: HttpRequest, *, limit: int) -> Selection:
-    """The same for a listing without filters."""
-    text = request.query.get("cursor")
-    return Selection(limit=limit, cursor=Cursor.decode(text) if text is not None else None)
-
-
-def page_headers(request: HttpRequest, cursor: Cursor | None, *, damaged: int) -> dict[str, str]:
-    """The link to the next page, if there is one, and the number of damaged rows, if there are any."""
+async def answer_page(call: Call, steps: Steps[Page[Any]]) -> HttpResponse:
+    """The rows, with a link to the next page if there is one, and the number of damaged rows if there are any."""
+    page = await paced(steps)
+    damaged = call.queries.archive()["damaged"]
     headers = {DAMAGED_HEADER: str(damaged)} if damaged else {}
-    if cursor is not None:
-        kept = {name: request.query[name] for name in (*FILTERS, "limit", "all", "skipped") if name in request.query}
-        query = urlencode({**kept, "cursor": cursor.encode()}, errors="replace")
-        headers["link"] = f'<{request.path}?{query}>; rel="next"'
-    return headers
+    if page.next is not None:
+        kept = {name: call.query[name] for name in (*FILTERS, "limit", "all", "skipped") if name in call.query}
+        query = urlencode({**kept, "cursor": page.next.encode()}, errors="replace")
+        headers["link"] = f'<{call.request.path}?{query}>; rel="next"'
+    response = await call.report(page.rows)
+    return replace(response, headers={**response.headers, **headers})

@@ -26,6 +26,7 @@ from actonce.core.naming import is_key_text
 from actonce.core.settings import KEY_BYTES_MAX
 from actonce.model.webhooks import Webhook
 from actonce.server.http.json_body import parse_json
+from actonce.server.http.responses import Refused
 from actonce_crdt import Json
 
 STRUCTURED = "application/cloudevents+json"
@@ -37,12 +38,8 @@ _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"')
 _JSON = re.compile(r"application/json|text/json|[^/]+/[^/]+\+json")
 
 
-class EventRefused(Exception):
-    """The request is not an acceptable event. Carries the HTTP status and the reason."""
-
-    def __init__(self, status: int, reason: str) -> None:
-        super().__init__(reason)
-        self.status = status
+class EventRefused(Refused):
+    """The request is not an acceptable event."""
 
 
 class UrlChallenge(Exception):

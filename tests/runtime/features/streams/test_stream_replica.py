@@ -11,10 +11,10 @@ import httpx
 import pytest
 
 from actonce import Agent, NoSuchTask, PayloadInvalid, PayloadTooLarge, Replica, ReplicaFailed, Step, StreamReset
+from actonce.core.http_protocol import http_token
 from actonce.core.streams import EVENT_BYTES_MAX
 from actonce.features.streams import readers
 from actonce.server.http import streams
-from actonce.server.http.api import http_token
 
 pytestmark = pytest.mark.anyio
 SECRET = b"s" * 32

@@ -1,4 +1,4 @@
-"""Builds the OpenAPI 3.1 document. Schemas come from the types that the replica's answers are checked against."""
+"""Builds the OpenAPI 3.1 document from the route table."""
 
 from __future__ import annotations
 
@@ -6,14 +6,13 @@ import inspect
 import json
 import re
 from functools import cache
-from typing import Any
+from typing import Any, TypedDict, get_args
 
 import msgspec.json
 
-from actonce.core.http_protocol import ERROR_HEADER
-from actonce.server.http.openapi.bodies import Error
-from actonce.server.http.openapi.operation import JSON, Answer, Operation
-from actonce.server.http.openapi.routes import GROUPS, PATH_PARAMETERS
+from actonce.core.http_protocol import ERROR_HEADER, JSON
+from actonce.server.http.responses import Error
+from actonce.server.http.route import Answer, Route, RouteTable
 
 API_VERSION = "1"
 """Releases only add to the API, so this stays."""
@@ -36,19 +35,23 @@ BODY_ERRORS = {
 }
 
 
+class Empty(TypedDict):
+    """Every POST needs a JSON content type, which keeps web pages of other origins out."""
+
+
 @cache
-def encoded() -> bytes:
+def encoded(table: RouteTable) -> bytes:
     """The body of `/openapi.json`."""
-    return json.dumps(describe()).encode()
+    return json.dumps(describe(table)).encode()
 
 
-def describe() -> dict[str, Any]:
+def describe(table: RouteTable) -> dict[str, Any]:
     """The whole document."""
     schemas = _Schemas()
     paths: dict[str, dict[str, Any]] = {}
-    for tag, operations in GROUPS.items():
-        for operation in operations:
-            paths.setdefault(operation.path, {})[operation.method.lower()] = _operation(operation, tag, schemas)
+    routes = [route for route in table.routes if route.answers]
+    for route in routes:
+        paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, schemas)
     error = Answer("", Error, headers={ERROR_HEADER: "The name of the Python exception, if there is one."})
     errors = {
         f"Error{status}": {**_response(error, schemas), "description": description}
@@ -57,7 +60,7 @@ def describe() -> dict[str, Any]:
     return {
         "openapi": "3.1.0",
         "info": {"title": "Actonce", "version": API_VERSION, "description": DESCRIPTION},
-        "tags": [{"name": tag} for tag in GROUPS],
+        "tags": [{"name": tag} for tag in dict.fromkeys(route.subject for route in routes)],
         "security": [{"token": []}, {}],
         "paths": paths,
         "components": {
@@ -91,6 +94,9 @@ class _Schemas:
         for component in components.values():
             if "description" in component:
                 component["description"] = inspect.cleandoc(component["description"])
+            for field in component.get("properties", {}).values():
+                if field.get("default", "") is None:  # it stands for an absent field, and need not fit the schema
+                    del field["default"]
         return components
 
 
@@ -100,31 +106,38 @@ def _any_json(annotation: type) -> dict[str, Any]:
     return {"description": "Any JSON."}
 
 
-def _operation(operation: Operation, tag: str, schemas: _Schemas) -> dict[str, Any]:
-    parameters = [
-        {"name": name, "in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}
-        | PATH_PARAMETERS[name]
-        for name in re.findall("{(.*?)}", operation.path)
-    ]
+def _operation(route: Route, schemas: _Schemas) -> dict[str, Any]:
+    parameters = [_placeholder(name, annotation) for name, annotation in route.placeholders.items()]
     parameters += [
         {"name": one.name, "in": one.place, "description": one.description, "schema": schemas.of(one.type)}
-        for one in operation.parameters
+        for one in route.parameters
     ]
-    errors = ERRORS | (BODY_ERRORS if operation.method == "POST" else {})
+    errors = ERRORS | (BODY_ERRORS if route.method == "POST" else {})
     responses = {status: {"$ref": f"#/components/responses/Error{status}"} for status in errors}
-    responses |= {str(status): _response(answer, schemas) for status, answer in operation.answers.items()}
+    responses |= {str(status): _response(answer, schemas) for status, answer in route.answers.items()}
     described: dict[str, Any] = {
-        "operationId": operation.name,
-        "summary": operation.summary,
-        "tags": [tag],
+        "operationId": re.sub("_(.)", lambda found: found[1].upper(), route.handler.__name__),
+        "summary": route.summary,
+        "tags": [route.subject],
         "parameters": parameters,
         "responses": dict(sorted(responses.items())),
     }
-    if operation.body is not None:
-        content = _content(operation.body, operation.body_media_types, schemas)
+    if route.body is not None:
+        content = _content(Any if route.body is bytes else route.body, route.body_types, schemas)
         described["requestBody"] = {"required": True, "content": content}
-    if operation.is_public:
+    elif route.method == "POST":
+        described["requestBody"] = {"required": True, "content": _content(Empty, (JSON,), schemas)}
+    if not route.needs_token:
         described["security"] = []
+    return described
+
+
+def _placeholder(name: str, annotation: Any) -> dict[str, Any]:
+    """`annotation` is `str`, or `Annotated` with a `msgspec.Meta` that describes it."""
+    described = {"name": name, "in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}
+    for meta in get_args(annotation)[1:]:
+        described |= {"description": meta.description} if meta.description else {}
+        described |= {"example": meta.examples[0]} if meta.examples else {}
     return described
 
 

@@ -1,0 +1,100 @@
+"""What the handler of a route works with."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeVar
+
+import anyio
+
+from actonce.core.auth.tokens import Scope
+from actonce.core.errors import raise_if_error
+from actonce.core.http_protocol import MSGPACK
+from actonce.engine.commands import Commands
+from actonce.engine.queries import Queries
+from actonce.server.http.access import Access, Caller
+from actonce.server.http.msgpack_body import accepts_msgpack, msgpack_response
+from actonce.server.http.responses import Refused, json_response
+from actonce.server.http.route import Route, RouteTable
+from actonce.server.http.streams import EventStreams
+from actonce.server.large_values import LargeValues, blob_bytes
+from actonce_transports import HttpRequest, HttpResponse
+
+Send = Callable[[Callable[[Any], None]], object]
+"""A method of `Commands` that lacks only its `reply`."""
+_Result = TypeVar("_Result")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Call:
+    """One admitted request, and the replica that answers it. Use it on the engine thread."""
+
+    request: HttpRequest
+    caller: Caller
+    route: Route
+    table: RouteTable
+    queries: Queries
+    commands: Commands
+    values: LargeValues
+    access: Access
+    streams: EventStreams
+
+    @property
+    def query(self) -> Mapping[str, str]:
+        return self.request.query
+
+    @property
+    def is_admin(self) -> bool:
+        return Scope.ADMIN in self.caller.scopes
+
+    async def command(self, send: Send, *, limit_s: float | None = None, on_timeout: str | None = None) -> Any:
+        """Send a command and return its reply, within `submit_timeout_s` unless `limit_s` is given.
+
+        Raises:
+            Refused: 503 after the time limit, with the advice of the route unless `on_timeout` is given.
+            ActonceError: the command raised it, or replied with it.
+        """
+        limit_s = self.queries.submit_timeout_s() if limit_s is None else limit_s
+        try:
+            return raise_if_error(await wait_for_reply(send, limit_s))
+        except TimeoutError:
+            advice = on_timeout or self.route.on_timeout
+            raise Refused(503, f"{self.route.timed_out} within {limit_s:g} s: {advice}") from None
+
+    async def work_on_body(self, work: Callable[[], _Result]) -> _Result:
+        """Run work that grows with the body, in a thread if that is large."""
+        return await self.values.run(len(self.request.body), work)
+
+    async def report(self, report: object, *, whole: bool = False) -> HttpResponse:
+        """Answer with a report that may hold placeholders for large values."""
+        size = blob_bytes(report)
+        if size:
+            await self.values.fill_in(report, whole=whole)
+        return await self.encode(report, size=size)
+
+    async def encode(self, body: object, *, size: int) -> HttpResponse:
+        """Answer with `size` bytes of stored values, in msgpack if the route offers it and the caller accepts it."""
+        is_msgpack = MSGPACK in self.route.answers[200].media_types and accepts_msgpack(self.request)
+        return await self.values.run(size, partial(msgpack_response if is_msgpack else json_response, 200, body))
+
+
+async def wait_for_reply(send: Send, limit_s: float, *, cancellable: bool = False) -> Any:
+    """Run `send(reply)` and wait for the reply. If `cancellable`, it returns the function that ends its wait."""
+    answered = anyio.Event()
+    answers = list[Any]()
+
+    def reply(answer: Any) -> None:
+        answers.append(answer)
+        answered.set()
+
+    stop: Any = send(reply)
+    try:
+        if not answers:  # else a limit of 0 would be over before the answer that is there
+            with anyio.fail_after(limit_s):
+                await answered.wait()
+    finally:
+        if cancellable:
+            stop()
+    return answers[0]

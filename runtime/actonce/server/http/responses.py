@@ -1,0 +1,75 @@
+"""Builds answers, and turns errors into them."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Mapping
+from typing import TypedDict
+
+from actonce.core import errors
+from actonce.core.http_protocol import ERROR_HEADER, JSON
+from actonce.core.values.typed import json_default
+from actonce.features.memory.service import MemoryValueTooLarge
+from actonce.tasks.admission import Limit
+from actonce_transports import HttpResponse
+
+REPAIR_WAIT_S = 1
+"""The `Retry-After` for a damaged archive row. A linked peer repairs it within a round trip."""
+STATUS = {
+    errors.NoSuchTarget: 404,
+    errors.NoSuchTask: 404,
+    errors.UnknownKind: 404,
+    errors.NeedsUpgrade: 409,
+    errors.RosterRefused: 409,
+    errors.WrongState: 409,
+    errors.KeyReused: 422,
+    errors.PayloadTooLarge: 413,
+    MemoryValueTooLarge: 413,
+    errors.ValueUnavailable: 503,
+    errors.Draining: 503,
+    errors.NotSettled: 503,
+}
+"""HTTP status by error class. Any other `ActonceError` is 400."""
+
+
+class Error(TypedDict):
+    """A refusal."""
+
+    error: str
+
+
+class LimitReached(Error):
+    """A refusal by admission control. The task was not stored."""
+
+    limit: str
+    retry_after_s: float
+
+
+class Refused(Exception):
+    """Ends a request with this status and reason, where no `ActonceError` fits."""
+
+    def __init__(self, status: int, reason: str) -> None:
+        super().__init__(reason)
+        self.status = status
+
+
+def json_response(status: int, body: object, headers: Mapping[str, str] | None = None) -> HttpResponse:
+    text = json.dumps(body, ensure_ascii=False, default=json_default) + "\n"
+    return HttpResponse(status, text.encode("utf-8", "backslashreplace"), {"content-type": JSON, **(headers or {})})
+
+
+def error_response(status: int, reason: str, headers: Mapping[str, str] | None = None) -> HttpResponse:
+    return json_response(status, Error(error=reason), headers)
+
+
+def response_to(error: errors.ActonceError, status: int | None = None) -> HttpResponse:
+    """A header lets a client raise the same class. An internal class goes by the name of its nearest public base."""
+    headers = {ERROR_HEADER: next(one.__name__ for one in type(error).__mro__ if one.__module__ == errors.__name__)}
+    if isinstance(error, errors.Overloaded):
+        body = LimitReached(error=str(error), limit=error.limit, retry_after_s=error.retry_after_s)
+        headers["retry-after"] = str(math.ceil(error.retry_after_s))
+        return json_response(503 if error.limit == Limit.DISK else 429, body, headers)  # slowing down frees no disk
+    if isinstance(error, errors.ArchiveDamaged):
+        return error_response(503, str(error), {**headers, "retry-after": str(REPAIR_WAIT_S)})
+    return error_response(status or STATUS.get(type(error), 400), str(error), headers)

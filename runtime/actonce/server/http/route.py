@@ -1,0 +1,131 @@
+"""The declaration of a route, and the table from which dispatch, access, OpenAPI and the manual read it."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, get_type_hints
+
+from actonce.core.http_protocol import JSON, MSGPACK
+
+ANY_TOKEN = ()
+NO_TOKEN = None
+WEBHOOK = "hook:PATH"
+"""The scope of the webhook that the path names. `Access` asks for it everywhere below `/hook/`."""
+WITH_MSGPACK = (JSON, MSGPACK)
+_PLACEHOLDER = re.compile(r"{(\w+)}")
+
+
+@dataclass(frozen=True, slots=True)
+class Parameter:
+    """A parameter in the query or a header, which the handler reads itself. `type` gives its schema."""
+
+    name: str
+    description: str
+    type: Any = str
+    place: str = "query"
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """A response other than a plain error. Without a type it has no body."""
+
+    description: str
+    type: Any = None
+    media_types: tuple[str, ...] = (JSON,)
+    headers: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(eq=False)
+class Route:
+    """Declares a route, as the decorator of its handler in a module of `routes/`.
+
+    The handler takes a `Call`, then the placeholders of the path and `body` by name. `body` is annotated with the
+    `msgspec.Struct` or `TypedDict` that it must fit, or with `bytes` if the handler checks content type and content
+    itself. It returns an `HttpResponse`, or a value to send as JSON with 200. Its name gives the `operationId`, the
+    first line of its docstring the summary, and its module the tag.
+    """
+
+    line: str
+    """Such as `GET /result/{task}`. A placeholder at the end takes the rest of the path, with any slashes."""
+    scope: str | tuple[str, ...] | None
+    """The scope that the caller needs, several of which it needs one, `ANY_TOKEN` or `NO_TOKEN`."""
+    answer: str | Mapping[int, Answer]
+    """The meaning of the handler's return type, or the answers by status. With none, OpenAPI omits the route."""
+    parameters: Sequence[Parameter] = ()
+    on_timeout: str = "repeat the command"
+    """The advice in the 503 for a `Call.command` that is not confirmed in time."""
+    timed_out: str = "not stored and replicated"
+    """What that 503 says has not happened."""
+    body_types: tuple[str, ...] = WITH_MSGPACK
+    large_body: bool = False
+    """The body carries a value, and may exceed `HTTP_BODY_BYTES_MAX`."""
+    while_catching_up: bool = False
+    """Accept a scoped token even though this replica may have missed its revocation."""
+    is_open: bool = False
+    """Answer anybody, on any host. `scope` then only says who may send a body, and whom `Access.admit` accepts."""
+    is_listed: bool = True
+    """The manual and the answer to an unknown path name it."""
+
+    def __call__(self, handler: Callable[..., Awaitable[object]]) -> Route:
+        self.handler = handler
+        self.method, self.path = self.line.split(" ")
+        self.summary = (inspect.getdoc(handler) or "").partition("\n")[0].removesuffix(".")
+        self.subject = handler.__module__.rpartition(".")[2].capitalize()
+        hints = get_type_hints(handler, include_extras=True)
+        self.placeholders = {name: hints[name] for name in _PLACEHOLDER.findall(self.path)}
+        self.body = hints.get("body")
+        self.answers = {200: Answer(self.answer, hints["return"])} if isinstance(self.answer, str) else self.answer
+        self.scopes = (self.scope,) if isinstance(self.scope, str) else self.scope
+        self.needs_token = self.scope is not NO_TOKEN and not self.is_open
+        return self
+
+    @property
+    def shown_path(self) -> str:
+        """As in messages and the manual: `/result/TASK`."""
+        return _PLACEHOLDER.sub(lambda found: found[1].upper(), self.path)
+
+    @cached_property
+    def pattern(self) -> re.Pattern[str]:
+        """Matches its paths, with a group for each placeholder."""
+        with_rest = re.sub(r"{(\w+)}$", r"(?P<\1>.*)", self.path.replace(".", r"\."))
+        return re.compile(_PLACEHOLDER.sub(r"(?P<\1>[^/]*)", with_rest), re.DOTALL)
+
+
+class RouteTable:
+    """Finds the route of a request."""
+
+    def __init__(self, routes: Iterable[Route]) -> None:
+        self.routes = tuple(routes)
+        self._families: dict[tuple[str, str], list[Route]] = {}
+        for route in sorted(self.routes, key=lambda one: -len(_PLACEHOLDER.sub("", one.path))):  # the most specific
+            family = self._families.setdefault(_family(route.method, route.path), [])
+            if any(_PLACEHOLDER.sub("{}", one.path) == _PLACEHOLDER.sub("{}", route.path) for one in family):
+                raise ValueError(f"{route.line} is declared twice")
+            family.append(route)
+
+    def find(self, method: str, path: str) -> Route | None:
+        """The route that answers, if there is one."""
+        return next((one for one in self._families.get(_family(method, path), ()) if one.pattern.fullmatch(path)), None)
+
+    def nearest(self, method: str, path: str) -> Route | None:
+        """The route whose scope and limits apply: its own, or the most general of its method and first segment.
+
+        So a caller who mistypes the rest of a path is told 404, and not that it lacks a scope.
+        """
+        return self.find(method, path) or next(reversed(self._families.get(_family(method, path), ())), None)
+
+    def no_such_page(self) -> str:
+        """The message for an unknown path. Clients recognize its first words."""
+        paths: dict[str, list[str]] = {}
+        for route in self.routes:
+            if route.is_listed:
+                paths.setdefault(route.method, []).append(route.shown_path)
+        return "no such page; there are " + "; ".join(f"{method} {', '.join(paths[method])}" for method in paths)
+
+
+def _family(method: str, path: str) -> tuple[str, str]:
+    return method, path.removeprefix("/").partition("/")[0]

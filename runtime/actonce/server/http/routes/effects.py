@@ -1,0 +1,66 @@
+"""Routes that list effects, and resolve those in doubt."""
+
+from functools import partial
+from typing import Annotated, Literal, TypedDict
+
+from msgspec import Meta, Struct
+
+from actonce.core.auth.tokens import Scope
+from actonce.core.http_protocol import JSON
+from actonce.engine.status.results import DoubtRow, PostRow
+from actonce.engine.status.selection import Cursor, Selection
+from actonce.engine.status.states import EFFECT_STATES
+from actonce.server.http.bodies import one_of
+from actonce.server.http.call import Call
+from actonce.server.http.pages import CURSOR, LIMIT, answer_page, filters, page_of, read_limit, read_selection
+from actonce.server.http.route import Parameter, Route
+from actonce_transports import HttpResponse
+
+EffectPath = Annotated[str, Meta(description="The id of an effect, percent-encoded.", examples=["reply/m-1/#1"])]
+Flag = Annotated[str, one_of("0", "1")]
+
+
+@Route("GET /posts", scope=Scope.READ, answer=page_of(PostRow), parameters=filters(EFFECT_STATES))
+async def list_effects(call: Call) -> HttpResponse:
+    """List effects."""
+    return await answer_page(call, call.queries.posts(read_selection(call, EFFECT_STATES)))
+
+
+@Route(
+    "GET /doubts",
+    scope=Scope.READ,
+    answer=page_of(DoubtRow),
+    parameters=(
+        Parameter("all", "Include resolved ones.", Flag),
+        Parameter("skipped", "List unresolved skipped effects instead.", Flag),
+        LIMIT,
+        CURSOR,
+    ),
+)
+async def list_doubts(call: Call) -> HttpResponse:
+    """List in-doubt effects."""
+    cursor = Cursor.decode(call.query["cursor"]) if "cursor" in call.query else None
+    selection = Selection(limit=read_limit(call), cursor=cursor)
+    if call.query.get("skipped", "0") not in ("", "0"):
+        return await answer_page(call, call.queries.skipped(selection))
+    resolved = call.query.get("all", "0") not in ("", "0")
+    return await answer_page(call, call.queries.doubts(selection, resolved=resolved))
+
+
+class Resolution(Struct):
+    """An operator's answer about an in-doubt or skipped effect."""
+
+    answer: Literal["posted", "resend", "skip"]
+
+
+class Resolved(TypedDict):
+    """The recorded resolution."""
+
+    effect: str
+    answer: str
+
+
+@Route("POST /doubts/{effect}", scope=Scope.ADMIN, answer="The resolution is stored.", body_types=(JSON,))
+async def resolve_doubt(call: Call, effect: EffectPath, body: Resolution) -> Resolved:
+    """Resolve an in-doubt or skipped effect."""
+    return Resolved(effect=effect, answer=await call.command(partial(call.commands.resolve_doubt, effect, body.answer)))

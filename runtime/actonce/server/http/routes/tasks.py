@@ -1,0 +1,338 @@
+"""Routes that submit, signal, read, list, cancel and retry tasks."""
+
+import math
+from functools import partial
+from typing import Annotated, Any, TypedDict
+
+from msgspec import Meta, Struct
+
+from actonce.core.auth.tokens import Scope
+from actonce.core.durations import advice_for, read_seconds
+from actonce.core.errors import NoSuchTask, PayloadInvalid
+from actonce.core.http_protocol import NO_KEY
+from actonce.core.naming import as_text
+from actonce.core.placement import PRIORITY_MAX
+from actonce.core.times import TIME_ADVICE
+from actonce.core.trace_context import read_trace_headers
+from actonce.core.values.payloads import pack_payload
+from actonce.engine.status.results import DeadRow, Explanation, ScheduleRow, TaskRow
+from actonce.engine.status.selection import Selection
+from actonce.engine.status.states import DEAD, TASK_STATES, WAIT_TYPES
+from actonce.engine.status.steps import paced
+from actonce.engine.status.timeline import Timeline
+from actonce.features.steps.rewinds import RewindRequest
+from actonce.server.http.bodies import Duration, TaskId, Time, one_of, shown_as
+from actonce.server.http.call import Call, wait_for_reply
+from actonce.server.http.msgpack_body import accepts_msgpack, result_body, with_notes
+from actonce.server.http.pages import FILTERS, SEARCH, answer_page, filters, page_of, read_limit, read_selection
+from actonce.server.http.responses import Error, LimitReached, Refused, json_response
+from actonce.server.http.route import WITH_MSGPACK, Answer, Parameter, Route
+from actonce.tasks.readiness import make_terms
+from actonce_crdt import Done, parse_ref
+from actonce_transports import HttpResponse
+
+RESULT_WAIT_S_MAX = 60.0
+CROWDED = "too many clients wait here: ask again in a while, or another replica"
+KEY = shown_as(str | int, description="A repeat with the same key has no further effect.", examples=["m-1"])
+Notes = Annotated[Any, Meta(description="Internal to the Python client, and read only in msgpack.")]
+TaskPath = Annotated[str, Meta(description="KIND/KEY. The slash may be percent-encoded.", examples=["reply/m-1"])]
+IDEMPOTENCY_KEY = Parameter("Idempotency-Key", "The key, if the body has none.", place="header")
+TRACE_CONTEXT = (
+    Parameter("traceparent", "Puts a new task into the caller's trace (W3C Trace Context).", place="header"),
+    Parameter("tracestate", "Travels with traceparent.", place="header"),
+)
+
+
+class Submission(Struct):
+    """A task to run. `after` names tasks that must succeed first.
+
+    With `first_counts`, another payload under a known key is accepted, and the first is kept.
+    """
+
+    kind: Annotated[str, Meta(examples=["reply"])]
+    payload: Any = None
+    key: Annotated[str | int | None, KEY] = None
+    priority: Annotated[Any, shown_as(int, minimum=-PRIORITY_MAX, maximum=PRIORITY_MAX)] = 0
+    delay: Duration = None
+    not_before: Time = None
+    after: Annotated[Any, shown_as(list[TaskId])] = ()
+    conversation: Annotated[Any, shown_as(str | int)] = None
+    first_counts: bool = False
+    notes: Notes = None
+
+
+class Submitted(TypedDict):
+    """An accepted task."""
+
+    task: TaskId
+    new: bool
+
+
+ACCEPTED = {
+    200: Answer("The task was known.", Submitted),
+    202: Answer("The task is new, on disk, and known to a peer.", Submitted),
+    422: Answer("The key was used with another payload.", Error),
+    429: Answer("A limit is reached.", LimitReached, headers={"Retry-After": "In seconds."}),
+}
+
+
+@Route(
+    "POST /submit",
+    scope=Scope.SUBMIT,
+    answer=ACCEPTED,
+    parameters=(IDEMPOTENCY_KEY, *TRACE_CONTEXT),
+    on_timeout="submit it again, same key",
+    large_body=True,
+)
+async def submit(call: Call, body: Submission) -> HttpResponse:
+    """Submit a task."""
+    key = as_text(_key(call, body.key))
+    assert isinstance(key, str | None)
+    fits = call.queries.payload_type(body.kind)
+    sent = body.payload
+    if body.notes is not None:
+        sent = await call.work_on_body(partial(with_notes, "the payload", sent, body.notes, is_trusted=call.is_admin))
+    payload = await call.values.pack("the payload", sent, size=len(call.request.body), fits=fits)
+    if isinstance(body.not_before, bool):
+        raise PayloadInvalid(f"not_before is not a time: {TIME_ADVICE}")
+    terms = make_terms(
+        call.queries.wall(),
+        priority=body.priority,
+        delay=body.delay,
+        not_before=body.not_before,
+        after=body.after,
+        trace=read_trace_headers(call.request.headers),
+    )
+    as_turn = partial(call.queries.with_conversation, terms, body.kind, payload, body.conversation)
+    terms = await call.values.run(len(payload), as_turn)
+    send = partial(
+        call.commands.submit, kind=body.kind, payload=payload, key=key, terms=terms, first_counts=body.first_counts
+    )
+    submitted = await call.command(send, on_timeout=NO_KEY if key is None else None)
+    return json_response(202 if submitted.new else 200, Submitted(task=submitted.task, new=submitted.new))
+
+
+def _key(call: Call, in_body: object) -> object:
+    header = call.request.headers.get("idempotency-key")
+    return header.strip('"') if in_body is None and header else in_body
+
+
+class Signal(Struct, forbid_unknown_fields=True):
+    """A signal for a task. A sender without a key can add a unique `request_id`, by which its retries are repeats."""
+
+    task: TaskId
+    name: Annotated[str, Meta(examples=["approval"])]
+    value: Any = None
+    key: Annotated[Any, KEY] = None
+    request_id: Annotated[Any, shown_as(str)] = None
+    notes: Notes = None
+
+
+class Signalled(Submitted):
+    """An accepted signal."""
+
+    name: str
+
+
+@Route(
+    "POST /signal",
+    scope=Scope.SUBMIT,
+    answer=ACCEPTED | {200: Answer("The signal is a repeat.", Signalled), 202: Answer("The signal is new.", Signalled)},
+    parameters=(IDEMPOTENCY_KEY,),
+    on_timeout="send it again",
+    large_body=True,
+)
+async def signal(call: Call, body: Signal) -> HttpResponse:
+    """Send a signal to a task."""
+    sent = await call.work_on_body(partial(with_notes, "the value", body.value, body.notes, is_trusted=call.is_admin))
+    value = await call.work_on_body(partial(pack_payload, "the value", sent, with_notes=True))
+    key = _key(call, body.key)
+    is_new = await call.command(
+        partial(call.commands.signal, task=body.task, name=body.name, value=value, key=key, request_id=body.request_id)
+    )
+    return json_response(202 if is_new else 200, Signalled(task=body.task, name=body.name, new=is_new))
+
+
+class Outcome(TypedDict):
+    """The outcome of a task. Unless `ok`, `result` describes the error."""
+
+    task: TaskId
+    ok: bool
+    result: Any
+
+
+@Route(
+    "GET /result/{task}",
+    scope=(Scope.READ, Scope.SUBMIT),
+    answer={200: Answer("The outcome.", Outcome, WITH_MSGPACK)},
+    parameters=(Parameter("wait", 'How long to wait, such as "10s"; at most a minute.'),),
+)
+async def get_result(call: Call, task: TaskPath) -> HttpResponse:
+    """Get or await the outcome of a task."""
+    wait_s = _read_wait_s(call.query.get("wait", "0"))
+    if call.queries.has_outcome(task):
+        wait_s = RESULT_WAIT_S_MAX  # only the disk is left to wait for, and it may be busy
+    elif wait_s and call.request.crowded:
+        raise Refused(503, CROWDED)
+    try:
+        done: Done = await wait_for_reply(partial(call.commands.result, task), wait_s, cancellable=True)
+    except TimeoutError:
+        raise Refused(404, f"task {task!r} has no outcome yet") from None
+    wants_notes = "notes" in call.query and accepts_msgpack(call.request)
+    read = partial(result_body, task, ok=done.ok, wants_notes=wants_notes, is_trusted=call.is_admin)
+    ref = parse_ref(done.result)
+    return await call.encode(await call.values.read(done.result, read), size=ref.size if ref else 0)
+
+
+def _read_wait_s(text: str) -> float:
+    try:
+        wait_s = read_seconds(text)
+        wait_s = min(max(float(text) if wait_s is None else wait_s, 0.0), RESULT_WAIT_S_MAX)  # "nan" stays itself
+    except ValueError:
+        wait_s = math.nan
+    if math.isnan(wait_s):
+        raise Refused(400, f"wait={text!r} is not a duration: {advice_for(text)}")
+    return wait_s
+
+
+@Route(
+    "GET /stream/{task}",
+    scope=(Scope.READ, Scope.SUBMIT),
+    answer={
+        200: Answer("Server-sent events: message, reset, and last end or lost.", str, ("text/event-stream",)),
+        204: Answer("The caller has read the last event."),
+    },
+    parameters=(
+        Parameter("gaps", "Whether to skip events that are no longer kept.", Annotated[str, one_of("fail", "allow")]),
+        Parameter("encoding", "With msgpack, each value is sent in base64.", Annotated[str, one_of("json", "msgpack")]),
+        Parameter("Last-Event-ID", "Resume after this event.", place="header"),
+    ),
+)
+async def stream(call: Call, task: TaskPath) -> HttpResponse:
+    """Read the events that a task emits."""
+    if call.request.crowded:
+        raise Refused(503, CROWDED)
+    return await call.streams.respond(call.request, task)
+
+
+@Route(
+    "GET /tasks",
+    scope=Scope.READ,
+    answer=page_of(TaskRow),
+    parameters=(
+        *filters(TASK_STATES),
+        Parameter("waiting_for", "Only tasks with an open wait of this type.", Annotated[str, one_of(*WAIT_TYPES)]),
+        SEARCH,
+    ),
+)
+async def list_tasks(call: Call) -> HttpResponse:
+    """List live and archived tasks."""
+    if call.query.keys() & {*FILTERS, "cursor"} == {"state"}:  # as in release 0.1.0, an unknown state matches nothing
+        selection = Selection(limit=read_limit(call), state=call.query["state"])
+    else:
+        selection = read_selection(call, TASK_STATES)
+    return await answer_page(call, call.queries.tasks(selection))
+
+
+@Route("GET /explain/{task}", scope=Scope.READ, answer={200: Answer("The history.", Explanation, WITH_MSGPACK)})
+async def explain(call: Call, task: TaskPath) -> HttpResponse:
+    """Get the history of a task, and why it waits."""
+    story = call.queries.explain(task)
+    if story is None:
+        raise Refused(404, f"no task {task!r} is known here" + ("" if "/" in task else ": a task is named KIND/KEY"))
+    return await call.report(story)
+
+
+@Route(
+    "GET /timeline/{task}",
+    scope=Scope.READ,
+    answer={200: Answer("The events, oldest first.", Timeline)},
+    parameters=(Parameter("event", "Only the event with this id, with its whole value."),),
+)
+async def get_timeline(call: Call, task: TaskPath) -> HttpResponse:
+    """Get the history of a task as typed events."""
+    events = await paced(call.queries.timeline(task, only=call.query.get("event")))
+    if events is None:
+        raise NoSuchTask(f"no task {task!r} is known here")
+    return await call.report(events, whole="event" in call.query)
+
+
+@Route("GET /dead", scope=Scope.READ, answer=page_of(DeadRow), parameters=filters(DEAD))
+async def list_dead_letters(call: Call) -> HttpResponse:
+    """List failed tasks."""
+    return await answer_page(call, call.queries.dead(read_selection(call, DEAD)))
+
+
+class TaskChanged(TypedDict):
+    """The state of a task after a command."""
+
+    task: TaskId
+    state: str
+
+
+@Route("POST /cancel/{task}", scope=Scope.ADMIN, answer="The command is stored.")
+async def cancel(call: Call, task: TaskPath) -> TaskChanged:
+    """Cancel a task."""
+    return TaskChanged(task=task, state=await call.command(partial(call.commands.cancel, task)))
+
+
+@Route("POST /retry/{task}", scope=Scope.ADMIN, answer="The command is stored.")
+async def retry(call: Call, task: TaskPath) -> TaskChanged:
+    """Retry a failed or held task."""
+    return TaskChanged(task=task, state=await call.command(partial(call.commands.retry, task)))
+
+
+class Rewind(Struct, forbid_unknown_fields=True):
+    """The first step that runs again, whether questions behind it are asked again, and the effects to repeat."""
+
+    step: str | None = None
+    void_answers: bool = False
+    repeat: list[str] = []
+    dry_run: bool = False
+
+
+class Behind(TypedDict):
+    """An effect with its sink, or a child with its kind. It is made again only if `repeats` is set."""
+
+    id: str
+    target: str
+    repeats: bool
+
+
+class RewindResult(TypedDict):
+    """The finished steps that run again, the waits whose answers are void, and what was made from the step on."""
+
+    task: str
+    state: str
+    steps: list[str]
+    questions: list[str]
+    behind: list[Behind]
+
+
+@Route(
+    "POST /rewind/{task}",
+    scope=Scope.ADMIN,
+    answer="What was done, or what a dry run would do.",
+    on_timeout="see `actonce explain` for whether the task runs again",
+)
+async def rewind(call: Call, task: TaskPath, body: Rewind) -> RewindResult:
+    """Retry a failed task from one of its steps."""
+    asked = RewindRequest(step=body.step, void_answers=body.void_answers, repeat=body.repeat)
+    if body.dry_run:
+        state, plan = "unchanged", call.commands.plan_rewind(task, asked)
+    else:
+        state, plan = "retried", await call.command(partial(call.commands.rewind, task, asked))
+    behind = [Behind(id=key, target=target, repeats=key in plan.repeated) for key, target in plan.behind.items()]
+    return RewindResult(task=plan.task, state=state, steps=plan.steps, questions=plan.questions, behind=behind)
+
+
+@Route("POST /drop/{task}", scope=Scope.ADMIN, answer="The command is stored.")
+async def drop(call: Call, task: TaskPath) -> TaskChanged:
+    """Drop a dead letter."""
+    return TaskChanged(task=task, state=await call.command(partial(call.commands.drop, task)))
+
+
+@Route("GET /schedules", scope=Scope.READ, answer="All schedules.")
+async def list_schedules(call: Call) -> list[ScheduleRow]:
+    """List schedules."""
+    return call.queries.schedules()
