@@ -9,9 +9,10 @@ import signal
 import socket
 import sys
 from collections.abc import AsyncIterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
+import httpx
 import pytest
 from tests.docs.pages import DOCS, blocks, commands
 
@@ -19,48 +20,58 @@ pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 TUTORIAL = DOCS / "tutorial.md"
 SOURCE_ROOTS = [str(DOCS.parents[1] / name) for name in ("crdt", "transports", "runtime")]
-PORTS = ("7421", "7422", "7423")
+FIRST_PORT = 7420
 WAIT_S = 60
 
 
-def free_ports() -> dict[str, str]:
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in PORTS]
-        return {port: str(one.getsockname()[1]) for port, one in zip(PORTS, sockets, strict=True)}
+def free_ports() -> int:
+    """The first of three in a row."""
+    while True:
+        with suppress(OSError, OverflowError), ExitStack() as stack:
+            first = stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
+            for port in (first + 1, first + 2):
+                stack.enter_context(socket.create_server(("127.0.0.1", port)))
+            return first
 
 
 class Terminals:
-    """The reader's terminals: one for each replica, and one for other commands."""
+    """The reader's terminals: one for `actonce dev`, and one for other commands."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.replicas: dict[str, asyncio.subprocess.Process] = {}
+        self._dev: asyncio.subprocess.Process | None = None
         self.lines: list[str] = []
         """Output of all terminals, in order of arrival."""
-        self._ports = free_ports()
+        self._port = free_ports()
         self._printed = asyncio.Event()
         self._processes: list[asyncio.subprocess.Process] = []
         self._readers: list[asyncio.Task[None]] = []
 
+    def localized(self, text: str) -> str:
+        return re.sub(r"(?<=127\.0\.0\.1:)\d+", lambda port: str(int(port[0]) - FIRST_PORT + self._port), text)
+
     async def enter(self, command: str) -> str:
-        """Run a command and return its output. A replica keeps running, and is awaited until it has joined."""
-        command = re.sub(r"(?<=127\.0\.0\.1:)\d+", lambda port: self._ports[port[0]], command)
-        words = shlex.split(command)
+        """Run a command and return its output. `actonce dev` keeps running, and Ctrl-C ends an earlier one."""
+        words = shlex.split(self.localized(command))
+        if is_dev := words[:2] == ["actonce", "dev"]:
+            words += ["--port", str(self._port)]
+            if self._dev is not None:
+                self._dev.send_signal(signal.SIGINT)
+                assert await asyncio.wait_for(self._dev.wait(), WAIT_S) == 0
         start = len(self.lines)
         process = await asyncio.create_subprocess_exec(
             *([sys.executable, "-m", *words] if words[0] == "actonce" else ["sh", "-c", command]),
             cwd=self.folder,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(SOURCE_ROOTS)},
+            env={**os.environ, "PYTHONPATH": os.pathsep.join(SOURCE_ROOTS), "ACTONCE_AT": f"127.0.0.1:{self._port}"},
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
         )
         self._processes.append(process)
         reader = asyncio.create_task(self._read(process))
         self._readers.append(reader)
-        if words[:2] == ["actonce", "run"]:
-            name = words[words.index("--name") + 1]
-            self.replicas[name] = process
-            return await self.wait_for(f"{name}: view ", start)
+        if is_dev:
+            self._dev = process
+            return await self.wait_for("dev | ready", start)
         async with asyncio.timeout(2 * WAIT_S):
             await reader
             status = await process.wait()
@@ -110,14 +121,17 @@ async def test_the_tutorial_works_as_written(terminals: Terminals) -> None:
         else:
             for command in commands(block):
                 if "PID" in command:
-                    victim = terminals.replicas["c"]
-                    assert shown.startswith(f"process {victim.pid} ")
-                    await terminals.enter(command.replace("PID", str(victim.pid)))
-                    assert await victim.wait() == -signal.SIGKILL
+                    pid = re.match(r"c +\| process (\d+) ", shown)[1]
+                    await terminals.enter(command.replace("PID", pid))
+                    await terminals.wait_for("c was killed by signal 9")
                 else:
                     output = await terminals.enter(command)
 
     assert "write/owls is done" in output
+    dashboard = terminals.localized(re.search(r"<(http://.*?)>", TUTORIAL.read_text(encoding="utf-8"))[1])
+    await terminals.wait_for(f"dev | dashboard: {dashboard}")
+    async with httpx.AsyncClient(trust_env=False, follow_redirects=True, timeout=WAIT_S) as client:
+        assert (await client.get(dashboard)).headers["content-type"].startswith("text/html")
     calls = [line.partition("calls the model: ")[2] for line in terminals.lines if "calls the model" in line]
     assert calls == ["outline herons", "draft [outline herons]", "outline owls", *["draft [outline owls]"] * 2]
     articles = (terminals.folder / "articles.jsonl").read_text().splitlines()
