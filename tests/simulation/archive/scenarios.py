@@ -1,4 +1,4 @@
-"""One scenario for each rule of runtime/docs/internals/archive.md."""
+"""One scenario for each rule of runtime/docs/internals/storage.md#the-archive."""
 
 import asyncio
 from collections import Counter
