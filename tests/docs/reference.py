@@ -1,6 +1,6 @@
-"""Generate the API, CLI, settings and error pages of the manual from the code.
+"""Generate the API, CLI, settings and error pages of the manual, and its list of HTTP routes, from the code.
 
-Run `python -m tests.docs.reference` after changing a public signature, a docstring or a help text.
+Run `python -m tests.docs.reference` after changing a public signature, a docstring, a help text or a route.
 
 Signatures come from the syntax tree and options from click's objects, not from `repr` or `--help`, so the pages do not
 depend on the terminal, the machine or the Python version.
@@ -22,12 +22,20 @@ from pathlib import Path
 from typing import Any
 
 import click
+import msgspec.json
 
 import actonce
 from actonce.cli.main import commands
+from actonce.core.http_protocol import MSGPACK
+from actonce.server.http.api import TABLE
+from actonce.server.http.bodies import object_schema
+from actonce.server.http.responses import Error, LimitReached
+from actonce.server.http.route import Route
 
 FOLDER = Path(__file__).resolve().parents[2] / "runtime" / "docs" / "reference"
 COMMAND = "python -m tests.docs.reference"
+NOTICE = f"<!-- Generated from the code by `{COMMAND}`. Do not edit. -->"
+END_NOTICE = "<!-- End of the generated part. -->"
 WIDTH = 120
 
 PUBLIC_MODULES = (
@@ -82,13 +90,20 @@ def pages() -> dict[str, str]:
         "api.md": page("Python API", api_blocks()),
         "cli.md": page("Command line", cli_blocks()),
         "errors.md": page("Errors", error_blocks()),
+        "http.md": part_of_page("http.md", route_blocks()),
         "settings.md": page("Settings", settings_blocks()),
     }
 
 
 def page(title: str, blocks: Iterator[str]) -> str:
-    notice = f"<!-- Generated from the code by `{COMMAND}`. Do not edit. -->"
-    return "\n\n".join([f"# {title}", notice, *filter(None, blocks)]) + "\n"
+    return "\n\n".join([f"# {title}", NOTICE, *filter(None, blocks)]) + "\n"
+
+
+def part_of_page(name: str, blocks: Iterator[str]) -> str:
+    """A page that is written by hand, except between the two notices."""
+    before, rest = (FOLDER / name).read_text(encoding="utf-8").split(NOTICE)
+    _, after = rest.split(END_NOTICE)
+    return before + "\n\n".join([NOTICE, *blocks, END_NOTICE]) + after
 
 
 # Markdown
@@ -424,6 +439,70 @@ def describe(option: click.Option) -> str:
     if option.envvar:
         notes.append(f"Environment variable: `{option.envvar}`.")
     return bullet(f"`{usage}`: " + " ".join(notes))
+
+
+# http.md
+
+ANSWER_KEYS_MAX = 8
+"""The keys of a larger answer are left to OpenAPI."""
+
+
+def route_blocks() -> Iterator[str]:
+    yield "Required fields are bold. `/openapi.json` has the full schemas, for client generators and API browsers."
+    for subject in dict.fromkeys(route.subject for route in TABLE.routes):
+        rows = [route_row(route) for route in TABLE.routes if route.subject == subject and route.is_listed]
+        yield f"### {subject}"
+        yield "\n".join(["| Route | Scope | Purpose | Answer |", "|---|---|---|---|", *rows])
+    users: dict[tuple[str, str], list[str]] = {}
+    for route in TABLE.routes:
+        for one in route.parameters:
+            name = f"`{one.name}`" + (" (header)" if one.place == "header" else "")
+            meaning = " ".join([one.description, *allowed_values(msgspec.json.schema(one.type))])
+            users.setdefault((name, meaning), []).append(f"`{route.shown_path}`")
+    rows = [f"| {name} | {', '.join(paths)} | {meaning} |" for (name, meaning), paths in users.items()]
+    yield "### Parameters"
+    yield "\n".join(["| Parameter | Routes | Meaning |", "|---|---|---|", *sorted(rows, key=str.lower)])
+
+
+def route_row(route: Route) -> str:
+    scope = " or ".join(f"`{one}`" for one in route.scopes or ()) or "any token"
+    purpose = f"{route.summary}." + (describe_body(route) if route.body not in (None, bytes) else "")
+    cells = [f"`{route.method} {route.shown_path}`", scope if route.needs_token else "no token", purpose]
+    return "| " + " | ".join([*cells, describe_answers(route)]) + " |"
+
+
+def describe_body(route: Route) -> str:
+    schema = object_schema(route.body)
+    names = [
+        (f"**`{name}`**" if name in schema["required"] else f"`{name}`")
+        + "".join(f" ({values[0].lower()}{values[1:-1]})" for values in allowed_values(field))
+        for name, field in schema["properties"].items()
+    ]
+    formats = " (also msgpack)" if MSGPACK in route.body_types else ""
+    others = "" if schema.get("additionalProperties", True) else ", and no other field"
+    return f"<br>Body{formats}: {', '.join(names)}{others}. " + " ".join(schema.get("description", "").split())
+
+
+def describe_answers(route: Route) -> str:
+    """Each answer but the plain errors, with the keys of the first."""
+    lines = []
+    for status, answer in sorted(route.answers.items()):
+        if answer.type not in (Error, LimitReached):
+            formats = " Also msgpack." if MSGPACK in answer.media_types else ""
+            lines.append(f"{status}: {answer.description}{formats}")
+    first = next(iter(route.answers.values()), None)
+    if first is not None and (typing.is_typeddict(first.type) or dataclasses.is_dataclass(first.type)):
+        keys = typing.get_type_hints(first.type)
+        if len(keys) <= ANSWER_KEYS_MAX:
+            lines.insert(0, ", ".join(f"`{key}`" for key in keys))
+    return "<br>".join(lines)
+
+
+def allowed_values(schema: dict[str, Any]) -> Iterator[str]:
+    if "enum" in schema:
+        yield "Values: " + ", ".join(f"`{value}`" for value in schema["enum"]) + "."
+    if "maximum" in schema:
+        yield f"From {schema['minimum']:,} to {schema['maximum']:,}."
 
 
 def main() -> None:

@@ -23,7 +23,9 @@ ROWS_DEFAULT = 100
 FILTERS = ("kind", "state", "since", "until", "waiting_for", "search")
 LIMIT = Parameter("limit", "The most rows to return; 100 by default.", Annotated[int, Meta(ge=0, le=ROWS_MAX)])
 CURSOR = Parameter("cursor", "The next page, from the Link header. It works on every replica.")
-SEARCH = Parameter("search", "Only those whose id or key starts with this text. They are ordered by id.")
+SEARCH = Parameter(
+    "search", "Only those whose id or key starts with this text, in the same case. They are ordered by id."
+)
 
 
 def filters(states: Sequence[str]) -> tuple[Parameter, ...]:
@@ -32,7 +34,7 @@ def filters(states: Sequence[str]) -> tuple[Parameter, ...]:
         Parameter("kind", "Only tasks of this kind, or their effects."),
         Parameter("state", "Only rows in this state.", Annotated[str, one_of(*states)]),
         Parameter("since", "Only tasks submitted at or after this time: unix seconds, or ISO 8601."),
-        Parameter("until", "Only tasks submitted before this time."),
+        Parameter("until", "Only tasks submitted before this time; inf sets no limit."),
         LIMIT,
         CURSOR,
     )

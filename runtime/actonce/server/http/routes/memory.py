@@ -19,7 +19,7 @@ from actonce.server.http.route import WITH_MSGPACK, Answer, Parameter, Route
 from actonce.server.http.routes.tasks import ACCEPTED
 from actonce_transports import HttpResponse
 
-AFTER = Parameter("after", "Continue after this name.")
+AFTER = Parameter("after", "Continue after this name, or this KIND/KEY.")
 NamePath = Annotated[str, Meta(description="A name in the agent's memory.", examples=["notes"])]
 ConversationPath = Annotated[
     str, Meta(description="KIND/KEY. The slash may be percent-encoded.", examples=["chat/ada"])

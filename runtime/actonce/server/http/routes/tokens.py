@@ -51,9 +51,9 @@ class Proof(TypedDict):
         SWAPPED_STATUS: Answer("It is another one.", Error),
     },
     parameters=(
-        Parameter("id", "The id of a scoped token; absent for the admin token."),
+        Parameter("id", "The id of a scoped token; empty or absent for the admin token."),
         Parameter("nonce", "32 random bytes, in hex."),
-        Parameter("certificate", "The SHA-256 of the certificate that the caller sees, in hex."),
+        Parameter("certificate", "The SHA-256 of the certificate (DER) that the caller sees, in hex."),
         Parameter("mac", "Shows that the caller has the token. The HTTP reference has its formula."),
     ),
     is_open=True,
