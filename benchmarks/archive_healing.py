@@ -9,22 +9,16 @@ works until both hold all tasks and have equal digests. Meanwhile both are given
 from __future__ import annotations
 
 import asyncio
-import random
-import sys
 import tempfile
 import time
-from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
 import click
 
-from actonce.lab.bench.pool import WorkerProcess
+from actonce.lab.bench.pool import WorkerPool, WorkerProcess
 from actonce.lab.bench.speed import spreads
-from actonce.lab.bench.worker import Start
-from actonce.lab.demo.mesh import free_port
-from actonce.lab.demo.proxy import Proxy
-from actonce.lab.demo.wire import Wire
+from actonce.lab.wire import Wire
 from benchmarks.large_archive import write_journal
 from benchmarks.tables import spread
 
@@ -32,41 +26,43 @@ TASKS = 100_000
 LIMIT_S = 1_800.0
 
 
+class Apart(WorkerPool):
+    """Replicas that start partitioned, each as a founder."""
+
+    async def start_workers(self) -> None:
+        self.network.cut()
+        await super().start_workers()
+
+    def add_replica(self, name: str, *, is_founder: bool = False) -> WorkerProcess:
+        return super().add_replica(name, is_founder=True)
+
+    async def until_whole(self) -> None:
+        """They stay apart until the network heals."""
+
+
 async def heal(folder: Path, tasks: int) -> dict[str, float]:
     """The seconds to converge, the bytes of one side's tasks, and the longest that a new task took to start."""
-    rng = random.Random()
-    ports = {name: free_port(rng) for name in "ab"}
-    async with AsyncExitStack() as stack:
-        proxy = Proxy(f"127.0.0.1:{ports['a']}")
-        joins = {"a": [], "b": [f"127.0.0.1:{await proxy.start()}"]}
-        stack.push_async_callback(proxy.stop)
-        proxy.cut()
-        workers = []
-        for side, (name, port) in enumerate(ports.items()):
-            write_journal(folder / name, agent="bench", replica=name, tasks=tasks, offset=side * tasks)
-            start = Start(name=name, listen=f"127.0.0.1:{port}", join=joins[name], data=str(folder / name), new=True)
-            worker = WorkerProcess(name, (sys.executable, "-m", "actonce.lab.bench.worker", start.encode()))
-            stack.push_async_callback(worker.end)
-            await worker.begin()
-            await worker.read()
-            workers.append(worker)
-        side_bytes = (await _status(ports["a"]))["archive"]["bytes"]
+    for side, name in enumerate("ab"):
+        write_journal(folder / name, agent="bench", replica=name, tasks=tasks, offset=side * tasks)
+    async with Apart(folder, 2, cuttable=True) as pool:
+        addresses = list(pool.network.addresses.values())
+        workers = pool.workers
+        side_bytes = (await _status(addresses[0]))["archive"]["bytes"]
 
-        proxy.heal()
+        pool.network.heal()
         began = time.monotonic()
         waits_s = [0.0]
         async with asyncio.timeout(LIMIT_S):
-            while min([(await _status(port))["archive"]["tasks"] for port in ports.values()]) < 2 * tasks:
+            while min([(await _status(address))["archive"]["tasks"] for address in addresses]) < 2 * tasks:
                 prefix = f"{len(waits_s)}-"
                 sent = (worker.send("trickle", tasks=5, rate=10.0, prefix=worker.name + prefix) for worker in workers)
                 waits_s += [wait_s for found in await asyncio.gather(*sent) for wait_s in found["started"]]
-            while len({(await worker.send("facts"))["digest"] for worker in workers}) > 1:  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+        await pool.until_facts("agree", lambda facts: len({one["digest"] for one in facts}) == 1, LIMIT_S)
         return {"heal_s": time.monotonic() - began, "side_bytes": side_bytes, "longest_wait_s": max(waits_s)}
 
 
-async def _status(port: int) -> Any:
-    wire = Wire(port)
+async def _status(address: str) -> Any:
+    wire = Wire(int(address.rpartition(":")[2]))
     try:
         return (await wire.ask("GET", "/status", limit_s=LIMIT_S))[1]
     finally:

@@ -13,7 +13,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
-import random
 import statistics
 import sys
 import tempfile
@@ -27,7 +26,8 @@ from typing import Any
 import httpx
 
 from actonce import Agent, Context, Replica
-from actonce.lab.demo.mesh import free_port
+from actonce.lab.bench.pool import Workers
+from actonce.lab.processes import Network
 from actonce_crdt import order
 
 REPLICAS = "abc"
@@ -114,38 +114,20 @@ def make_agent(limit: int, per: float, *, limited: bool) -> Agent:
 
 async def measure(limit: int, per: float, seconds: float, over: float, *, limited: bool) -> dict[str, Any]:
     """Three replica processes, a server here."""
-    ports = random.Random()
     async with AsyncExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="actonce-quota-"))
         server = await stack.enter_async_context(Limited(limit, per))
         callers = max(1, int(limit * CALLERS_A_RIGHT))
         every_s = per * callers * len(REPLICAS) / (over * limit)
         work = {"url": server.url, "seconds": seconds, "callers": callers, "every_s": every_s}
-        listens = [f"127.0.0.1:{free_port(ports)}" for _ in REPLICAS]
-        children = []
-        for number, name in enumerate(REPLICAS):
-            start = Start(name, str(Path(folder) / name), listens[number], listens[:number], limit, per, limited, work)
-            child = await asyncio.create_subprocess_exec(
-                sys.executable,
-                "-m",
-                "benchmarks.quota",
-                "--replica",
-                json.dumps(asdict(start)),
-                stdin=asyncio.subprocess.PIPE,
-                stdout=asyncio.subprocess.PIPE,
-            )
-            stack.push_async_callback(ended, child)
-            children.append(child)
-        async with asyncio.timeout(START_S):
-            for child in children:
-                assert child.stdout is not None
-                assert await child.stdout.readline() == b"ready\n", "a replica did not start"
+        workers = Workers(Path(folder))
+        network = Network.local(len(REPLICAS))
+        for name, listen in network.addresses.items():
+            start = Start(name, str(Path(folder) / name), listen, network.joins(name), limit, per, limited, work)
+            workers.add_worker(name, [sys.executable, "-m", "benchmarks.quota", "--replica", json.dumps(asdict(start))])
+        await stack.enter_async_context(workers)
         began = time.monotonic()
-        for child in children:
-            assert child.stdin is not None
-            child.stdin.write(b"go\n")
-        async with asyncio.timeout(START_S + seconds + 10 * per):
-            found = [json.loads(await child.stdout.readline()) for child in children if child.stdout is not None]
+        found = await asyncio.gather(*(worker.send("go", START_S + seconds + 10 * per) for worker in workers.workers))
         possible = limit * (1 + int((time.monotonic() - began) / per))
         taken = len([at for at in server.taken if at >= began])
     assert sum(facts["200"] for facts in found) == taken
@@ -159,16 +141,6 @@ async def measure(limit: int, per: float, seconds: float, over: float, *, limite
         "transfers": sum(facts["transfers"] for facts in found),
         "by_replica": [facts["200"] for facts in found],
     }
-
-
-async def ended(child: asyncio.subprocess.Process) -> None:
-    if child.stdin is not None:
-        child.stdin.close()  # it waits for that
-    try:
-        await asyncio.wait_for(child.wait(), START_S)
-    except TimeoutError:
-        child.kill()
-        await child.wait()
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,7 +167,7 @@ async def replica(start: Start) -> None:
         await running.settled()
         while await running.inspect(count_members) < len(REPLICAS):  # noqa: ASYNC110 - of another thread
             await asyncio.sleep(0.05)
-        print("ready", flush=True)
+        print(json.dumps("ready"), flush=True)
         await line(None, sys.stdin.readline)
         handle = await running.submit("call", start.work, key=key_of(start.name))
         answers = await handle.result()

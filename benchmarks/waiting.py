@@ -10,20 +10,17 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
-import subprocess
-import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import click
 
 from actonce import LAN, Agent, Context
-from actonce.lab.demo.wire import Unreached, Wire
+from actonce.lab.mesh import Mesh, Replica
+from actonce.lab.processes import Network
+from benchmarks.rivals.servers import cpu_s
 
 CONNECTIONS = 32
 LIMIT_S = 600.0
@@ -36,41 +33,17 @@ async def approve(ctx: Context, payload: str) -> Any:
     return await ctx.wait_for("approval", timeout="30d")
 
 
-@contextmanager
-def replica(data: str, port: int, target: str = f"{__file__}:agent") -> Iterator[int]:
-    """Run a replica, and yield its process id."""
-    options = ["--name", "a", "--new", "--data", data, "--listen", f"127.0.0.1:{port}"]
-    command = [sys.executable, "-m", "actonce", "run", target, *options]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
-        try:
-            yield process.pid
-        finally:
-            process.terminate()
+def alone(folder: str, target: str) -> Mesh:
+    """One replica at default settings."""
+    return Mesh(Path(folder), Network.local(1), target)
 
 
-async def ask(port: int, method: str, path: str, body: object = None) -> tuple[int, Any]:
-    wire = Wire(port)
-    try:
-        return await wire.ask(method, path, body, limit_s=LIMIT_S)
-    finally:
-        wire.close()
-
-
-async def until_ready(port: int) -> None:
-    async with asyncio.timeout(LIMIT_S):
-        while True:
-            with suppress(Unreached):
-                if (await ask(port, "GET", "/readyz"))[0] == 200:
-                    return
-            await asyncio.sleep(0.1)
-
-
-async def fill(port: int, tasks: int, payload: str) -> None:
+async def fill(replica: Replica, tasks: int, payload: str) -> None:
     """Submit the tasks, and return once all are unloaded."""
     numbers = iter(range(tasks))
 
     async def submit() -> None:
-        wire = Wire(port)
+        wire = replica.new_wire()
         for number in numbers:
             body = {"kind": "approve", "key": f"order-{number}", "payload": payload}
             while (answer := await wire.ask("POST", "/submit", body, limit_s=LIMIT_S))[0] not in (200, 202):
@@ -80,28 +53,26 @@ async def fill(port: int, tasks: int, payload: str) -> None:
         wire.close()
 
     await asyncio.gather(*(submit() for _ in range(CONNECTIONS)))
+    replica.wire.close()  # the replica may have closed it as idle
     while True:
         await asyncio.sleep(LAN.unload_after_s / 2)
-        if (await ask(port, "GET", "/status"))[1]["admission"]["open_tasks"]["used"] == 0:
+        if (await replica.get("/status", LIMIT_S))["admission"]["open_tasks"]["used"] == 0:
             return
-
-
-def cpu_s(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def resident_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-async def report_idle(label: str, pid: int, port: int, seconds: float) -> None:
+async def report_idle(label: str, replica: Replica, seconds: float) -> None:
+    pid = replica.child.pid
+    replica.wire.close()  # or the replica closes it as idle
     await asyncio.sleep(seconds / 4)  # for the last compaction
     before = cpu_s(pid)
     await asyncio.sleep(seconds)
     share = (cpu_s(pid) - before) / seconds
     resident = resident_bytes(pid)
-    status = (await ask(port, "GET", "/status"))[1]
+    status = await replica.get("/status", LIMIT_S)
     document, waiting = (status["admission"][name]["used"] / 2**20 for name in ("document", "waiting"))
     click.echo(
         f"{label}: {status['tasks']['held']:,} tasks wait, {share:.1%} of a core, {resident / 1e6:,.0f} MB resident, "
@@ -110,22 +81,22 @@ async def report_idle(label: str, pid: int, port: int, seconds: float) -> None:
 
 
 async def measure(tasks: int, seconds: float, payload: str) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
-    with tempfile.TemporaryDirectory() as data:
-        with replica(data, port) as pid:
-            await until_ready(port)
-            await report_idle("empty", pid, port, seconds / 4)
-            await fill(port, tasks, payload)
-            await report_idle("filled", pid, port, seconds)
-        began = time.monotonic()
-        with replica(data, port) as pid:
-            await until_ready(port)
-            click.echo(f"restart: {time.monotonic() - began:.1f} s")
-            await report_idle("restarted", pid, port, seconds / 4)
+    with tempfile.TemporaryDirectory() as folder:
+        async with alone(folder, f"{__file__}:agent") as mesh:
+            (replica,) = mesh.replicas
+            await report_idle("empty", replica, seconds / 4)
+            await fill(replica, tasks, payload)
+            await report_idle("filled", replica, seconds)
+            replica.child.stop(LIMIT_S)
             began = time.monotonic()
-            await ask(port, "POST", "/signal", {"task": "approve/order-0", "name": "approval", "value": True})
-            status, answer = await ask(port, "GET", "/result/approve/order-0?wait=60")
+            mesh.start(replica)
+            await mesh.until_whole(LIMIT_S)
+            click.echo(f"restart: {time.monotonic() - began:.1f} s")
+            await report_idle("restarted", replica, seconds / 4)
+            began = time.monotonic()
+            approval = {"task": "approve/order-0", "name": "approval", "value": True}
+            await replica.wire.ask("POST", "/signal", approval, limit_s=LIMIT_S)
+            status, answer = await replica.wire.ask("GET", "/result/approve/order-0?wait=60", limit_s=LIMIT_S)
             if status != 200 or answer["result"] is not True:
                 raise click.ClickException(f"the signal did not end its task: {answer}")
             click.echo(f"from a signal to its task's result: {(time.monotonic() - began) * 1000:.0f} ms")

@@ -43,8 +43,8 @@ async def measure_speed(rival: Rival, *, runs: int, seconds: float, tasks: int, 
 
 async def _flood(stage: Stage, run: int, seconds: float) -> dict[str, float]:
     before, cpu = stage.ended(), await asyncio.to_thread(stage.cpu_s)
-    firsts = [(run * len(stage.producers) + number) * RUN_NUMBERS for number in range(len(stage.producers))]
-    orders = zip(stage.producers, firsts, strict=True)
+    firsts = [(run * len(stage.workers) + number) * RUN_NUMBERS for number in range(len(stage.workers))]
+    orders = zip(stage.workers, firsts, strict=True)
     told = await asyncio.gather(*(one.send("flood", seconds=seconds, first=first) for one, first in orders))
     tasks = sum(one["tasks"] for one in told)
     await stage.until_ended(before + tasks, DRAIN_LIMIT_S)
@@ -63,7 +63,7 @@ def throughput(records: Sequence[Record], since_ns: int, tasks: int) -> dict[str
 
 async def _trickle(stage: Stage, run: int, tasks: int, rate: float) -> dict[str, float]:
     first, before = 500_000_000 + run * 1_000_000, stage.ended()
-    handed = await stage.producers[0].send("trickle", tasks=tasks, rate=rate, first=first)
+    handed = await stage.workers[0].send("trickle", tasks=tasks, rate=rate, first=first)
     await stage.until_ended(before + tasks, DRAIN_LIMIT_S)
     waits = start_waits(stage.reader.read(), {first + number: at_ns for number, at_ns in enumerate(handed)})
     return {"start_p50_ms": rank(waits, 0.5) * 1000, "start_p99_ms": rank(waits, 0.99) * 1000}
@@ -89,7 +89,7 @@ async def measure_takeover(rival: Rival, *, fast: bool, limit_s: float, silent: 
     """
     async with Stage(rival, fast=fast, producers=1) as stage:
         since = time.monotonic_ns()
-        await stage.producers[-1].send("submit", number=KILLED_TASK, seconds=LONG_TASK_S)
+        await stage.workers[-1].send("submit", number=KILLED_TASK, seconds=LONG_TASK_S)
         began = await stage.until_began(KILLED_TASK, since, DRAIN_LIMIT_S)
         if began is None:
             return {"takeover_s": None, "limit_s": limit_s, "fast": fast}
@@ -97,7 +97,7 @@ async def measure_takeover(rival: Rival, *, fast: bool, limit_s: float, silent: 
         killed_ns = time.monotonic_ns()
         await asyncio.to_thread(stage.pause if silent else stage.kill, began.worker)
         killed = began.worker if rival.command is None else -1  # of the producers
-        others = [one for number, one in enumerate(stage.producers) if number != killed]
+        others = [one for number, one in enumerate(stage.workers) if number != killed]
         traffic = asyncio.create_task(keep_busy(others[0])) if others else None
         again = await stage.until_began(KILLED_TASK, killed_ns, limit_s)
         if silent:

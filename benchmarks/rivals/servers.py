@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import re
 import shutil
@@ -10,14 +9,11 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 import urllib.request
-from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-START_LIMIT_S = 30.0
-_LIBC = ctypes.CDLL(None) if sys.platform == "linux" else None
+from actonce.lab.processes import Child, free_port
 
 
 class Missing(Exception):
@@ -25,7 +21,7 @@ class Missing(Exception):
 
 
 class Failed(Exception):
-    """A server or a rival did not do what was asked of it in time; the message says what, and where its logs are."""
+    """A rival did not do what was asked of it in time; the message says what, and where its logs are."""
 
 
 class Server:
@@ -36,12 +32,7 @@ class Server:
     def __init__(self, folder: Path, *, durable: bool) -> None:
         self.folder, self.durable = folder, durable
         self.port = free_port()
-        self._process: subprocess.Popen[bytes] | None = None
-
-    @property
-    def pid(self) -> int:
-        """Of the running server; 0 before it runs."""
-        return self._process.pid if self._process is not None else 0
+        self.child = Child(self.program, folder / "server.log")
 
     @property
     def url(self) -> str:
@@ -84,15 +75,10 @@ class Server:
 
         Raises:
             Missing: it is not installed.
-            Failed: it does not answer.
+            ChildFailed: it does not answer.
         """
-        command = self.command()
-        self._process = start_apart(command, self.folder / "server.log", user=self.user())
-        deadline = time.monotonic() + START_LIMIT_S
-        while not self.answers():
-            if time.monotonic() > deadline or self._process.poll() is not None:
-                raise Failed(f"{command[0]} does not start; see {self.folder / 'server.log'}")
-            time.sleep(0.05)
+        self.child.start(self.command(), user=self.user())
+        self.child.until("an answer", self.answers)
 
     def answers(self) -> bool:
         """Whether it takes connections."""
@@ -102,10 +88,7 @@ class Server:
 
     def stop(self) -> None:
         """Kill it: its data goes anyway."""
-        if self._process is not None:
-            kill_tree(self._process.pid)
-            self._process.wait()
-            self._process = None
+        kill_tree(self.child)
 
 
 class Redis(Server):
@@ -202,36 +185,6 @@ class Etcd(Server):
         return False
 
 
-def start_apart(
-    command: Sequence[str], log: Path, environment: Mapping[str, str] | None = None, user: str | None = None
-) -> subprocess.Popen[bytes]:
-    """Start a process in a session of its own. It is killed when we are, on Linux."""
-    with log.open("ab") as file:
-        return subprocess.Popen(
-            command,
-            stdin=subprocess.DEVNULL,
-            stdout=file,
-            stderr=file,
-            env={**os.environ, **(environment or {})},
-            start_new_session=True,
-            user=user,
-            preexec_fn=_die_with_us,
-        )
-
-
-def _die_with_us() -> None:
-    """prctl(2), PR_SET_PDEATHSIG."""
-    if _LIBC is not None:
-        _LIBC.prctl(1, int(signal.SIGKILL))
-
-
-def free_port() -> int:
-    """A port of the loopback interface that was free a moment ago."""
-    with socket.create_server(("127.0.0.1", 0)) as one:
-        port: int = one.getsockname()[1]
-        return port
-
-
 def tree(pid: int) -> list[int]:
     """A process and all that descend from it."""
     children: dict[int, list[int]] = {}
@@ -247,11 +200,13 @@ def tree(pid: int) -> list[int]:
     return found
 
 
-def kill_tree(pid: int) -> None:
-    """SIGKILL for a process that we started, and all that it started."""
-    for one in tree(pid):
+def kill_tree(child: Child) -> None:
+    """SIGKILL for a child and all its descendants, even those that have left its process group."""
+    descendants = tree(child.pid)[1:] if child.is_running else []
+    child.kill()
+    for pid in descendants:
         with suppress(ProcessLookupError):
-            os.kill(one, signal.SIGKILL)
+            os.kill(pid, signal.SIGKILL)
 
 
 def cpu_s(pid: int) -> float:

@@ -13,14 +13,13 @@ import time
 from contextlib import suppress
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
-from types import TracebackType
-from typing import Self
 
 from actonce.core.errors import ActonceError
-from actonce.lab.bench.pool import WorkerProcess
+from actonce.lab.bench.pool import Workers
+from actonce.lab.processes import Child, free_port
 from benchmarks.rivals.catalog import Rival
 from benchmarks.rivals.record import BEGAN, ENDED, Reader, Record
-from benchmarks.rivals.servers import Failed, Missing, Server, cpu_s, free_port, kill_tree, start_apart
+from benchmarks.rivals.servers import Failed, Missing, Server, cpu_s, kill_tree
 
 WORKERS = 3
 WARM_LIMIT_S = 30.0
@@ -32,8 +31,8 @@ TROUBLE = (Missing, Failed, ActonceError, OSError, subprocess.SubprocessError)
 """What a measurement of a rival may raise."""
 
 
-class Stage:
-    """`async with Stage(rival) as stage`: everything runs and is warm."""
+class Stage(Workers):
+    """`async with Stage(rival) as stage`: everything runs and is warm. Its `workers` are the producers."""
 
     def __init__(self, rival: Rival, *, fast: bool = False, producers: int = WORKERS) -> None:
         """
@@ -43,34 +42,25 @@ class Stage:
         """
         check_packages(rival)
         self.rival, self._fast = rival, fast
-        self.folder = Path(tempfile.mkdtemp(prefix=f"rival-{rival.key}-"))
+        super().__init__(Path(tempfile.mkdtemp(prefix=f"rival-{rival.key}-")))
         self.folder.chmod(0o755)  # a server may run as another user
         self.reader = Reader(self.folder)
         self.server: Server | None = None
-        self._workers: list[subprocess.Popen[bytes]] = []
+        self._consumers: list[Child] = []
         self._count = producers if rival.command is not None else WORKERS
-        self.producers: list[WorkerProcess] = []
         self._warmed = WARM_NUMBER
 
-    async def __aenter__(self) -> Self:
-        try:
-            await asyncio.to_thread(self._start)
-            await asyncio.gather(*(one.begin() for one in self.producers))
-            await asyncio.gather(*(one.read() for one in self.producers))
-            await self._warm()
-        except BaseException:
-            await self._end()
-            raise
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self._end()
+    async def launch(self) -> None:
+        self.stack.push(self._remove_folder)
+        await asyncio.to_thread(self._start)
+        await super().launch()
+        await self._warm()
 
     def _start(self) -> None:
         if self.rival.server is not None:
             self.server = self.rival.server(self.folder, durable=self.rival.durable)
+            self.children.append(self.server.child)
+            self.stack.callback(self.server.stop)
             self.server.start()
         module = self.rival.module
         if self.rival.setup:
@@ -78,15 +68,17 @@ class Stage:
             subprocess.run(make, check=True, env={**os.environ, **self._environment(0)})
         if self.rival.command is not None:
             for number in range(WORKERS):
-                log, environment = self.folder / f"worker{number}.log", self._environment(number)
-                self._workers.append(start_apart(self.rival.command(number), log, environment))
+                name = f"consumer-{number}"
+                consumer = Child(name, self.folder / f"{name}.log", os.environ | self._environment(number))
+                self._consumers.append(consumer)
+                self.children.append(consumer)
+                self.stack.callback(kill_tree, consumer)
+                consumer.start(self.rival.command(number))
         produce = ["benchmarks.rivals.produce", module] if self.rival.command is not None else [module]
         command = [sys.executable, "-m", *produce]
         ports = ",".join(str(free_port()) for _ in range(WORKERS))
         for number in range(self._count):
-            environment = {**self._environment(number), "RIVAL_PORTS": ports}
-            said = self.folder / f"producer{number}.log"
-            self.producers.append(WorkerProcess(f"{self.rival.key} {number}", command, environment, said))
+            self.add_worker(str(number), command, {**self._environment(number), "RIVAL_PORTS": ports})
 
     def _environment(self, worker: int) -> dict[str, str]:
         return {
@@ -109,7 +101,7 @@ class Stage:
             if time.monotonic() > deadline:
                 raise Failed(f"{self.rival.name} does not get going within {WARM_LIMIT_S:g} s; see {self.folder}")
             for _ in range(WARM_BATCH):
-                await self.producers[0].send("submit", number=self._warmed, seconds=0.05)
+                await self.workers[0].send("submit", number=self._warmed, seconds=0.05)
                 self._warmed += 1
             await asyncio.sleep(0.3)
         await self.until_ended(self._warmed - WARM_NUMBER, WARM_LIMIT_S)
@@ -150,29 +142,21 @@ class Stage:
 
     def cpu_s(self) -> float:
         """User and system seconds so far of the server, the workers, the producers."""
-        pids = [worker.pid for worker in self._workers] + [one.pid for one in self.producers]
-        pids += [self.server.pid] if self.server is not None else []
-        return sum(map(cpu_s, pids))
+        return sum(cpu_s(child.pid) for child in self.children)
 
     def kill(self, worker: int) -> None:
         """kill -9 of this worker and all that it started."""
-        kill_tree(self._pid(worker))
+        kill_tree(self._child(worker))
 
     def pause(self, worker: int) -> None:
         """Send SIGSTOP to the main process of this worker."""
-        os.kill(self._pid(worker), signal.SIGSTOP)
+        self._child(worker).signal(signal.SIGSTOP)
 
-    def _pid(self, worker: int) -> int:
-        return self._workers[worker].pid if self._workers else self.producers[worker].pid
+    def _child(self, worker: int) -> Child:
+        return self._consumers[worker] if self._consumers else self.workers[worker].child
 
-    async def _end(self) -> None:
-        for worker in self._workers:
-            kill_tree(worker.pid)
-            await asyncio.to_thread(worker.wait)
-        await asyncio.gather(*(one.end() for one in self.producers))
-        if self.server is not None:
-            await asyncio.to_thread(self.server.stop)
-        if sys.exc_info()[0] is None:
+    def _remove_folder(self, failure: type[BaseException] | None, *_: object) -> None:
+        if failure is None:
             shutil.rmtree(self.folder, ignore_errors=True)
 
 

@@ -9,7 +9,8 @@ import urllib.request
 from contextlib import suppress
 from pathlib import Path
 
-from benchmarks.rivals.servers import Missing, Server, free_port
+from actonce.lab.processes import free_port
+from benchmarks.rivals.servers import Missing, Server
 
 
 class Installed(Server):

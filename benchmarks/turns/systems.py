@@ -101,7 +101,7 @@ class ServerDeployment(Deployment):
 
     server: Server
 
-    async def start(self) -> None:
+    async def start_workers(self) -> None:
         """One worker after another, because the first creates the tables."""
         for worker in self.workers:
             await worker.begin()
@@ -110,8 +110,8 @@ class ServerDeployment(Deployment):
     async def usage(self) -> dict[str, float]:
         usage = await super().usage()
         return {
-            "cpu_s": usage["cpu_s"] + cpu_s(self.server.pid),
-            "memory_bytes": usage["memory_bytes"] + _proportional_bytes(self.server.pid),
+            "cpu_s": usage["cpu_s"] + cpu_s(self.server.child.pid),
+            "memory_bytes": usage["memory_bytes"] + _proportional_bytes(self.server.child.pid),
         }
 
 

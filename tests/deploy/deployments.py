@@ -2,18 +2,16 @@
 
 import json
 import os
-import random
 import re
 import secrets
-import subprocess
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 
 import yaml
-from tests.runtime.cli.test_processes import ROOT, SOURCES, Process
+from tests.processes import SOURCES, Process
+from tests.release.program import ROOT
 
-from actonce.lab.demo.mesh import free_port
+from actonce.lab.processes import free_port
 
 DEPLOY = ROOT / "runtime" / "deploy"
 
@@ -88,7 +86,7 @@ class Site:
     def __init__(self, folder: Path, hosts):
         self.folder = folder
         self.hosts = hosts
-        self.port = free_port(random.Random())
+        self.port = free_port()
         self.processes = {}
         self.secret = folder / "agent.secret"
         self.secret.touch(0o600)
@@ -128,17 +126,8 @@ class Site:
             "TEST_HOST": host_name or host.name,
             "TEST_ZONE": str(self.folder / "zone"),
         }
-        self.processes[index] = HostProcess(self.folder, host.arguments, environment)
+        self.processes[index] = Process(self.folder, *host.arguments, environment=environment)
         return self.processes[index]
 
     def kill(self, index):
-        process = self.processes.pop(index).process
-        process.kill()
-        process.communicate()
-
-
-class HostProcess(Process):
-    def __init__(self, folder, arguments, environment):
-        command = [sys.executable, "-m", "actonce", *arguments]
-        pipe = subprocess.PIPE
-        self.process = subprocess.Popen(command, cwd=folder, env=environment, stdout=pipe, stderr=pipe, text=True)
+        self.processes.pop(index).close()

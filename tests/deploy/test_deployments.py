@@ -27,9 +27,9 @@ def form(site, order):
     """Start the hosts, the last one only after the others have met, and run a task that needs the whole mesh."""
     for index in order[:2]:
         site.start(index)
-    site.processes[order[0]].until("found 2 of 3 founders")
+    site.processes[order[0]].line("found 2 of 3 founders")
     site.start(order[2])
-    settled = [site.processes[index].until(": settled: ") for index in range(3)]
+    settled = [site.processes[index].line(": settled: ") for index in range(3)]
     assert [line.partition(":")[0] for line in settled] == [host.name for host in site.hosts]
     assert sum(FOUNDS in line for line in settled) == 1
     assert "Hello, you" in ask(site, 2, "submit", "greet", '{"name": "you"}', "--key", "k", "--wait", "120")
@@ -49,8 +49,8 @@ def test_all_hosts_have_the_same_options_and_run_knows_them(deployment):
 def test_hosts_with_a_list_of_names_form_one_mesh(deployment, order, tmp_path):
     with Site(tmp_path, deployment()) as site:
         form(site, order)
-        site.processes[1].process.send_signal(signal.SIGTERM)
-        assert site.processes[1].process.wait(120) == 0
+        site.processes[1].signal(signal.SIGTERM)
+        assert site.processes[1].ended()[0] == 0
 
 
 @pytest.mark.slow
@@ -63,9 +63,9 @@ def test_pods_behind_one_name_form_one_mesh_and_wiped_ones_found_nothing(tmp_pat
         for index in (0, 1):
             shutil.rmtree(site.root(index))
             site.start(index)
-        site.processes[0].until("found 2 of 3 founders (bot-0, bot-1) and no existing mesh")
+        site.processes[0].line("found 2 of 3 founders (bot-0, bot-1) and no existing mesh")
         renamed = site.start(2, host_name="another")
-        assert renamed.until("listening").startswith("bot-2: ")
+        assert renamed.line("listening").startswith("bot-2: ")
         for index in (0, 1):
-            assert "synced with a settled replica" in site.processes[index].until(": settled: ")
+            assert "synced with a settled replica" in site.processes[index].line(": settled: ")
         assert "greet/k" in ask(site, 0, "tasks")

@@ -12,7 +12,9 @@ import sys
 import httpx
 import pytest
 import yaml
-from tests.runtime.locks.servers import etcd_server, free_port, running
+from tests.runtime.locks.servers import etcd_server, running
+
+from actonce.lab.processes import Child, free_port
 
 from .deployments import DEPLOY
 
@@ -67,7 +69,8 @@ def kubernetes(tmp_path):
     token = secrets.token_hex(16)
     (tmp_path / "tokens.csv").write_text(f"{token},admin,1,system:masters\n")
     port = free_port()
-    with running(etcd_server(tmp_path)) as etcd, (tmp_path / "api.log").open("wb") as log:
+    api = Child("kube-apiserver", tmp_path / "api.log")
+    with running(etcd_server(tmp_path)) as etcd, contextlib.closing(api):
         options = {
             "etcd-servers": f"http://127.0.0.1:{etcd.port}",
             "bind-address": "127.0.0.1",
@@ -81,36 +84,24 @@ def kubernetes(tmp_path):
             "service-account-issuer": f"https://127.0.0.1:{port}",
             "service-cluster-ip-range": "10.0.0.0/24",
         }
-        process = subprocess.Popen([server, *(f"--{name}={value}" for name, value in options.items())], stderr=log)
-        try:
-            with connect(process, port, tmp_path / "apiserver.crt", token) as client:
-                yield client
-        finally:
-            process.kill()
-            process.wait()
+        api.start([server, *(f"--{name}={value}" for name, value in options.items())])
 
+        def connect():
+            return httpx.Client(
+                base_url=f"https://127.0.0.1:{port}",
+                verify=ssl.create_default_context(cafile=tmp_path / "apiserver.crt"),
+                headers={"Authorization": f"Bearer {token}"},
+                timeout=60,
+                trust_env=False,
+            )
 
-@contextlib.contextmanager
-def connect(process, port, certificate, token):
-    for _ in range(START_S * 2):
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            pytest.fail(f"kube-apiserver ended with status {process.wait(0.5)}: see api.log")
-        with contextlib.ExitStack() as stack:
-            try:
-                client = httpx.Client(
-                    base_url=f"https://127.0.0.1:{port}",
-                    verify=ssl.create_default_context(cafile=certificate),
-                    headers={"Authorization": f"Bearer {token}"},
-                    timeout=60,
-                    trust_env=False,
-                )
-                is_ready = stack.enter_context(client).get("/readyz").status_code == 200
-            except (OSError, httpx.TransportError):
-                continue
-            if is_ready:
-                yield client
-                return
-    pytest.fail("kube-apiserver did not become ready: see api.log")
+        def is_ready():
+            with contextlib.suppress(OSError, httpx.TransportError), connect() as client:
+                return client.get("/readyz").status_code == 200
+
+        api.until("readiness", is_ready, START_S)
+        with connect() as client:
+            yield client
 
 
 def test_the_kubernetes_manifest(kubernetes):

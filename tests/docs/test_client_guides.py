@@ -13,8 +13,8 @@ import sys
 import httpx
 import pytest
 from tests.docs.pages import DOCS, blocks, commands
+from tests.processes import Replicas
 from tests.release.program import CURRENT
-from tests.runtime.client.processes import Replicas
 
 from actonce import SyncClient
 

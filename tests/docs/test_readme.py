@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from tests.docs.pages import blocks, commands
+from tests.processes import Replicas
 from tests.release.program import CURRENT
-from tests.runtime.client.processes import Replicas
 
 README = blocks(Path(__file__).resolve().parents[2] / "README.md")
 PREFIX = ".venv/bin/actonce "

@@ -13,10 +13,10 @@ from tests.lab.stage import Stage
 from tests.lab.verdict import GUARDS, Cut, Guard, judge, posts_of
 
 from actonce.lab.bench.event_log import BEGAN, elsewhere, under_way
+from actonce.lab.bench.failover import busy
 from actonce.lab.bench.load import Endless
-from actonce.lab.bench.rig import busy, converge, statuses, until_whole
-from actonce.lab.demo.mesh import POLL_INTERVAL_S
 from actonce.lab.demo.relay import Relay
+from actonce.lab.processes import POLL_INTERVAL_S
 from actonce.tasks.inbox import task_id
 
 TAKEOVER_LIMIT_S = 3.0
@@ -86,7 +86,7 @@ class Story:
                 await self._partition(load)
             finally:
                 stop(load)
-        digests = await converge(self.stage, sum(map(len, load.values())))
+        digests = await self.stage.converge(sum(map(len, load.values())))
         if digests != 1:
             self.violations.append(f"{digests} different digests at the end")
         await self._judge(load)
@@ -94,7 +94,7 @@ class Story:
     async def _voters(self) -> None:
         """All three vote. A roster grows by one voter at a time, and before it has two nobody can replace the first."""
         deadline = time.monotonic() + ROSTER_LIMIT_S
-        while any(len(facts["roster"]["voters"]) < len(self.stage.replicas) for facts in await statuses(self.stage)):
+        while any(len(facts["roster"]["voters"]) < len(self.stage.replicas) for facts in await self.stage.statuses()):
             assert time.monotonic() < deadline, f"not all are voters within {ROSTER_LIMIT_S:g} s"
             await asyncio.sleep(POLL_INTERVAL_S)
 
@@ -103,7 +103,7 @@ class Story:
 
     async def _whole(self, what: str) -> None:
         healed = time.monotonic()
-        await until_whole(self.stage)
+        await self.stage.until_whole()
         waited_s = time.monotonic() - healed
         self.facts[f"{what}_whole_s"] = round(waited_s, 3)
         self._say(f"whole again {waited_s:.2f} s after: {what}")
@@ -113,7 +113,7 @@ class Story:
         stage = self.stage
         victim = await busy(stage, stage.diary, stage.replicas, random.Random(f"{self.seed} {len(stage.diary.lines)}"))
         pid, at = victim.child.pid, time.monotonic()
-        await victim.child.kill()
+        await victim.child.akill()
         orphans = under_way([line for line in stage.diary.read() if line.at <= at], pid)
         limits = {task: MAJORITY_LIMIT_S if task.startswith("decide/") else TAKEOVER_LIMIT_S for task in orphans}
         began: dict[str, float] = {}
@@ -126,12 +126,12 @@ class Story:
         self.violations += [f"{task} was not taken over within {limits[task]:g} s" for task in late]
         last_s = max(waits, default=0.0)
         self._say(f"killed {victim.name} with {len(orphans)} tasks; the last began elsewhere after {last_s:.3f} s")
-        await stage.start(victim)
+        stage.start(victim)
         await self._whole("kill")
 
     async def _clocks(self) -> None:
         """Whoever is an hour ahead is named by the others."""
-        for replica, facts in zip(self.stage.replicas, await statuses(self.stage), strict=True):
+        for replica, facts in zip(self.stage.replicas, await self.stage.statuses(), strict=True):
             told = {name for name in "abc" if any(f"stamps of {name} are 60 min" in fact for fact in facts["degraded"])}
             expected = set(self.skewed) - {replica.name} if replica.name not in self.skewed else set()
             if told != expected:
@@ -143,7 +143,7 @@ class Story:
         stage = self.stage
         stage.wire.cut([(stage.nodes("a")[0], stage.nodes("c")[0])])
         await asyncio.sleep(self.lengths.one_way)
-        found = zip(stage.replicas, await statuses(stage), strict=True)
+        found = zip(stage.replicas, await stage.statuses(), strict=True)
         self.facts["one_way_unaware"] = [replica.name for replica, facts in found if not facts["degraded"]]
         stage.wire.heal()
         await self._whole("one_way")
@@ -170,7 +170,7 @@ class Story:
         stage.wire.partition(stage.nodes("ab"), stage.nodes("c"))
         said_s: float | None = None
         while time.monotonic() < at + self.lengths.partition:
-            found = dict(zip("abc", await statuses(stage), strict=True))
+            found = dict(zip("abc", await stage.statuses(), strict=True))
             minority = [
                 name
                 for name, facts in found.items()

@@ -11,8 +11,7 @@ from typing import Any
 
 from actonce.lab.bench.event_log import Reader
 from actonce.lab.bench.load import Endless
-from actonce.lab.bench.rig import until_whole
-from actonce.lab.demo.mesh import Mesh
+from actonce.lab.demo.mesh import FeedMesh
 from actonce.lab.demo.relay import Relay
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -25,7 +24,7 @@ WAIT_S = 30.0
 class Loaded:
     """A whole mesh, and the load that it is under."""
 
-    mesh: Mesh
+    mesh: FeedMesh
     diary: Reader
     relay: Relay
     messages: Endless
@@ -44,9 +43,8 @@ async def loaded(
     """Three replicas of the lab's agent; each message goes to all of them."""
     environment |= {"PYTHONPATH": SOURCES, "ACTONCE_BENCH_DIARY": str(folder / "diary")}
     environment |= {"ACTONCE_BENCH_WORK_S": str(work_s)}
-    agent, seed = "tests.lab.agent:agent", os.getpid()
-    async with Mesh(folder, REPLICAS, seed, agent, environment, feed_delay_ms, cuttable=False) as mesh:
-        await until_whole(mesh)
+    agent = "tests.lab.agent:agent"
+    async with FeedMesh(folder, REPLICAS, 0, agent, environment, feed_delay_ms=feed_delay_ms, cuttable=False) as mesh:
         messages = Endless()
         relay = Relay(mesh.replicas, messages, rate)
         load = asyncio.ensure_future(relay.run())
@@ -58,14 +56,9 @@ async def loaded(
             await asyncio.gather(load, return_exceptions=True)
 
 
-async def until(found: Callable[[], Any], limit_s: float) -> None:
-    """Wait for something that must come."""
+def wait_until(found: Callable[[], Any], limit_s: float) -> None:
+    """Poll for something that must come. Asking without a pause would take the processor from those that are asked."""
     deadline = time.monotonic() + limit_s
     while not found():
         assert time.monotonic() < deadline, f"not within {limit_s:g} s"
-        await asyncio.sleep(0.01)
-
-
-def wait_until(found: Callable[[], Any], limit_s: float) -> None:
-    """The same where no event loop runs. Asking without a pause would take the processor from those that are asked."""
-    asyncio.run(until(found, limit_s))
+        time.sleep(0.01)

@@ -1,17 +1,16 @@
 """A rolling restart under load: each replica is asked to leave, and started again, one after the other."""
 
+import asyncio
 import math
-import signal
 import time
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from tests.lab.support import Loaded, loaded, until
+from tests.lab.support import Loaded, loaded
 
 from actonce.core.settings import LAN
-from actonce.lab.bench.rig import converge, until_whole
 from actonce.lab.demo.report import count_posts
 
 RATE = 50.0
@@ -33,13 +32,12 @@ async def test_a_rolling_restart_is_not_noticed(tmp_path: Path) -> None:
         for replica in mesh.replicas:
             begins.append(time.time())
             enough = len(stage.relay.deliveries) + RATE / 2
-            await until(partial(sent_more, stage, enough), WAIT_S)
-            replica.child.signal(signal.SIGTERM)
-            assert await replica.child.ended() == 0
-            await mesh.start(replica)
-            await until_whole(mesh)
+            await mesh.until("load", partial(sent_more, stage, enough))
+            assert await asyncio.to_thread(replica.child.stop, WAIT_S) == 0
+            mesh.start(replica)
+            await mesh.until_whole()
         await stage.end()
-        assert await converge(mesh, len(stage.messages)) == 1
+        assert await mesh.converge(len(stage.messages)) == 1
         posts = await mesh.posts()
         status = await mesh.replicas[0].get("/status")
     lost, doubled = count_posts([message.id for message in stage.messages], posts)

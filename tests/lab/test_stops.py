@@ -11,13 +11,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.lab.support import WAIT_S, Loaded, loaded, until
+from tests.lab.support import Loaded, loaded
 
 from actonce.core.settings import LAN
 from actonce.lab.bench.event_log import BEGAN, ENDED, PASSED, REFUSED, Line, under_way
-from actonce.lab.bench.rig import converge, statuses, until_whole
-from actonce.lab.demo.mesh import Replica
 from actonce.lab.demo.report import count_posts
+from actonce.lab.mesh import Replica
 from actonce_transports.limits import Timings
 
 ROWS = 10_000
@@ -95,16 +94,9 @@ def in_the_window(lines: list[Line], stop: Stop) -> str:
 async def stop_for(stage: Loaded, seconds: float) -> Stop:
     """Stop a replica at work, wake it, and wait until the mesh is whole."""
     mesh = stage.mesh
-    await until_whole(mesh)
-    await until(lambda: len(stage.relay.deliveries) > RATE, WAIT_S)
-    found: list[Replica] = []
-
-    def at_work() -> bool:
-        found[:] = [replica for replica in mesh.replicas if posting(stage, replica)]
-        return bool(found)
-
-    await until(at_work, WAIT_S)
-    victim = found[0]
+    await mesh.until_whole()
+    await mesh.until("load", lambda: len(stage.relay.deliveries) > RATE)
+    victim, *_ = await mesh.until("a post", lambda: [replica for replica in mesh.replicas if posting(stage, replica)])
     victim.child.signal(signal.SIGSTOP)
     pid, stopped = victim.child.pid, time.monotonic()  # not before: what it still did must not count as under way
     await asyncio.sleep(seconds)
@@ -117,7 +109,7 @@ async def stop_for(stage: Loaded, seconds: float) -> Stop:
         if all([await sees(replica, victim.name) for replica in others]):
             break
         missing = asked
-    await until_whole(mesh)
+    await mesh.until_whole()
     return Stop(victim.name, pid, stopped, woke, missing, time.monotonic(), running)
 
 
@@ -139,10 +131,10 @@ async def run_stops(folder: Path, lengths: list[float], **environment: str) -> t
     async with loaded(folder, RATE, work_s=0.05, feed_delay_ms=FEED_DELAY_MS, **environment) as stage:
         stops = [await stop_for(stage, seconds) for seconds in lengths]
         await stage.end()
-        assert await converge(stage.mesh, len(stage.messages)) == 1
+        assert await stage.mesh.converge(len(stage.messages)) == 1
         posts = await stage.mesh.posts()
         rows = await stage.mesh.replicas[0].get(f"/posts?limit={ROWS}")
-        refused = sum(facts["gossip"].get("refused", 0) for facts in await statuses(stage.mesh))
+        refused = sum(facts["gossip"].get("refused", 0) for facts in await stage.mesh.statuses())
         stage.diary.read()
     doubts = {row["effect"]: row["doubt"] for row in rows if row["doubt"]}
     answered = {row["effect"]: row["by"] for row in rows}

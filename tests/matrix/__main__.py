@@ -10,7 +10,6 @@ import argparse
 import asyncio
 import itertools
 import json
-import random
 import shutil
 import sys
 import tempfile
@@ -21,8 +20,8 @@ from tests.matrix.story import tell
 from tests.matrix.synapse import DEFAULT_MESSAGES, FAST, Unavailable, homeserver
 
 from actonce.core.errors import ActonceError
-from actonce.lab.demo.mesh import free_port
 from actonce.lab.demo.messages import bundled, load
+from actonce.lab.processes import free_port
 
 NOT_RUN = 75
 """EX_TEMPFAIL of sysexits(3)."""
@@ -38,7 +37,7 @@ async def run(folder: Path, options: argparse.Namespace) -> int:
     """The number of violations."""
     violations = 0
     said = texts(options.texts, options.seed, options.messages + options.cut)
-    port = free_port(random.Random(f"synapse {options.seed}"))
+    port = free_port()
     async with homeserver(folder / "synapse", port, DEFAULT_MESSAGES if options.limited else FAST) as synapse:
         for devices in ("shared", "own") if options.devices == "both" else (options.devices,):
             began = time.monotonic()

@@ -12,7 +12,7 @@ from tests.matrix.environment import FOLDER, PLANT, TOKENS
 from actonce import SourceContext
 from actonce.channels.matrix import sink
 from actonce.engine.status import partition_report
-from actonce.lab.demo.mesh import NAME
+from actonce.lab.mesh import NAME
 from actonce.model.loading import load_agent
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "runtime" / "examples" / "matrix_agent.py"

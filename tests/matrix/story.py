@@ -9,7 +9,6 @@ were sent during the cut may have two, one from each side.
 import asyncio
 import json
 import signal
-import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
@@ -20,9 +19,9 @@ from tests.lab.support import SOURCES
 from tests.matrix.environment import FOLDER, TOKENS
 from tests.matrix.synapse import FAST, Account, Synapse
 
-from actonce.lab.bench.rig import converge, until_whole
-from actonce.lab.demo.mesh import Mesh, Replica
-from actonce.lab.demo.wire import Unreached
+from actonce.lab.demo.mesh import FeedMesh
+from actonce.lab.mesh import Mesh, Replica
+from actonce.lab.wire import Unreached
 from actonce.tasks.inbox import task_id
 
 Devices = Literal["shared", "own"]
@@ -113,12 +112,12 @@ class Story:
         await self.room.say(texts[:quarter])
         saying = asyncio.ensure_future(self.room.say(texts[quarter:]))
         await self._until_busy()
-        await victim.child.kill()
+        await victim.child.akill()
         self.facts["open_at_kill"] = len(self._open())
         await asyncio.sleep(STOP_S / 2)
-        await self.mesh.start(victim)
+        self.mesh.start(victim)
         await saying
-        await until_whole(self.mesh)
+        await self.mesh.until_whole()
 
     async def _stopped(self, victim: Replica, texts: Sequence[str]) -> None:
         saying = asyncio.ensure_future(self.room.say(texts))
@@ -128,25 +127,25 @@ class Story:
         await asyncio.sleep(STOP_S)
         victim.child.signal(signal.SIGCONT)
         await saying
-        await until_whole(self.mesh)
+        await self.mesh.until_whole()
 
     async def _apart(self, texts: Sequence[str]) -> list[str]:
         """What was said while the last replica was cut off."""
-        self.mesh.cut()
+        self.mesh.network.cut()
         lone = self.mesh.replicas[-1]
         await self._until("both sides act alone", self._both_sides_act)
         said = await self.room.say(texts)
         await self._until_answered(said)
         await self._until_done(lone, len(self.room.said))
         await self._until_done(self.mesh.replicas[0], len(self.room.said))
-        self.mesh.heal()
-        await until_whole(self.mesh)
+        self.mesh.network.heal()
+        await self.mesh.until_whole()
         return said
 
     async def _verdict(self, apart: Sequence[str]) -> None:
         for replica in self.mesh.replicas:
             await self._ask(replica, "/status")
-        digests = await converge(self.mesh, len(self.room.said))
+        digests = await self.mesh.converge(len(self.room.said))
         if digests != 1:
             self.violations.append(f"{digests} different digests at the end")
         for event in await self.room.asker.events(self.room.id):
@@ -188,7 +187,6 @@ class Story:
         """The account has accepted our invitation."""
 
         async def member() -> bool:
-            self.mesh.check()
             return (
                 account.user in (await self.room.asker.call("GET", f"/rooms/{self.room.id}/joined_members"))["joined"]
             )
@@ -245,7 +243,6 @@ class Story:
 
     async def _until_answered(self, messages: Sequence[str]) -> None:
         async def answered() -> bool:
-            self.mesh.check()
             return all(self.room.answers[message] for message in messages)
 
         await self._until("every message has an answer", answered)
@@ -258,11 +255,7 @@ class Story:
         await self._until(f"{replica.name} has done all that was said", done)
 
     async def _until(self, what: str, condition: Callable[[], Awaitable[bool]]) -> None:
-        deadline = time.monotonic() + LIMIT_S
-        while not await condition():
-            if time.monotonic() > deadline:
-                raise AssertionError(f"not within {LIMIT_S:g} s: {what}; see {self.mesh.folder}")
-            await asyncio.sleep(LOOK_S)
+        await self.mesh.until(what, condition, LIMIT_S, LOOK_S)
 
 
 async def tell(
@@ -284,9 +277,8 @@ async def tell(
         TOKENS: json.dumps({name: account.token for name, account in zip(NAMES, accounts, strict=True)}),
         FOLDER: str(folder),
     }
-    async with Mesh(folder, len(NAMES), seed, AGENT, environment) as mesh:
+    async with FeedMesh(folder, len(NAMES), seed, AGENT, environment) as mesh:
         story = Story(mesh, Room(asker, room), accounts)
-        await until_whole(mesh)
         await asker.call("POST", f"/rooms/{room}/invite", json={"user_id": first.user})
         await story.until_member(first)
         await story.run(texts, cut)

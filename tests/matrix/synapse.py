@@ -11,9 +11,8 @@ import hmac
 import os
 import subprocess
 import sys
-import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -21,13 +20,13 @@ from urllib.parse import quote
 
 import httpx
 
+from actonce.lab.processes import Child
+
 INTERPRETER = "ACTONCE_SYNAPSE_PYTHON"
 SERVER_NAME = "localhost"
 SECRET = "registration"
 PASSWORD = "password"
-START_LIMIT_S = 60.0
 REQUEST_LIMIT_S = 60.0
-LOOK_S = 0.1
 PAGE = 500
 FAST = "{per_second: 10000, burst_count: 10000}"
 DEFAULT_MESSAGES = "{per_second: 0.2, burst_count: 10}"
@@ -132,19 +131,11 @@ class Synapse:
         self.messages = messages
         self.url = f"http://127.0.0.1:{port}"
         self._folder, self._port, self._client = folder, port, client
-        self._process: subprocess.Popen[bytes] | None = None
+        environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+        self.child = Child("Synapse", folder / "synapse.log", environment)
 
-    async def start(self, python: str) -> None:
+    def start(self, python: str) -> None:
         """Until it answers."""
-        self._process = process = self._launch(python)
-        log = self._folder / "synapse.log"
-        deadline = time.monotonic() + START_LIMIT_S
-        while not await self._answers():
-            assert process.poll() is None, f"Synapse ended with status {process.returncode}: see {log}"
-            assert time.monotonic() < deadline, f"Synapse does not answer after {START_LIMIT_S:g} s: see {log}"
-            await asyncio.sleep(LOOK_S)
-
-    def _launch(self, python: str) -> subprocess.Popen[bytes]:
         folder = self._folder
         folder.mkdir(parents=True)
         values = {"name": SERVER_NAME, "secret": SECRET, "fast": FAST, "messages": self.messages, "port": self._port}
@@ -153,19 +144,12 @@ class Synapse:
         seed = base64.b64encode(os.urandom(32)).decode().rstrip("=")
         (folder / "signing.key").write_text(f"ed25519 a_test {seed}\n")
         command = [python, "-m", "synapse.app.homeserver", "-c", str(folder / "homeserver.yaml")]
-        environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-        with (folder / "synapse.log").open("ab") as log:
-            return subprocess.Popen(command, stdout=log, stderr=log, env=environment, cwd=folder)
+        self.child.start(command, cwd=folder)
+        self.child.until("an answer", self._answers)
 
-    def stop(self) -> None:
-        """At once: nobody needs its database any more."""
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait()
-
-    async def _answers(self) -> bool:
+    def _answers(self) -> bool:
         with suppress(httpx.TransportError):
-            return (await self._client.get(f"{self.url}/_matrix/client/versions")).status_code == 200
+            return httpx.get(f"{self.url}/_matrix/client/versions", trust_env=False).status_code == 200
         return False
 
     async def register(self, user: str) -> None:
@@ -199,8 +183,6 @@ async def homeserver(folder: Path, port: int, messages: str = FAST) -> AsyncIter
     python = interpreter()
     async with httpx.AsyncClient(trust_env=False, timeout=REQUEST_LIMIT_S) as client:
         synapse = Synapse(folder, port, messages, client)
-        try:
-            await synapse.start(python)
+        with closing(synapse.child):
+            synapse.start(python)
             yield synapse
-        finally:
-            synapse.stop()

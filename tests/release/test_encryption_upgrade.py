@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
+from tests.processes import Replicas
 from tests.release.old_release import old_release
-from tests.runtime.client.processes import Replicas
 from tests.runtime.server.test_encryption import ADMIN, SECRET, TEXT, WAIT_S, cli, echo_with_both_clients, replica
 from tests.runtime.server.test_replica import sees
 from tests.transports.middle import Middle

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from actonce.lab.demo.proxy import Proxy
+from actonce.lab.processes import Proxy
 from actonce_transports import (
     AddressInvalid,
     End,

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 from tests.marks import require
-from tests.ui.processes import WAIT_S, Replicas
+from tests.ui.processes import WAIT_S, DashboardReplicas
 
 NO_BACKGROUND_NETWORKING = (
     "--disable-gpu",
@@ -46,7 +46,5 @@ def page():
 
 @pytest.fixture
 def replicas(tmp_path):
-    replicas = Replicas(tmp_path)
-    yield replicas
-    for command in replicas.commands.values():
-        command.kill()
+    with DashboardReplicas(tmp_path) as replicas:
+        yield replicas

@@ -43,7 +43,8 @@ def assert_only_text(page, expect):
 def test_an_operator_finds_a_task_decides_and_watches_a_takeover(page, expect, replicas, tmp_path):
     (tmp_path / "secret").write_text(SECRET)
     (tmp_path / "secret").chmod(0o600)
-    replicas.start("abc", "--secret-file=secret")
+    for name in "abc":
+        replicas.start(name, "--secret-file=secret")
     admin = http_token(SECRET.encode())
     replicas.use_token(admin)
     chat = replicas.submit("chat", KEY, {"from": HTML, "text": HTML, "id": SNOWFLAKE})
@@ -121,7 +122,7 @@ def test_an_operator_finds_a_task_decides_and_watches_a_takeover(page, expect, r
         page.goto(f"{replicas.dashboards['b']}#/tasks/{task}")
         sign_in(page, admin)
         expect(page.locator(".span.step")).to_have_text("before")
-    replicas.commands[victim].kill()
+    replicas.kill(victim)
     heir = page.locator(".lane", has_text=f"Took over from {victim}")
     expect(heir.locator(".span.step")).to_have_text("after")
     assert heir.get_attribute("data-replica") != victim
@@ -188,7 +189,7 @@ def test_a_new_replica_has_empty_states_obeys_no_other_origin_and_is_missed(page
     assert page.evaluate("polls") > polls
 
     open_section(page, "Overview")
-    replicas.commands["a"].kill()
+    replicas.kill("a")
     expect(page.locator(".banners")).to_contain_text("Disconnected")
     expect(button(page, "Pause…")).to_be_disabled()
     expect(main).to_contain_text("No tasks yet")

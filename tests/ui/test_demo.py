@@ -5,8 +5,9 @@ import signal
 
 import pytest
 from click.testing import CliRunner
+from tests.processes import Process
+from tests.release.program import CURRENT
 from tests.ui.other_origin import post_from_another_origin
-from tests.ui.processes import WAIT_S, Command
 
 from actonce.cli.demo import demo
 from actonce.lab.demo.ui.gateway import refuse
@@ -15,14 +16,14 @@ from actonce_transports import HttpRequest
 
 @pytest.fixture
 def running_demo(tmp_path):
-    command = Command(tmp_path, "demo", "--ui", "--port=0")
-    yield command
-    command.kill()
+    environment = CURRENT.environment(TMPDIR=str(tmp_path))
+    with Process(tmp_path, "demo", "--ui", "--port=0", "--json", environment=environment) as process:
+        yield process
 
 
 @pytest.mark.slow
 def test_the_page_outlives_every_fault_and_each_can_be_undone(page, expect, running_demo, tmp_path):
-    url = running_demo.until('"dashboard"')["dashboard"]
+    url = running_demo.event("dashboard")["dashboard"]
     base = url.removesuffix("/ui/")
     post_from_another_origin(page, f"{base}/demo/kill/a", {})
     assert {one["process"] for one in page.request.get(f"{base}/demo").json()["replicas"]} == {"running"}
@@ -59,8 +60,8 @@ def test_the_page_outlives_every_fault_and_each_can_be_undone(page, expect, runn
     assert page.problems == []
 
     page.close()
-    running_demo.process.send_signal(signal.SIGINT)
-    assert running_demo.process.wait(WAIT_S) == 0
+    running_demo.signal(signal.SIGINT)
+    assert running_demo.ended()[0] == 0
     assert not list(tmp_path.glob("actonce-demo-*"))
 
 

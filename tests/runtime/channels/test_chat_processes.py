@@ -1,13 +1,11 @@
 """Three real replicas answer 200 messages, and the one that receives them is killed in the middle of a split reply."""
 
 import contextlib
-import json
-import threading
 
 import httpx
 import pytest
+from tests.processes import replica_of
 from tests.runtime.channels.services import NAMES, serving
-from tests.runtime.cli.test_processes import actonce
 
 pytestmark = pytest.mark.slow
 
@@ -51,16 +49,8 @@ def test_200_messages_are_answered_in_order_across_a_kill(name, tmp_path):
 
         def start(replica):
             others = [argument for _, at in running.values() for argument in ("--join", at)]
-            command = ("run", "bot:agent", "--name", replica, "--listen", "127.0.0.1:0", "--json")
-            process = stack.enter_context(actonce(tmp_path, *command, *(others or ["--new"])))
-            running[replica] = (process, json.loads(process.until('"listening"'))["address"])
-            process.until('"settled"')
-            for pipe in (process.process.stdout, process.process.stderr):  # a full pipe would block the replica
-                log = stack.enter_context((tmp_path / f"{replica}.log").open("a", buffering=1))
-                reader = threading.Thread(target=log.writelines, args=(pipe,))
-                reader.start()
-                stack.callback(reader.join)
-            stack.callback(process.process.kill)
+            process = stack.enter_context(replica_of(tmp_path, replica, *(others or ["--new"])))
+            running[replica] = (process, process.settled())
 
         def get(path):
             _, at = next(iter(running.values()))
@@ -87,9 +77,7 @@ def test_200_messages_are_answered_in_order_across_a_kill(name, tmp_path):
         server.holds = lambda text: text.split()[1:3] == ["1", victim]
         say(60)
         server.until(lambda: server.held)
-        process = running.pop(victim)[0].process
-        process.kill()
-        process.wait()
+        running.pop(victim)[0].kill()
         say(37)  # before anybody has taken over
         say(3, chats=[CHATS])  # and in a chat that is new, and silent afterwards
         start(victim)

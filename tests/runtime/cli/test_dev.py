@@ -1,19 +1,17 @@
 """`actonce dev`: three local replicas, their output, and how they end."""
 
-import contextlib
 import fcntl
 import os
-import random
 import signal
 import socket
 
 import pytest
 from click.testing import CliRunner
-from tests.runtime.cli.test_processes import actonce
+from tests.processes import Process
 
 from actonce.cli.dev_processes import StartWarnings
 from actonce.cli.main import commands
-from actonce.lab.demo.mesh import free_port
+from actonce.lab.processes import free_port
 
 AGENT = """
 from actonce import Agent
@@ -29,12 +27,7 @@ async def speak(ctx, payload):
 @pytest.fixture
 def port():
     """The first of three free ports."""
-    while True:
-        first = free_port(random.Random())
-        with contextlib.suppress(OSError), socket.socket() as second, socket.socket() as third:
-            second.bind(("127.0.0.1", first + 1))
-            third.bind(("127.0.0.1", first + 2))
-            return first
+    return free_port(3)
 
 
 @pytest.fixture
@@ -46,7 +39,7 @@ def folder(tmp_path, monkeypatch):
 
 
 def started(dev):
-    return [int(dev.until(f"dev | started {name} as process").split()[-1]) for name in "abc"]
+    return [int(dev.line(f"dev | started {name} as process").split()[-1]) for name in "abc"]
 
 
 def submit(port):
@@ -72,26 +65,26 @@ def assert_gone(pids):
 @pytest.mark.slow
 def test_ctrl_c_stops_all_and_a_second_start_resumes(folder, port, monkeypatch):
     monkeypatch.setenv("ACTONCE_FOLLOW", "1")  # meant for another mesh
-    with actonce(folder, "dev", "dev_bot.py:agent", "--port", str(port)) as dev:
+    with Process(folder, "dev", "dev_bot.py:agent", "--port", str(port)) as dev:
         pids = started(dev)
-        assert dev.until("dev | dashboard") == f"dev | dashboard: http://127.0.0.1:{port}/ui\n"
+        assert dev.line("dev | dashboard") == f"dev | dashboard: http://127.0.0.1:{port}/ui\n"
         assert "42" in submit(port)
-        assert dev.until("a handler speaks")[1:] == "   | a handler speaks\n"
-        dev.process.send_signal(signal.SIGINT)
+        assert dev.line("a handler speaks")[1:] == "   | a handler speaks\n"
+        dev.signal(signal.SIGINT)
         for _ in pids:
-            dev.until("   | left")
+            dev.line("   | left")
         status, _, errors = dev.ended()
         assert (status, errors) == (0, "")
         assert_gone(pids)
 
-    with actonce(folder, "dev", "dev_bot.py:agent", "--port", str(port), "--", "--slots", "2") as dev:
+    with Process(folder, "dev", "dev_bot.py:agent", "--port", str(port), "--", "--slots", "2") as dev:
         pids = started(dev)
-        assert "new mesh" not in dev.until("   | settled: ")
-        dev.until("dev | ready")
+        assert "new mesh" not in dev.line("   | settled: ")
+        dev.line("dev | ready")
         assert "speak/k" in CliRunner().invoke(commands, ["tasks", "--at", f"127.0.0.1:{port}"]).stdout
         os.kill(pids[2], signal.SIGKILL)
-        dev.until("dev | c was killed by signal 9")
-        dev.process.kill()
+        dev.line("dev | c was killed by signal 9")
+        dev.kill()
         for name in "ab":
             wait_until_released(folder / "actonce-data" / "dev-kevin" / name)
 
@@ -134,9 +127,9 @@ def test_options_that_cannot_be_passed_on_are_refused(folder, port, options, mes
 def test_a_replica_that_cannot_start_stops_the_others(folder, port):
     (folder / "data").mkdir()
     (folder / "data" / "b").write_text("not a folder")
-    with actonce(folder, "dev", "dev_bot.py:agent", "--port", str(port), "--data", "data") as dev:
+    with Process(folder, "dev", "dev_bot.py:agent", "--port", str(port), "--data", "data") as dev:
         pids = started(dev)
-        dev.until("b   | actonce: no journal can be kept in data/b")
+        dev.line("b   | actonce: no journal can be kept in data/b")
         status, _, errors = dev.ended()
     assert status == 1
     assert "replica b ended with status 1 during the start" in errors

@@ -13,7 +13,7 @@ from actonce.cli.main import commands
 from actonce.core.errors import ConfigError
 from actonce.core.lock_address import parse_lock_url
 from actonce.core.settings import WAN
-from actonce.lab.demo.children import Child
+from actonce.lab.mesh import Replica
 from actonce.model.agent import Agent
 from actonce_transports.nats_address import parse_nats_url
 
@@ -113,7 +113,7 @@ def test_a_bad_value_is_refused_with_the_name_of_its_variable():
 
 
 def test_the_replicas_of_a_demo_ignore_the_variables_of_the_shell(options_of, tmp_path):
-    ignore = Child("a replica", tmp_path / "log", {})._environment[IGNORE]
+    ignore = Replica("a", "127.0.0.1:7420", tmp_path, {}).child.environment[IGNORE]
     options = options_of("kevin", ACTONCE_JOIN="127.0.0.1:1", **{IGNORE: ignore})
     assert options["join"] == ()
 

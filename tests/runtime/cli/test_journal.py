@@ -14,7 +14,7 @@ import httpx
 import pytest
 from click.testing import CliRunner, Result
 from tests.lab.support import wait_until
-from tests.runtime.cli.test_processes import Process, actonce
+from tests.processes import Process
 from tests.runtime.storage.documents import fail, killed, written
 
 from actonce.cli.main import commands
@@ -260,15 +260,14 @@ def test_the_journal_of_another_user(tmp_path: Path) -> None:
 def replica(folder: Path, name: str, *arguments: str) -> Iterator[tuple[Process, str]]:
     """A real replica, once it has settled, and its address."""
     command = ("run", "bot:agent", "--name", name, "--listen", "127.0.0.1:0", "--json", *arguments)
-    with actonce(folder, *command) as process:
-        at = json.loads(process.until('"listening"'))["address"]
-        process.until('"settled"')
+    with Process(folder, *command) as process:
+        at = process.settled()
         yield process, at
 
 
 def leave(*processes: Process) -> None:
     for process in processes:
-        process.process.send_signal(signal.SIGTERM)
+        process.signal(signal.SIGTERM)
         assert process.ended()[0] == 0
 
 
@@ -317,7 +316,7 @@ def test_a_damaged_replica_rejoins_and_a_mesh_is_made_anew_from_a_file(folder: P
     with replica(folder, "a", "--new") as (a, at):
         with replica(folder, "b", "--join", at) as (b, _):
             submit(at, keys[:4])
-            b.process.kill()
+            b.kill()
             b.ended()
         log = data / "b" / "journal.db-wal"
         os.truncate(log, log.stat().st_size // 2)

@@ -7,10 +7,11 @@ import shutil
 import httpx
 import pytest
 from click.testing import CliRunner
+from tests.processes import WAIT_S, replica_of
 
 from actonce.cli.main import commands
 
-from .test_processes import AGENT, WAIT_S, replica_of
+from .test_processes import AGENT
 
 pytestmark = pytest.mark.slow
 
@@ -22,8 +23,7 @@ def folder(tmp_path):
 
 
 def connect(process):
-    at = json.loads(process.until('"listening"'))["address"]
-    process.until('"settled"')
+    at = process.settled()
     return at, httpx.Client(base_url=f"http://{at}", trust_env=False, timeout=WAIT_S)
 
 
@@ -74,7 +74,7 @@ def test_a_disk_that_fills_up_anyway_loses_nothing_acknowledged(folder):
     acknowledged = []
     with replica_of(folder, "a", "--new") as process:
         _, client = connect(process)
-        resource.prlimit(process.process.pid, resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
+        resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
         with client:
             for number in range(1_000):
                 try:

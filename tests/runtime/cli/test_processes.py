@@ -4,25 +4,23 @@ import contextlib
 import http.client
 import json
 import os
-import random
 import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import httpx
 import pytest
 from click.testing import CliRunner
+from tests.processes import SOURCES, STRICT, Process, replica_of
+from tests.release.program import CURRENT
 
 from actonce.cli.main import commands
-from actonce.lab.demo.mesh import free_port
+from actonce.lab.processes import Child, free_port
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).resolve().parents[3]
-SOURCES = [str(ROOT / name) for name in ("crdt", "transports", "runtime")]
 WAIT_S = 30.0
 
 AGENT = """
@@ -72,95 +70,50 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-class Process:
-    """`python -m actonce ...`, read line by line."""
-
-    def __init__(self, folder: Path, *arguments: str) -> None:
-        environment = {**os.environ, "PYTHONPATH": os.pathsep.join(SOURCES)}
-        command = [sys.executable, "-W", "error", "-m", "actonce", *arguments]
-        pipe = subprocess.PIPE
-        self.process = subprocess.Popen(command, cwd=folder, env=environment, stdout=pipe, stderr=pipe, text=True)
-
-    def until(self, text: str) -> str:
-        """The first line of stdout with `text` in it. The timeout of the whole test is the limit."""
-        assert self.process.stdout is not None
-        seen = []
-        for line in self.process.stdout:
-            if text in line:
-                return line
-            seen.append(line)
-        raise AssertionError(f"{text!r} never came: {seen} {self.process.communicate(timeout=WAIT_S)}")
-
-    def ended(self) -> tuple[int, str, str]:
-        out, err = self.process.communicate(timeout=WAIT_S)
-        return self.process.returncode, out, err
-
-
-@contextlib.contextmanager
-def actonce(folder: Path, *arguments: str) -> Iterator[Process]:
-    process = Process(folder, *arguments)
-    try:
-        yield process
-    finally:
-        process.process.kill()
-        process.process.communicate()
-
-
-def replica_of(folder: Path, name: str, *arguments: str) -> contextlib.AbstractContextManager[Process]:
-    return actonce(folder, "run", "bot:agent", "--name", name, "--listen", "127.0.0.1:0", "--json", *arguments)
-
-
-def free_address() -> str:
-    """For a process that has yet to start. One that the system chooses may be given to another test by then."""
-    return f"127.0.0.1:{free_port(random.Random())}"
-
-
 def test_run_and_drain(folder: Path) -> None:
     """Ctrl-C while a handler runs: it says what it waits for, finishes it, and leaves with status 0."""
     flag = folder / "flag"
     with replica_of(folder, "a", "--new") as process:
-        at = json.loads(process.until('"listening"'))["address"]
-        assert json.loads(process.until('"settled"'))["why"] == "first replica of a new mesh"
+        at = process.event("listening")["address"]
+        assert process.event("settled")["why"] == "first replica of a new mesh"
         submitted = CliRunner().invoke(commands, ["submit", "wait", json.dumps(str(flag)), "--key", "k", "--at", at])
         assert submitted.exit_code == 0, submitted.output
         wait_for_running(at)
-        process.process.send_signal(signal.SIGINT)
-        assert json.loads(process.until('"leaving"'))["running"] == ["wait/k"]
+        process.signal(signal.SIGINT)
+        assert process.event("leaving")["running"] == ["wait/k"]
         flag.touch()
         status, out, err = process.ended()
     assert (status, err) == (0, "")
     assert json.loads(out.splitlines()[-1]) == {"event": "left", "replica": "a"}
     with replica_of(folder, "a") as process:
-        at = json.loads(process.until('"listening"'))["address"]
+        at = process.event("listening")["address"]
         outcome = CliRunner().invoke(commands, ["explain", "wait/k", "--at", at, "--json"])
         assert json.loads(outcome.stdout)["result"] == "it is there"
-        process.process.send_signal(signal.SIGTERM)
+        process.signal(signal.SIGTERM)
         assert process.ended()[0] == 0
 
 
 def test_a_second_interrupt_leaves_at_once(folder: Path) -> None:
     with replica_of(folder, "a", "--new") as process:
-        at = json.loads(process.until('"listening"'))["address"]
-        process.until('"settled"')
+        at = process.settled()
         never = json.dumps(str(folder / "never"))
         assert CliRunner().invoke(commands, ["submit", "wait", never, "--at", at]).exit_code == 0
         wait_for_running(at)
-        process.process.send_signal(signal.SIGINT)
-        process.until('"leaving"')
-        process.process.send_signal(signal.SIGINT)
+        process.signal(signal.SIGINT)
+        process.event("leaving")
+        process.signal(signal.SIGINT)
         assert process.ended()[0] == 130
 
 
 def test_what_hangs_in_a_thread_does_not_keep_the_process(folder: Path) -> None:
     (folder / "bot.py").write_text(HANGS)
     with replica_of(folder, "a", "--new") as process:
-        at = json.loads(process.until('"listening"'))["address"]
-        process.until('"settled"')
+        at = process.settled()
         for kind in ("plain", "in_the_pool"):
             asked = CliRunner().invoke(commands, ["submit", kind, "1", "--wait", "20", "--at", at])
             assert "timed out" in asked.stderr
-        process.process.send_signal(signal.SIGTERM)
-        process.until('"left"')
+        process.signal(signal.SIGTERM)
+        process.event("left")
         assert process.ended()[0] == 0
 
 
@@ -174,8 +127,7 @@ def test_what_stops_a_replica_is_one_sentence(folder: Path) -> None:
     (folder / "secret").touch(0o600)
     (folder / "secret").write_text("0123456789abcdef" * 2)
     with replica_of(folder, "a", "--new") as process:
-        at = json.loads(process.until('"listening"'))["address"]
-        process.until('"settled"')
+        at = process.settled()
         for arguments, sentence in (
             (("--name", "b", "--listen", at), f"another process listens on {at}"),
             (("--name", "a", "--listen", "127.0.0.1:0"), "the journal in actonce-data/a is in use by another process"),
@@ -187,7 +139,7 @@ def test_what_stops_a_replica_is_one_sentence(folder: Path) -> None:
             (("--name", "B B", "--listen", "127.0.0.1:0"), "'B B' cannot name a replica"),
             (("--name", "b", "--data", "bot.py"), "bot.py"),
         ):
-            with actonce(folder, "run", "bot:agent", *arguments) as other:
+            with Process(folder, "run", "bot:agent", *arguments) as other:
                 status, _, err = other.ended()
             told = [line for line in err.splitlines() if line.startswith("actonce: ")]
             assert (status, len(told)) == (1, 1), err
@@ -197,8 +149,8 @@ def test_what_stops_a_replica_is_one_sentence(folder: Path) -> None:
 
 def test_a_journal_of_another_or_a_damaged_one_is_one_sentence(folder: Path) -> None:
     with replica_of(folder, "a", "--new") as process:
-        process.until('"settled"')
-        process.process.send_signal(signal.SIGINT)
+        process.event("settled")
+        process.signal(signal.SIGINT)
         assert process.ended()[0] == 0
     data = folder / "actonce-data" / "a"
     with replica_of(folder, "b", "--data", str(data)) as other:
@@ -214,25 +166,23 @@ def test_a_journal_of_another_or_a_damaged_one_is_one_sentence(folder: Path) -> 
 
 def test_a_killed_replica_starts_again_beside_its_forked_children(folder: Path) -> None:
     (folder / "bot.py").write_text(FORKS)
-    with replica_of(folder, "a", "--new", "--listen", free_address()) as process:
-        at = json.loads(process.until('"listening"'))["address"]
-        process.until('"settled"')
+    with replica_of(folder, "a", "--new", "--listen", f"127.0.0.1:{free_port()}") as process:
+        at = process.settled()
         asked = CliRunner().invoke(commands, ["submit", "fork", "1", "--wait", "20", "--json", "--at", at])
         try:
-            process.process.kill()
-            process.process.wait()
+            process.kill()
             with replica_of(folder, "a", "--listen", at) as again:
-                again.until('"listening"')
+                again.event("listening")
         finally:
             os.kill(json.loads(asked.stdout)["result"], signal.SIGKILL)
 
 
 def test_plain_lines_and_the_word_about_secrets(folder: Path) -> None:
-    with actonce(folder, "run", "bot.py:agent", "--name", "a", "--listen", "127.0.0.1:0", "--new") as process:
-        assert process.until("listening").startswith("a: agent kevin: listening on 127.0.0.1:")
-        assert process.until("secret") == "a: no secret: only programs on this host can connect\n"
-        assert process.until("settled") == "a: settled: first replica of a new mesh\n"
-        assert process.until("view") == "a: view 1: a\n"
+    with Process(folder, "run", "bot.py:agent", "--name", "a", "--listen", "127.0.0.1:0", "--new") as process:
+        assert process.line("listening").startswith("a: agent kevin: listening on 127.0.0.1:")
+        assert process.line("secret") == "a: no secret: only programs on this host can connect\n"
+        assert process.line("settled") == "a: settled: first replica of a new mesh\n"
+        assert process.line("view") == "a: view 1: a\n"
 
 
 def test_a_join_address_without_a_replica_is_named(folder: Path) -> None:
@@ -240,14 +190,14 @@ def test_a_join_address_without_a_replica_is_named(folder: Path) -> None:
         closed.bind(("127.0.0.1", 0))
         at = f"127.0.0.1:{closed.getsockname()[1]}"
         with replica_of(folder, "b", "--join", at) as process:
-            assert "--new" not in process.until("not settled"), "that would make a second mesh"
-            told = json.loads(process.until("--join"))["fact"]
+            assert "--new" not in process.line("not settled"), "that would make a second mesh"
+            told = json.loads(process.line("--join"))["fact"]
             assert told.startswith(f"no replica answers at {at} (--join): ")
 
 
 @pytest.mark.parametrize("output", ["ended", "full", "closed terminal"])
 def test_a_replica_outlives_whoever_reads_what_it_prints(folder: Path, output: str) -> None:
-    at = free_address()
+    at = f"127.0.0.1:{free_port()}"
     command = [sys.executable, "-m", "actonce", "run", "bot:agent", "--name", "a", "--listen", at, "--new"]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(SOURCES), "TERM": "xterm", "PYTHONUNBUFFERED": ""}
     reading, out = os.openpty() if output == "closed terminal" else os.pipe()
@@ -274,13 +224,12 @@ def test_a_replica_outlives_whoever_reads_what_it_prints(folder: Path, output: s
 def test_a_replica_outlives_what_its_output_cannot_hold(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTHONIOENCODING", "latin-1")
     with replica_of(folder, "a", "--new") as process:
-        at = json.loads(process.until('"listening"'))["address"]
-        process.until('"settled"')
+        at = process.settled()
         never = ["submit", "wait", json.dumps(str(folder / "never")), "--key", "\u2603", "--at", at]
         assert CliRunner().invoke(commands, never).exit_code == 0
         wait_for_running(at)
-        process.process.send_signal(signal.SIGINT)
-        assert json.loads(process.until('"leaving"'))["running"] == ["wait/\u2603"]
+        process.signal(signal.SIGINT)
+        assert process.event("leaving")["running"] == ["wait/\u2603"]
 
 
 def test_a_full_output_and_an_interrupt_are_no_traceback(folder: Path) -> None:
@@ -293,7 +242,7 @@ def test_a_full_output_and_an_interrupt_are_no_traceback(folder: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(WAIT_S)
         at = f"127.0.0.1:{listener.getsockname()[1]}"
-        with actonce(folder, "submit", "wait", '"."', "--wait", "60", "--at", at) as waiting:
+        with Process(folder, "submit", "wait", '"."', "--wait", "60", "--at", at) as waiting:
             with listener.accept()[0] as submission, submission.makefile("rb") as request:
                 assert request.readline().startswith(b"POST /submit")
                 request.read(int(http.client.parse_headers(request)["content-length"]))
@@ -301,37 +250,38 @@ def test_a_full_output_and_an_interrupt_are_no_traceback(folder: Path) -> None:
                 submission.sendall(head + b'{"task": "wait/1", "new": true}')
             with listener.accept()[0] as long_poll:
                 assert long_poll.recv(4096).startswith(b"GET /result/")  # so the interrupt comes during the wait
-                waiting.process.send_signal(signal.SIGINT)
+                waiting.signal(signal.SIGINT)
                 assert waiting.ended()[::2] == (130, "")
 
 
 def test_whose_submission_got_no_answer_is_told_what_repeating_it_does(folder: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         at = f"127.0.0.1:{listener.getsockname()[1]}"
-        with actonce(folder, "submit", "wait", '"."', "--at", at) as asking:
+        with Process(folder, "submit", "wait", '"."', "--at", at) as asking:
             listener.accept()[0].close()
             status, _, err = asking.ended()
     assert (status, err.endswith("without a key, submitting it again makes another task\n")) == (1, True), err
 
 
 def test_the_feed_prints_what_comes(folder: Path) -> None:
-    with actonce(folder, "feed", "--port", "0") as process:
-        url = process.until("feed at").split()[-1]
+    with Process(folder, "feed", "--port", "0") as process:
+        url = process.line("feed at").split()[-1]
         for _ in range(2):
             httpx.post(url, json={"text": "hi"}, headers={"Idempotency-Key": '"k"'}, trust_env=False)
-        assert process.until("1 ") == '1 k {"text": "hi"}\n'
-        assert process.until("2 ") == '2 AGAIN k {"text": "hi"}\n'
-        with actonce(folder, "feed", "--port", url.split(":")[-1].split("/")[0]) as other:
+        assert process.line("1 ") == '1 k {"text": "hi"}\n'
+        assert process.line("2 ") == '2 AGAIN k {"text": "hi"}\n'
+        with Process(folder, "feed", "--port", url.split(":")[-1].split("/")[0]) as other:
             status, _, err = other.ended()
         assert (status, err.startswith("actonce: the feed cannot listen on port ")) == (1, True)
         assert "another process listens there; choose another with --port" in err
-        process.process.send_signal(signal.SIGINT)
+        process.signal(signal.SIGINT)
         assert process.ended()[0] == 0
 
 
 def test_the_feed_answers_also_when_nobody_reads_what_it_prints(folder: Path) -> None:
-    with actonce(folder, "feed", "--port", "0") as process:
-        url = process.until("feed at").split()[-1]
-        assert process.process.stdout is not None
-        process.process.stdout.close()
+    feed = Child("the feed", folder / "feed.log", CURRENT.environment())
+    with contextlib.closing(feed):
+        feed.start([*STRICT, "feed", "--port", "0"], stdout=subprocess.PIPE)
+        with feed.process.stdout as stdout:
+            url = stdout.readline().decode().split()[-1]
         assert [httpx.post(url, json=1, trust_env=False).json() for _ in range(2)] == [{"id": 1}, {"id": 2}]

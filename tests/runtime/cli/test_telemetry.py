@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.sdk.trace import TracerProvider
-from tests.runtime.cli.test_processes import SOURCES, replica_of
+from tests.processes import SOURCES, replica_of
 
 from actonce import Agent, Replica, SyncClient
 from actonce.cli.telemetry import exporter_names, exporting_spans
@@ -114,18 +114,17 @@ def test_the_trace_of_a_client_survives_a_kill(receiver, tmp_path, monkeypatch):
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", receiver.url)
     monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "50")
     with replica_of(tmp_path, "a", "--new", "--log-level", "info") as a:
-        addresses = [json.loads(a.until('"listening"'))["address"]]
+        addresses = [a.event("listening")["address"]]
         with replica_of(tmp_path, "b", "--join", addresses[0], "--log-level", "info") as b:
-            addresses.append(json.loads(b.until('"listening"'))["address"])
-            b.until('"settled"')
+            addresses.append(b.settled())
             with SyncClient(addresses, timeout_s=WAIT_S) as client:
                 with TracerProvider().get_tracer("caller").start_as_current_span("request") as request:
                     handle = client.submit("reply", "hello", key="k")
                 owner = attribute(receiver.wait_for("step think"), "actonce.replica")
                 victim, survivor = (a, b) if owner == "a" else (b, a)
-                victim.process.kill()
+                victim.kill()
                 handle.result(WAIT_S)
-            survivor.process.send_signal(signal.SIGTERM)
+            survivor.signal(signal.SIGTERM)
             status, out, err = survivor.ended()
     trace_id = f"{request.get_span_context().trace_id:032x}"
     assert status == 0

@@ -16,7 +16,7 @@ from uuid import UUID
 
 import anyio.to_thread
 import pytest
-from tests.runtime.cli.test_processes import SOURCES
+from tests.processes import SOURCES
 
 import actonce
 from actonce import Agent, Client, ClientHandle, Replica, SyncClient, SyncClientHandle

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 from click.testing import CliRunner
+from tests.processes import Replicas
 from tests.release.old_release import old_release
-from tests.runtime.client.processes import Replicas
 
 import actonce
 from actonce.cli.main import commands
@@ -101,7 +101,7 @@ def test_a_stream_goes_on_when_its_replica_freezes(replicas):
 
 
 def test_a_replica_of_the_release(replicas):
-    replicas.start("a", old_release())
+    replicas.start("a", program=old_release())
     with actonce.SyncClient(replicas.addresses["a"]) as client:
         handle = client.submit("echo", {"text": "é"}, key="k", priority=1, delay="1ms")
         assert (handle.result(WAIT_S), handle.status(), handle.cancel()) == ({"text": "é"}, "done", "done")

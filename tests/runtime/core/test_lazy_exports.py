@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.runtime.cli.test_processes import SOURCES
+from tests.processes import SOURCES
 
 import actonce
 import actonce_crdt

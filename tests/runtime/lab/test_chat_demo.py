@@ -6,7 +6,9 @@ from dataclasses import fields
 
 import pytest
 from click.testing import CliRunner
-from tests.runtime.lab.test_demo import ENVIRONMENT, ROOT, demo, report
+from tests.processes import SOURCES
+from tests.release.program import ROOT
+from tests.runtime.lab.test_demo import demo, report
 
 from actonce.cli.main import commands
 from actonce.core.errors import ConfigError
@@ -161,9 +163,10 @@ def test_an_option_that_would_be_ignored_is_refused(arguments):
 
 @pytest.mark.slow
 def test_the_chats_survive_the_faults(tmp_path):
-    process = demo(tmp_path, "--chat", "--chats", "4", "--json")
-    out, err = process.communicate(timeout=RUN_LIMIT_S)
-    assert process.returncode == 0, err
+    with demo(tmp_path, "--chat", "--chats", "4", "--json") as process:
+        process.process.wait(RUN_LIMIT_S)
+        status, out, err = process.ended()
+    assert status == 0, err
     counts = json.loads(out)
     expected = {"posts": 32, "out_of_order": 0, "steps_repeated": 0, "approvals": 8, "refunds": 6}
     assert {name: counts[name] for name in expected} == expected
@@ -182,7 +185,7 @@ class Story(list):
 @pytest.mark.slow
 @pytest.mark.anyio
 async def test_planted_bugs_are_counted(tmp_path, monkeypatch):
-    monkeypatch.setenv("PYTHONPATH", os.pathsep.join([ENVIRONMENT["PYTHONPATH"], str(ROOT)]))
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join([*SOURCES, str(ROOT)]))
     story = Story()
     counts = await run_chat_demo(
         tmp_path,

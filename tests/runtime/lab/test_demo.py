@@ -3,11 +3,8 @@
 import asyncio
 import json
 import os
-import random
 import select
 import signal
-import socket
-import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -15,22 +12,20 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from tests.processes import Process
+from tests.release.program import CURRENT
 
 from actonce import Agent, Context, Replica
 from actonce.cli import demo as cli_demo
 from actonce.cli.demo import REPLICAS_MAX
 from actonce.cli.main import commands
-from actonce.core.errors import ActonceError, ConfigError
-from actonce.lab.demo.children import Child, ChildFailed
+from actonce.core.errors import ConfigError
 from actonce.lab.demo.driver import Narrator
 from actonce.lab.demo.feed import Feed
-from actonce.lab.demo.mesh import free_port
 from actonce.lab.demo.messages import BUNDLED_COUNT, COMPLAINTS_MAX, bundled, load
 from actonce.lab.demo.report import Report, claims_in, count_posts, takeover
-from actonce.lab.demo.wire import Unreached, Wire
+from actonce.lab.wire import Unreached, Wire
 
-ROOT = Path(__file__).resolve().parents[3]
-ENVIRONMENT = {"PYTHONPATH": os.pathsep.join(str(ROOT / name) for name in ("crdt", "transports", "runtime"))}
 WAIT_S = 60.0
 
 
@@ -182,68 +177,12 @@ async def test_the_wire_gives_up_in_time() -> None:
     server.close()
 
 
-@pytest.mark.slow
-@pytest.mark.anyio
-async def test_a_child_that_ends_on_its_own_is_reported_with_its_last_words(tmp_path: Path) -> None:
-    child = Child("replica x", tmp_path / "log", ENVIRONMENT)
-    child.check()
-    await child.start("run", "no_such_module:agent", "--name", "x")
-
-    async def watch() -> None:
-        while True:
-            child.check()
-            await asyncio.sleep(0)
-
-    with pytest.raises(
-        ChildFailed, match=r"replica x ended with status 1: actonce: there is no module 'no_such_module'"
-    ):
-        await asyncio.wait_for(watch(), WAIT_S)
-    await child.stop()
-    child.check()
-
-
-@pytest.mark.slow
-@pytest.mark.anyio
-async def test_a_child_has_no_secret_of_another_mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("ACTONCE_SECRET_FILE", "agent.secret")
-    child = Child("the command", tmp_path / "log", ENVIRONMENT)
-    await child.start("status", "--at", "127.0.0.1:1")
-    assert await asyncio.wait_for(child.ended(), WAIT_S) == 1
-    assert child.log.read_text().startswith("actonce: nobody answers at 127.0.0.1:1")
-
-
-@pytest.mark.slow
-@pytest.mark.anyio
-async def test_a_child_takes_no_file_of_the_user_for_a_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "random.py").write_text("raise SystemExit('a game of dice')")
-    monkeypatch.chdir(tmp_path)
-    child = Child("the command", tmp_path / "log", ENVIRONMENT)
-    await child.start("status", "--at", "127.0.0.1:1")
-    assert await asyncio.wait_for(child.ended(), WAIT_S) == 1
-    assert child.log.read_text().startswith("actonce: nobody answers at 127.0.0.1:1")
-
-
-def test_where_nobody_may_listen_a_free_port_is_not_looked_for_without_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    tries = iter(range(1000))
-
-    def forbidden(*_: object) -> None:
-        next(tries)
-        raise PermissionError("Operation not permitted")
-
-    monkeypatch.setattr(socket.socket, "bind", forbidden)
-    with pytest.raises(ActonceError, match="Operation not permitted"):
-        free_port(random.Random(1))
-
-
 # All of it
 
 
-def demo(folder: Path, *arguments: str) -> "subprocess.Popen[str]":
+def demo(folder: Path, *arguments: str) -> Process:
     """What it leaves when it is killed or interrupted, its journals and logs, is in `folder`."""
-    command = [sys.executable, "-W", "error", "-m", "actonce", "demo", *arguments]
-    pipe = subprocess.PIPE
-    environment = {**os.environ, **ENVIRONMENT, "TMPDIR": str(folder)}
-    return subprocess.Popen(command, env=environment, stdout=pipe, stderr=pipe, text=True)
+    return Process(folder, "demo", *arguments, environment=CURRENT.environment(TMPDIR=str(folder)))
 
 
 def descendants(pid: int) -> set[int]:
@@ -259,13 +198,10 @@ def descendants(pid: int) -> set[int]:
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGINT])
 def test_no_process_outlives_the_demo(how: signal.Signals, tmp_path: Path) -> None:
     process = demo(tmp_path)
-    assert process.stdout is not None
-    for line in process.stdout:
-        if "killed" in line:
-            break
+    process.line("killed")
     left = {os.pidfd_open(pid): pid for pid in descendants(process.pid)}
     assert len(left) >= 3
-    process.send_signal(how)
+    process.signal(how)
     poll = select.poll()
     for descriptor in left:
         poll.register(descriptor, select.POLLIN)  # readable once the process has ended
@@ -276,8 +212,7 @@ def test_no_process_outlives_the_demo(how: signal.Signals, tmp_path: Path) -> No
             poll.unregister(descriptor)
             os.close(descriptor)
             del left[descriptor]
-    process.communicate(timeout=WAIT_S)
-    assert process.returncode == (130 if how is signal.SIGINT else -how)
+    assert process.ended()[0] == (130 if how is signal.SIGINT else -how)
 
 
 @pytest.mark.slow
@@ -290,6 +225,6 @@ def test_no_process_outlives_the_demo(how: signal.Signals, tmp_path: Path) -> No
     ],
 )
 def test_a_wrong_option_ends_it_at_once(arguments: tuple[str, ...], status: int, sentence: str, tmp_path: Path) -> None:
-    process = demo(tmp_path, *arguments)
-    _, err = process.communicate(timeout=WAIT_S)
-    assert (process.returncode, err[: len(sentence)]) == (status, sentence)
+    with demo(tmp_path, *arguments) as process:
+        found, _, err = process.ended()
+    assert (found, err[: len(sentence)]) == (status, sentence)

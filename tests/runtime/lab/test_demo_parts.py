@@ -8,7 +8,7 @@ import httpx
 import pytest
 
 from actonce.lab.demo.feed import BODY_BYTES_MAX, Feed, bare
-from actonce.lab.demo.proxy import Proxy
+from actonce.lab.processes import Proxy
 from actonce.sinks.http import HttpSink
 
 pytestmark = pytest.mark.anyio

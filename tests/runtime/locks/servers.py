@@ -3,10 +3,7 @@
 import asyncio
 import contextlib
 import os
-import random
 import shutil
-import signal
-import subprocess
 import sys
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
@@ -15,7 +12,7 @@ from typing import Any, TypeVar
 import pytest
 
 from actonce import Tls
-from actonce.lab.demo.mesh import free_port as pick_port
+from actonce.lab.demo.mesh import Child, free_port
 from actonce.locks import LockService, open_locks
 from actonce.locks.contract_suite import put_until
 
@@ -27,26 +24,20 @@ class Server:
     """A `LockBench` around one program."""
 
     def __init__(self, folder: Path, command: Callable[[int, Path], list[str]], scheme: str) -> None:
-        self.port, self._folder = free_port(), folder
+        self.port = free_port()
         self._command = command(self.port, folder)
         self.url = f"{scheme}://127.0.0.1:{self.port}/actonce-test"
         self.tls: Tls | None = None
-        self._process: subprocess.Popen[bytes] | None = None
+        self._child = Child(scheme, folder / "server.log")
 
     def start(self) -> None:
-        with (self._folder / "server.log").open("ab") as log:
-            self._process = subprocess.Popen(self._command, stdout=log, stderr=log)
+        self._child.start(self._command)
 
     def stop(self) -> None:
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait()
+        self._child.kill()
 
     def hang(self) -> None:
-        """Its sockets go on to accept: that is the kernel's work."""
-        assert self._process is not None
-        self._process.send_signal(signal.SIGSTOP)
-        os.waitpid(self._process.pid, os.WUNTRACED)  # until all of its threads stand still
+        self._child.freeze()
 
     def client(self) -> LockService:
         return open_locks(self.url, tls=self.tls)
@@ -63,11 +54,6 @@ class Server:
             await client.aclose()
 
         asyncio.run(wait())
-
-
-def free_port() -> int:
-    """Not one that the system gives to whoever asks for any: another test may, before our server has it."""
-    return pick_port(random.Random())
 
 
 def nats_server(folder: Path, *options: str, jetstream: bool = True) -> Server:

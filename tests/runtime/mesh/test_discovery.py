@@ -2,7 +2,6 @@
 
 import asyncio
 import dataclasses
-import random
 import socket
 import threading
 from contextlib import AsyncExitStack
@@ -13,7 +12,7 @@ import pytest
 from tests.runtime.server.test_replica import SOON, WAIT_S, Work, replica, sees
 
 from actonce.engine.engine import Engine
-from actonce.lab.demo.mesh import free_port
+from actonce.lab.processes import free_port
 from actonce_transports import Link
 from actonce_transports.connection import Connection
 
@@ -45,8 +44,8 @@ async def test_a_connection_that_fell_silent_is_made_anew(tmp_path: Path) -> Non
 @pytest.mark.slow
 async def test_who_listens_on_all_addresses_is_found_by_those_who_joined_another(tmp_path: Path) -> None:
     """As in containers. Else they would lose each other with the replica that all of them joined."""
-    rng, work = random.Random(str(tmp_path)), Work()
-    ports = {name: free_port(rng) for name in "abc"}
+    work = Work()
+    ports = {name: free_port() for name in "abc"}
     async with AsyncExitStack() as stack:
         for name, port in ports.items():
             join = [f"127.0.0.1:{ports['a']}"] if name != "a" else []
@@ -77,7 +76,7 @@ async def test_who_leaves_does_not_wait_for_dns(tmp_path: Path, monkeypatch: pyt
 
 async def test_an_address_that_never_answered_proves_no_death(tmp_path: Path) -> None:
     """As of a replica that joined from another host, and listens on 127.0.0.1 there: its own default."""
-    nowhere = f"127.0.0.1:{free_port(random.Random(str(tmp_path)))}"
+    nowhere = f"127.0.0.1:{free_port()}"
 
     def reset(engine: Engine) -> Link:
         link = engine.gossip.sessions["b"].link

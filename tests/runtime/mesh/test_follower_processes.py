@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from tests.runtime.cli.test_processes import WAIT_S, Process, actonce
+from tests.processes import WAIT_S, Process, replica_of
 
 from actonce.cli.client import Client
 from actonce.cli.main import commands
@@ -27,9 +27,8 @@ async def double(ctx: Context, number: int) -> int:
 
 @contextlib.contextmanager
 def started(folder: Path, name: str, *arguments: str) -> Iterator[tuple[Process, str]]:
-    listen = ("--listen", "127.0.0.1:0", "--json")
-    with actonce(folder, "run", "bot:agent", "--name", name, *listen, *arguments) as process:
-        yield process, json.loads(process.until('"listening"'))["address"]
+    with replica_of(folder, name, *arguments) as process:
+        yield process, process.event("listening")["address"]
 
 
 def say(*arguments: str) -> Any:
@@ -48,15 +47,14 @@ def result_of(task: str, at: str) -> Any:
 def test_a_follower_is_killed_comes_back_and_misses_nothing(tmp_path: Path) -> None:
     (tmp_path / "bot.py").write_text(AGENT)
     with started(tmp_path, "a", "--new") as (member, home):
-        member.until('"settled"')
+        member.event("settled")
         say("submit", "double", "1", "--key", "k1", "--at", home)
         with started(tmp_path, "f", "--follow", "--join", home) as (follower, at):
             assert result_of("double/k1", at) == 2
             refused = CliRunner().invoke(commands, ["submit", "double", "2", "--at", at])
             assert refused.exit_code == 1
             assert f"only follows, and takes nothing in; ask a member: a at {home}" in refused.output
-            follower.process.kill()
-            follower.process.wait()
+            follower.kill()
         say("submit", "double", "2", "--key", "k2", "--at", home)
         with started(tmp_path, "f", "--follow", "--join", home) as (_, at):
             assert result_of("double/k2", at) == 4

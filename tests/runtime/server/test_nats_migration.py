@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 from tests.nats_cluster import NatsCluster
-from tests.runtime.locks.servers import free_port
 from tests.runtime.server.test_encryption import WAIT_S, replica
 from tests.runtime.server.test_replica import sees
 
 from actonce import WAN
+from actonce.lab.processes import free_port
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -26,10 +26,7 @@ def has_only_the_broker(engine):
 
 
 async def test_two_rolling_restarts_move_a_mesh_to_the_broker(tmp_path):
-    ports = set()
-    while len(ports) < len(NAMES):
-        ports.add(free_port())
-    addresses = {name: f"127.0.0.1:{port}" for name, port in zip(NAMES, ports, strict=True)}
+    addresses = {name: f"127.0.0.1:{free_port()}" for name in NAMES}
     running = {}
     results = {}
 

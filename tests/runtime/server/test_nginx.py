@@ -9,12 +9,12 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.runtime.locks.servers import free_port
 from tests.runtime.server.test_encryption import SECRET, TEXT, WAIT_S, cli, echo_with_both_clients, replica
 from tests.runtime.server.test_replica import sees
 from tests.transports.certificates import Authority
 
 from actonce import Client, Tls
+from actonce.lab.processes import free_port
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

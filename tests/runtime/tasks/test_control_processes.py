@@ -9,7 +9,7 @@ import httpx
 import pytest
 from click.testing import CliRunner
 from tests.lab.support import wait_until
-from tests.runtime.cli.test_processes import WAIT_S, Process, replica_of
+from tests.processes import WAIT_S, Process, replica_of
 
 from actonce.cli.main import commands
 
@@ -49,8 +49,7 @@ def ask(at: str, path: str) -> Any:
 
 
 def started(process: Process) -> str:
-    at = json.loads(process.until('"listening"'))["address"]
-    process.until('"settled"')
+    at = process.settled()
     return str(at)
 
 
@@ -69,7 +68,7 @@ def test_stop_now_resume_and_who_comes_back(tmp_path: Path) -> None:
             wait_until(lambda: all(len(ask(one, "/status")["view"]["members"]) == 2 for one in both), WAIT_S)
             for number in range(TASKS):
                 actonce("submit", "talks", str(POSTS), "--key", f"k{number}", "--at", at)
-            pids = {str(a.process.pid), str(b.process.pid)}
+            pids = {str(a.pid), str(b.pid)}
             while {line.split()[1] for line in posts(tmp_path)} != pids:
                 ask(at, "/healthz")
 
@@ -83,17 +82,16 @@ def test_stop_now_resume_and_who_comes_back(tmp_path: Path) -> None:
             wait_until(lambda: ask(at, "/status")["tasks"]["running"] == 0, WAIT_S)
             assert len(posts(tmp_path)) == quiet
 
-            b.process.kill()
-            b.process.wait()
+            b.kill()
             with replica_of(tmp_path, "b", "--join", at) as again:
                 back = started(again)
                 for _ in range(LOOKS):
                     told = ask(back, "/status")["degraded"]
                     assert any("the agent is stopped at once by b" in fact for fact in told), told
                 assert len(posts(tmp_path)) == quiet
-                again.process.send_signal(signal.SIGSTOP)
+                again.signal(signal.SIGSTOP)
                 refused = CliRunner().invoke(commands, ["stop", "--now", "--timeout", "0.3", "--at", at])
-                again.process.send_signal(signal.SIGCONT)
+                again.signal(signal.SIGCONT)
                 assert refused.exit_code == 1
                 assert "not confirmed within 0.3 s by b (" in refused.output
                 wait_until(lambda: not ask(at, "/control")[0]["missing"], WAIT_S)

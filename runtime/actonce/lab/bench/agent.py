@@ -17,7 +17,7 @@ import anyio
 from actonce import Agent, Context, HttpSink
 from actonce.core.errors import GateClosed
 from actonce.lab.bench.event_log import BEGAN, ENDED, PASSED, REFUSED, Writer
-from actonce.lab.demo.mesh import NAME
+from actonce.lab.mesh import NAME
 from actonce_crdt import Json
 
 FEED = os.environ.get("ACTONCE_DEMO_FEED", "http://127.0.0.1:7430")

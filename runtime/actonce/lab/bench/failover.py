@@ -18,19 +18,20 @@ import asyncio
 import random
 import signal
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from actonce.lab.bench.event_log import BEGAN, ENDED, Reader, elsewhere, under_way
 from actonce.lab.bench.figures import Figures, Sample
 from actonce.lab.bench.load import Endless
-from actonce.lab.bench.rig import busy, converge, until_whole
 from actonce.lab.demo.driver import Narrator
-from actonce.lab.demo.mesh import POLL_INTERVAL_S, Mesh
+from actonce.lab.demo.mesh import FeedMesh
 from actonce.lab.demo.messages import KIND
 from actonce.lab.demo.relay import Relay
 from actonce.lab.demo.report import count_posts
+from actonce.lab.mesh import Mesh, Replica
+from actonce.lab.processes import POLL_INTERVAL_S
 from actonce.tasks.inbox import task_id
 
 KILLED = "killed"
@@ -65,7 +66,7 @@ class Faults:
 class Failover:
     """One run on a mesh of `actonce.lab.bench.agent`."""
 
-    mesh: Mesh
+    mesh: FeedMesh
     event_log: Reader
     rate: float
     """Messages a second; each is delivered to all replicas."""
@@ -90,35 +91,35 @@ class Failover:
                     for number, kind in enumerate(faults.each()):
                         self.narrator.progress(number, faults.all)
                         await self._fault(kind)
-                    await until_whole(self.mesh)
+                    await self.mesh.until_whole()
                 finally:
                     messages.stop = True
         except ExceptionGroup as failures:
             raise failures.exceptions[0] from None
         self.narrator.progress(faults.all, faults.all)
-        digests = await converge(self.mesh, len(messages))
+        digests = await self.mesh.converge(len(messages))
         return await self._figures(messages, digests)
 
     async def _fault(self, kind: str) -> None:
-        await until_whole(self.mesh)
+        await self.mesh.until_whole()
         await asyncio.sleep(self.rng.uniform(*QUIET_S))
         among = self.mesh.replicas[-1:] if kind == VANISHED else self.mesh.replicas
         victim = await busy(self.mesh, self.event_log, among, self.rng)
         pid = victim.child.pid
         if kind == VANISHED:
-            self.mesh.cut()
+            self.mesh.network.cut()
         at = time.monotonic()
         if kind == STOPPED:
             victim.child.signal(signal.SIGSTOP)
         else:
-            await victim.child.kill()
+            await victim.child.akill()
         orphans = under_way([line for line in self.event_log.read() if line.at <= at], pid)
         began = await self._taken_over(orphans, pid, at)
         if kind == STOPPED:
             victim.child.signal(signal.SIGCONT)
         else:
-            self.mesh.heal()
-            await self.mesh.start(victim)
+            self.mesh.network.heal()
+            self.mesh.start(victim)
         self.samples += [Sample(kind, task, at, until) for task, until in began.items()]
         self.stuck += len(orphans) - len(began)
         last = f"the last began elsewhere after {max(began.values()) - at:.3f} s" if began else "none began elsewhere"
@@ -138,7 +139,7 @@ class Failover:
                 return {task: began[task] for task in tasks if task in began}
 
     async def _figures(self, messages: Endless, digests: int) -> Figures:
-        posts = await self.mesh.posts()
+        posts = await self.mesh.save_posts()
         lost, doubled = count_posts([message.id for message in messages], posts)
         for name in [*lost, *doubled][:10]:
             self.narrator.say(f"{'lost' if name in lost else 'doubled'}: {task_id(KIND, name)}")
@@ -163,6 +164,17 @@ class Failover:
         )
 
 
+async def busy(mesh: Mesh, event_log: Reader, among: Sequence[Replica], rng: random.Random) -> Replica:
+    """One of these replicas that has a task under way. Raises ChildFailed."""
+
+    def at_work() -> list[Replica]:
+        lines = event_log.read()
+        return [replica for replica in among if under_way(lines, replica.child.pid)]
+
+    found: list[Replica] = await mesh.until("a task to begin", at_work)
+    return rng.choice(found)
+
+
 async def run_failover(
     folder: Path, faults: Faults, *, rate: float, work_s: float, seed: int, narrator: Narrator
 ) -> Figures:
@@ -174,5 +186,5 @@ async def run_failover(
     event_log = folder / "diary"
     environment = {"ACTONCE_BENCH_DIARY": str(event_log), "ACTONCE_BENCH_WORK_S": str(work_s)}
     narrator.say(f"starting a feed and {REPLICAS} replicas (seed {seed})")
-    async with Mesh(folder, REPLICAS, seed, "actonce.lab.bench.agent:agent", environment) as mesh:
+    async with FeedMesh(folder, REPLICAS, seed, "actonce.lab.bench.agent:agent", environment) as mesh:
         return await Failover(mesh, Reader(event_log), rate, random.Random(f"faults {seed}"), narrator).run(faults)

@@ -6,7 +6,6 @@ joins (`recovery.py`). At the end every task is looked for among the posts: each
 
 from __future__ import annotations
 
-import asyncio
 import tempfile
 import time
 from collections.abc import Sequence
@@ -19,7 +18,7 @@ import anyio.to_thread
 
 from actonce.lab.bench.growth import Footprint, Growth, step, summarize
 from actonce.lab.bench.naive import measure_naive
-from actonce.lab.bench.pool import WorkerFailed, WorkerPool
+from actonce.lab.bench.pool import WorkerPool
 from actonce.lab.bench.recovery import Recovery, measure_recovery
 from actonce.lab.bench.turn_task import KIND
 from actonce.lab.demo.driver import Narrator
@@ -163,16 +162,12 @@ def performance_of(weights: Sequence[Footprint]) -> Performance:
 
 
 async def until_idle(pool: WorkerPool) -> None:
-    """Nothing is open anywhere, and all hold the same.
+    """Wait until nothing is open anywhere, and all hold the same. Raises ChildFailed."""
 
-    Raises:
-        WorkerFailed: not within `END_LIMIT_S`.
-    """
-    ends = time.monotonic() + END_LIMIT_S
-    while not all(await pool.all("idle")) or len({one["digest"] for one in await pool.all("facts")}) > 1:
-        if time.monotonic() > ends:
-            raise WorkerFailed(f"the replicas did not come to rest within {END_LIMIT_S:g} s")
-        await asyncio.sleep(POLL_INTERVAL_S)
+    async def is_idle() -> bool:
+        return all(await pool.all("idle")) and len({one["digest"] for one in await pool.all("facts")}) == 1
+
+    await pool.until("the replicas to come to rest", is_idle, END_LIMIT_S, POLL_INTERVAL_S)
 
 
 def count_posts(posts: Path, names: Sequence[str], each: int) -> tuple[int, int]:

@@ -21,9 +21,9 @@ from actonce.lab.bench.figures import rank
 from actonce.lab.bench.floor import ROUND_TRIPS, Missing, measure_missing
 from actonce.lab.bench.healing import Healed
 from actonce.lab.bench.meter import Traffic
-from actonce.lab.bench.pool import NAMES, WorkerFailed, WorkerPool
+from actonce.lab.bench.pool import WorkerFailed, WorkerPool
 from actonce.lab.bench.shapes import outlasts
-from actonce.lab.demo.proxy import Proxy
+from actonce.lab.processes import Proxy
 from actonce_crdt import Document
 
 IDLE_S = 2.0
@@ -56,34 +56,15 @@ async def run_real(number: int, setup: Real) -> Healed:
         ActonceError: a process ended on its own, or the mesh fell apart for good.
     """
     with tempfile.TemporaryDirectory(prefix="actonce-convergence-") as folder:
-        names = NAMES[: setup.replicas]
-        proxies = list[Proxy]()
-        ports = dict[str, int]()
-
-        def via(name: str, other: str, address: str) -> str:
-            if other == names[-1]:
-                return ""  # nobody can dial it: it dials all others, through the proxies
-            return f"127.0.0.1:{ports[other]}" if name == names[-1] else address
-
-        pool = WorkerPool(Path(folder), setup.replicas, via)
-        try:
-            for name in names[:-1]:
-                proxies.append(Proxy(pool.addresses[name]))
-                ports[name] = await proxies[-1].start()
-            async with pool:
-                return await Partition(pool, proxies, Path(folder), setup).heal(number)
-        finally:
-            for proxy in proxies:
-                await proxy.stop()
+        async with WorkerPool(Path(folder), setup.replicas, cuttable=True) as pool:
+            return await Partition(pool, setup).heal(number)
 
 
 class Partition:
     """One mesh that is partitioned and healed once."""
 
-    def __init__(self, pool: WorkerPool, proxies: Sequence[Proxy], folder: Path, setup: Real) -> None:
+    def __init__(self, pool: WorkerPool, setup: Real) -> None:
         self._crew = pool
-        self._proxies = proxies
-        self._folder = folder
         self._setup = setup
         self._over: set[str] = set()
         """Tasks that every replica knew to be over when the cut began."""
@@ -144,7 +125,7 @@ class Partition:
         def quiet(facts: Sequence[dict[str, Any]]) -> bool:
             return len({one["digest"] for one in facts}) == 1 and not any(one["open"] for one in facts)
 
-        await self._crew.until(quiet, "finish everything", QUIET_S)
+        await self._crew.until_facts("finish everything", quiet, QUIET_S)
         states: list[dict[str, bool]] = await self._crew.all("tasks")
         return states
 
@@ -163,15 +144,14 @@ class Partition:
         states: list[dict[str, bool]] = await pool.all("tasks")
         self._over = set.intersection(*({task for task, over in state.items() if over} for state in states))
         ends = time.monotonic() + setup.partition_s
-        for proxy in self._proxies:
-            proxy.cut()
+        pool.network.cut()
         await asyncio.sleep(max(setup.partition_s - REST_S, setup.partition_s / 2))
         await pool.all("rest")
         if setup.entries:
             sides = (pool.workers[0], pool.workers[-1])
             tasks = setup.entries // ENTRIES_A_TASK
             await asyncio.gather(*(worker.send("flood", tasks=tasks, prefix="filled") for worker in sides))
-            await pool.until(lambda facts: not (facts[0]["open"] or facts[-1]["open"]), "do what fills them", QUIET_S)
+            await pool.until_facts("fill up", lambda facts: not (facts[0]["open"] or facts[-1]["open"]), QUIET_S)
             await asyncio.sleep(REST_S)
         await asyncio.sleep(max(0.0, ends - time.monotonic()))
         states = await pool.all("tasks")
@@ -181,7 +161,7 @@ class Partition:
     async def _missing(self) -> Missing:
         documents = []
         for number, worker in enumerate((self._crew.workers[0], self._crew.workers[-1])):
-            file = self._folder / f"document-{worker.name}"
+            file = self._crew.folder / f"document-{worker.name}"
             await worker.send("dump", file=str(file))
             documents.append(Document("bench", number + 1))
             documents[-1].integrate(file.read_bytes())
@@ -193,9 +173,8 @@ class Partition:
         await pool.all("watch")
         await asyncio.sleep(POLL_INTERVAL_S)
         healed_at = time.monotonic()
-        for proxy in self._proxies:
-            proxy.heal()
-        await pool.until(lambda facts: len({one["digest"] for one in facts}) == 1, "agree", HEAL_S)
+        pool.network.heal()
+        await pool.until_facts("agree", lambda facts: len({one["digest"] for one in facts}) == 1, HEAL_S)
         traffic = await self._traffic()
         await self._quiet()  # what changes while all are asked must not hide that they agree
         return equal_from([tuple(seen) for seen in await pool.all("seen")], healed_at) - healed_at, traffic

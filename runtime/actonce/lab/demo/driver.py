@@ -1,13 +1,12 @@
 """The scenario of `actonce demo`: kill, restart, pause, resume, partition and heal, then count the feed's posts.
 
-Everything runs as real processes over real sockets. The seed fixes the messages, ports and fault times, but not the
+Everything runs as real processes over real sockets. The seed fixes the messages and fault times, but not the
 operating system's scheduling.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
 import random
 import signal
 import time
@@ -18,11 +17,13 @@ from typing import Any, Protocol
 from urllib.parse import quote
 
 from actonce.core.settings import LAN
-from actonce.lab.demo.mesh import POLL_INTERVAL_S, Mesh, Replica
+from actonce.lab.demo.mesh import FeedMesh
 from actonce.lab.demo.messages import KIND, Message
 from actonce.lab.demo.relay import Delivery, Relay
 from actonce.lab.demo.report import Report, count_posts, takeover
-from actonce.lab.demo.wire import Unreached
+from actonce.lab.mesh import Replica
+from actonce.lab.processes import POLL_INTERVAL_S
+from actonce.lab.wire import Unreached
 from actonce.tasks.inbox import task_id
 
 FIRST_EVENT_S = 0.6
@@ -82,7 +83,7 @@ class Demo:
 
     def __init__(
         self,
-        mesh: Mesh,
+        mesh: FeedMesh,
         traffic: Traffic,
         *,
         seed: int,
@@ -146,11 +147,11 @@ class Demo:
         victim = await self._busy_one(victim)
         killed = await self._freeze(victim)  # for a few milliseconds: it is to die at work
         killed.at = time.time()
-        await victim.child.kill()
+        await victim.child.akill()
         self.say(f"killed {victim.name} (SIGKILL) with {_tasks(len(killed.running))} under way")
         await asyncio.sleep(DEAD_S)
-        await mesh.start(victim)
-        await victim.until_it_acts()
+        mesh.start(victim)
+        await mesh.until(f"{victim.name} to act", victim.acts)
         self.say(f"{victim.name} is back, on its own journal")
         await self._quiet_work()
         sleeper = await self._busy_one(sleeper)
@@ -158,13 +159,13 @@ class Demo:
         self.say(f"stopped {sleeper.name} (SIGSTOP) with {_tasks(len(stopped.running))} under way")
         await asyncio.sleep(PAUSE_S)
         sleeper.child.signal(signal.SIGCONT)
-        await sleeper.until_it_acts()
+        await mesh.until(f"{sleeper.name} to act", sleeper.acts)
         self.say(f"continued {sleeper.name} after {PAUSE_S:g} s; it is back")
         await self._quiet_work()
-        mesh.cut()
+        mesh.network.cut()
         self.say(f"cut {mesh.replicas[-1].name} off from the others")
         await asyncio.sleep(CUT_S)
-        mesh.heal()
+        mesh.network.heal()
         self.say(f"healed the cut after {CUT_S:g} s")
         return killed, stopped, time.time()
 
@@ -207,7 +208,7 @@ class Demo:
         while time.monotonic() - progress_s < self._stall_limit_s:
             self._mesh.check()
             try:
-                found = [await replica.get("/status") for replica in self._mesh.replicas]
+                found = await self._mesh.statuses()
             except Unreached:
                 await asyncio.sleep(POLL_INTERVAL_S)
                 continue
@@ -225,8 +226,7 @@ class Demo:
 
     async def _report(self, killed: Victim, stopped: Victim, convergence_s: float | None) -> Report:
         mesh = self._mesh
-        posts = await mesh.posts()
-        (mesh.folder / "posts.jsonl").write_text("".join(json.dumps(post) + "\n" for post in posts))
+        posts = await mesh.save_posts()
         lost, doubled = count_posts([message.id for message in self._messages], posts)
         for name in lost[:10]:
             self.say(f"lost: message {name}")
@@ -234,7 +234,7 @@ class Demo:
             self.say(f"doubled: message {name}, see `actonce explain {task_id(KIND, name)}`")
         effects = await mesh.replicas[-1].get(f"/posts?limit={ROWS}")
         doubts = [effect["doubt"] for effect in effects if effect["doubt"] is not None]
-        found = [await replica.get("/status") for replica in mesh.replicas]
+        found = await mesh.statuses()
         after_kill = await self._takeovers(killed)
         after_stop = await self._takeovers(stopped)
         return Report(
@@ -281,5 +281,5 @@ async def run_demo(
         ActonceError: a process could not be started, or ended on its own.
     """
     narrator.say(f"starting a feed and {replicas} replicas (seed {seed})")
-    async with Mesh(folder, replicas, seed) as mesh:
+    async with FeedMesh(folder, replicas, seed) as mesh:
         return await Demo(mesh, Relay(mesh.replicas, messages, rate), seed=seed, narrator=narrator).run()

@@ -7,9 +7,9 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from actonce.lab.demo.mesh import Replica
 from actonce.lab.demo.messages import KIND, Message
-from actonce.lab.demo.wire import Unreached, Wire
+from actonce.lab.mesh import Replica
+from actonce.lab.wire import Unreached, Wire
 
 CONNECTIONS = 8
 """To each replica; one delivery at a time on each."""

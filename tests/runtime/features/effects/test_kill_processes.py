@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.runtime.cli.test_processes import Process, actonce
+from tests.processes import Process, replica_of
 from tests.runtime.sinks.relay import Relay, relaying
 from tests.runtime.sinks.test_sink_contract import HttpService
 from tests.simulation.effects.outbox_table import POINTS, documented
 
-from actonce.lab.demo.wire import Wire
+from actonce.lab.wire import Wire
 from actonce.model.agent import OnDoubt
 
 pytestmark = pytest.mark.slow
@@ -85,11 +85,8 @@ async def killed(folder: Path, pairs: list[tuple[str, OnDoubt]]) -> dict[Cell, s
         stack.enter_context(pytest.MonkeyPatch.context()).setattr(os, "environ", {**os.environ, **urls})
 
         async def start(name: str, *arguments: str) -> tuple[Process, str]:
-            command = ("run", "bot:agent", "--name", name, "--listen", "127.0.0.1:0", "--json", *arguments)
-            process = stack.enter_context(actonce(folder, *command))
-            address = json.loads(await asyncio.to_thread(process.until, '"listening"'))["address"]
-            await asyncio.to_thread(process.until, '"settled"')
-            return process, address
+            process = stack.enter_context(replica_of(folder, name, *arguments))
+            return process, await asyncio.to_thread(process.settled)
 
         victim, at = await start("a", "--new", "--priority", "9")
         _, left = await start("b", "--join", at)
@@ -97,8 +94,7 @@ async def killed(folder: Path, pairs: list[tuple[str, OnDoubt]]) -> dict[Cell, s
             kind, _, key = task_of(cell).partition("/")
             await ask(at, "POST", "/submit", {"kind": kind, "payload": cell[0], "key": key})
         await sure(lambda: len(list((folder / "points").iterdir())) == len(cells))
-        victim.process.kill()
-        victim.process.wait()
+        victim.kill()
 
         async def over() -> bool:
             rows = await ask(left, "GET", "/tasks?limit=1000")

@@ -15,7 +15,7 @@ from typing import Any
 
 import httpx
 import pytest
-from tests.runtime.cli.test_processes import Process, actonce
+from tests.processes import Process, replica_of
 
 pytestmark = pytest.mark.slow
 
@@ -68,10 +68,8 @@ def test_a_killed_poller_loses_no_item_and_doubles_none(tmp_path: Path) -> None:
 
         def start(name: str) -> None:
             others = [argument for _, at in running.values() for argument in ("--join", at)]
-            command = ("run", "bot:agent", "--name", name, "--listen", "127.0.0.1:0", "--json")
-            process = stack.enter_context(actonce(tmp_path, *command, *(others or ["--new"])))
-            running[name] = (process, json.loads(process.until('"listening"'))["address"])
-            process.until('"settled"')
+            process = stack.enter_context(replica_of(tmp_path, name, *(others or ["--new"])))
+            running[name] = (process, process.settled())
 
         def poller() -> str:
             """Whoever polls now, as somebody says who polls or not."""
@@ -96,10 +94,9 @@ def test_a_killed_poller_loses_no_item_and_doubles_none(tmp_path: Path) -> None:
                 file.write("." * ITEMS_A_KILL)
             until_done(kill * ITEMS_A_KILL + 3 * (kill % 4))  # at another moment each time
             name = poller()
-            process = running.pop(name)[0].process
+            process = running.pop(name)[0]
             killed.append(process.pid)
             process.kill()
-            process.wait()
             start(name)
         for item in range(KILLS * ITEMS_A_KILL):
             until_done(item)

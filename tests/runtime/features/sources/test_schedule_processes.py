@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 from tests.lab.support import wait_until
-from tests.runtime.cli.test_processes import Process, actonce
+from tests.processes import Process, replica_of
 
 from actonce.cli.main import commands
 
@@ -60,22 +60,20 @@ def test_each_slot_once_over_a_kill_and_a_leave(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
 
         def start(name: str, *arguments: str) -> tuple[Process, str]:
-            command = ("run", "bot:agent", "--name", name, "--listen", "127.0.0.1:0", "--json", *arguments)
-            process = stack.enter_context(actonce(tmp_path, *command))
-            return process, json.loads(process.until('"listening"'))["address"]
+            process = stack.enter_context(replica_of(tmp_path, name, *arguments))
+            return process, process.event("listening")["address"]
 
         _, at = start("a", "--new")
         killed, at_b = start("b", "--join", at)  # a port of its own choice is not told to others
         leaving, at_c = start("c", "--join", at, "--join", at_b)
         for process in (killed, leaving):
-            process.until('"settled"')
+            process.event("settled")
         before = len(posted(tmp_path))
         until_posted(tmp_path, before + 4)
-        killed.process.kill()
-        killed.process.wait()
+        killed.kill()
         back, _ = start("b", "--join", at, "--join", at_c)
-        back.until('"settled"')
-        leaving.process.send_signal(signal.SIGINT)
+        back.event("settled")
+        leaving.signal(signal.SIGINT)
         assert leaving.ended()[0] == 0
         until_posted(tmp_path, max(before + SLOTS, len(posted(tmp_path)) + SLOTS_AFTER))
         rows = json.loads(CliRunner().invoke(commands, ["schedules", "--at", at, "--json"]).stdout)

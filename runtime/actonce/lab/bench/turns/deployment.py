@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import random
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Self
 
-from actonce.lab.bench.pool import WorkerProcess
+from actonce.lab.bench.pool import Workers
 from actonce.lab.bench.turns.workload import Start
-from actonce.lab.demo.mesh import free_port
+from actonce.lab.processes import free_port
 
 ACTONCE = (sys.executable, "-m", "actonce.lab.bench.turns.worker")
 
 
-class Deployment:
+class Deployment(Workers):
     """Worker processes that keep their data in `folder / "data"`. A system with a server extends this."""
 
     def __init__(
@@ -29,36 +27,11 @@ class Deployment:
         environment: Mapping[str, str] | None = None,
         server: str = "",
     ) -> None:
-        rng = random.Random()
-        self.folder = folder
-        self.ports: list[int] = []
-        while len(self.ports) < workers:
-            self.ports = list({*self.ports, free_port(rng)})
-        self.workers = []
+        super().__init__(folder)
+        self.ports = [free_port() for _ in range(workers)]
         for number in range(workers):
             start = Start(number=number, folder=str(folder), ports=self.ports, server=server)
-            log = folder / f"worker-{number}.log"
-            self.workers.append(WorkerProcess(str(number), (*command, start.encode()), environment, log))
-
-    async def __aenter__(self) -> Self:
-        try:
-            await self.start()
-        except BaseException:
-            await self.stop()
-            raise
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.stop()
-
-    async def start(self) -> None:
-        for worker in self.workers:
-            await worker.begin()
-        for worker in self.workers:
-            await worker.read()
-
-    async def stop(self) -> None:
-        await asyncio.gather(*(worker.end() for worker in self.workers))
+            self.add_worker(str(number), (*command, start.encode()), environment)
 
     async def drive(self, *, turns: int, in_flight: int, prefix: str) -> list[float]:
         """Run turns from the workers, in equal shares. Return the seconds that each took."""

@@ -57,11 +57,11 @@ async def time_to_resume(deployment: Deployment, *, silent: bool, limit_s: float
     pid = await _read_link(deployment.folder / HELD, HOLD_LIMIT_S)
     if pid is None:
         raise WorkerFailed(f"the held turn did not start within {HOLD_LIMIT_S:g} s")
-    victim = next(worker for worker in deployment.workers if worker.pid == int(pid))
+    victim = next(worker for worker in deployment.workers if worker.child.pid == int(pid))
     await asyncio.sleep(SETTLE_S)
     began = time.monotonic()
     if silent:
-        os.kill(victim.pid, signal.SIGSTOP)
+        victim.child.signal(signal.SIGSTOP)
     else:
         await victim.kill()
         await victim.begin()

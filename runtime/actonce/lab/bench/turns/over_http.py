@@ -8,7 +8,7 @@ from actonce.lab.bench.pool import WorkerFailed
 from actonce.lab.bench.turns.deployment import Deployment
 from actonce.lab.bench.turns.worker import KIND, RESULT_LIMIT_S
 from actonce.lab.bench.turns.workload import Payload, drive, own_usage
-from actonce.lab.demo.wire import Wire
+from actonce.lab.wire import Wire
 
 
 class HttpDeployment(Deployment):

@@ -21,7 +21,7 @@ from actonce.lab.demo.chat.protocol import (
     Caller,
     ChatMessage,
 )
-from actonce.lab.demo.wire import Unreached, Wire
+from actonce.lab.wire import Unreached, Wire
 
 FEED = os.environ.get("ACTONCE_DEMO_FEED", "http://127.0.0.1:7430")
 PORT = int(os.environ.get(SERVICES_PORT, "7431"))

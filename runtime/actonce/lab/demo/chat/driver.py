@@ -18,7 +18,7 @@ from actonce.lab.demo.chat.script import by_chat
 from actonce.lab.demo.chat.services import Services
 from actonce.lab.demo.driver import STALL_LIMIT_S, Demo, Narrator
 from actonce.lab.demo.feed import as_json
-from actonce.lab.demo.mesh import Mesh
+from actonce.lab.demo.mesh import FeedMesh
 from actonce.lab.demo.messages import KIND, Message
 from actonce.lab.demo.report import Report
 from actonce.tasks.inbox import task_id
@@ -55,9 +55,9 @@ async def run_chat_demo(
         await model.complete({"messages": [{"role": "user", "content": "Say hello."}]})  # fail early on a wrong key
         await stack.enter_async_context(services)
         narrator.say(f"starting a feed and {replicas} replicas (seed {seed})")
-        mesh = Mesh(folder, replicas, seed, target=target, environment={SERVICES_PORT: str(services.port)})
+        mesh = FeedMesh(folder, replicas, seed, target=target, environment={SERVICES_PORT: str(services.port)})
         await stack.enter_async_context(mesh)
-        addresses = [f"127.0.0.1:{replica.port}" for replica in mesh.replicas]
+        addresses = [replica.address for replica in mesh.replicas]
         client = await stack.enter_async_context(Client(addresses))
         singles = [await stack.enter_async_context(Client(address, timeout_s=COPY_LIMIT_S)) for address in addresses]
         users = Users(client, singles, messages, rate)

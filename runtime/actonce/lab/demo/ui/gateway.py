@@ -34,8 +34,9 @@ class Gateway:
 
     def __init__(self, mesh: FaultyMesh, client: httpx.AsyncClient) -> None:
         self._mesh = mesh
+        self._names = [replica.name for replica in mesh.replicas]
         self._client = client
-        self._viewed = next(iter(mesh.replicas))
+        self._viewed = mesh.replicas[0].name
         self._assets = {**ui.dashboard_assets(), **dict(ui.read_assets(files(__package__) / "static", "demo/"))}
         self._assets[ui.INDEX] = self._assets[ui.INDEX].replace(b"</head>", PANEL + b"</head>")
 
@@ -49,7 +50,7 @@ class Gateway:
                 return HttpResponse(307, headers={"location": "ui/"})
             case "GET", ["demo"]:
                 return self._state()
-            case "POST", ["demo", action, name] if name in self._mesh.replicas and action in ("view", *Fault):
+            case "POST", ["demo", action, name] if name in self._names and action in ("view", *Fault):
                 return await self._act(action, name)
             case _, ["demo", *_]:
                 return _error(404, f"use GET /demo, or POST /demo/ACTION/REPLICA with view, {', '.join(Fault)}")
@@ -69,14 +70,14 @@ class Gateway:
         """The running replicas, the viewed one first. If that has stopped, the view moves on and stays there."""
         names = [replica.name for replica in self._mesh.running()]
         if names and self._viewed not in names:
-            self._viewed = min(names, key=lambda name: name in self._mesh.cut_off)
+            self._viewed = min(names, key=lambda name: name in self._mesh.network.cut_off)
         return sorted(names, key=lambda name: name != self._viewed)
 
     def _state(self) -> HttpResponse:
         mesh = self._mesh
         viewed = next(iter(self._candidates()), None)
         replicas = [
-            {"name": name, "process": mesh.process(name), "cut": name in mesh.cut_off} for name in mesh.replicas
+            {"name": name, "process": mesh.process(name), "cut": name in mesh.network.cut_off} for name in self._names
         ]
         return _answer(200, {"viewed": viewed, "replicas": replicas})
 
@@ -98,7 +99,7 @@ class Gateway:
         asking = asyncio.create_task(
             self._client.request(
                 request.method,
-                f"http://{HOST}:{self._mesh.replicas[name].port}/{path}?{urlencode(request.query)}",
+                f"http://{self._mesh.named(name).address}/{path}?{urlencode(request.query)}",
                 content=request.body,
                 headers={"content-type": "application/json"},
                 timeout=ANSWER_LIMIT_S,

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 from actonce.lab.demo.ui.mesh import FaultyMesh
-from actonce.lab.demo.wire import Unreached
+from actonce.lab.wire import Unreached
 
 CUSTOMERS = ("ada", "ben", "chloe", "dev", "emma", "felix", "grace", "hiro", "ines", "jon", "kira", "leo")
 QUESTIONS = (

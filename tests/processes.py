@@ -1,0 +1,101 @@
+"""The `actonce` command as a real process, for tests that block. They build on `actonce.lab.processes`."""
+
+import contextlib
+import itertools
+import json
+import os
+import sys
+
+from tests.release.program import CURRENT
+
+from actonce.lab.processes import Child
+
+SOURCES = list(CURRENT.roots.values())
+STRICT = (sys.executable, "-W", "error", "-m", "actonce")
+WAIT_S = 120.0
+_numbers = itertools.count(1)
+
+
+class Process(Child):
+    """Runs inside `with`. Its stdout and stderr go to files in its working folder, so it never blocks on them."""
+
+    def __init__(self, folder, *arguments, command=STRICT, environment=None):
+        environment = environment or os.environ | {"PYTHONPATH": os.pathsep.join(SOURCES)}
+        log = folder / f"process-{next(_numbers)}.err"
+        super().__init__(" ".join(("actonce", *arguments)), log, environment)
+        self._stdout = log.with_suffix(".out")
+        self._bytes_read = 0
+        with self._stdout.open("wb") as stdout:
+            self.start([*command, *arguments], cwd=folder, stdout=stdout)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.close()
+
+    def tail(self):
+        return self._stdout.read_text(errors="replace")[-2000:] + super().tail()
+
+    def line(self, text):
+        """Wait for the next line of stdout with `text` in it."""
+        return self.until(repr(text), lambda: next((line for line in self._new_lines() if text in line), None), WAIT_S)
+
+    def event(self, name):
+        """Wait for the next line of JSON that has this string."""
+        return json.loads(self.line(f'"{name}"'))
+
+    def settled(self):
+        """Wait until a replica has caught up, and return its address."""
+        address = self.event("listening")["address"]
+        self.event("settled")
+        return address
+
+    def ended(self):
+        """Wait for its end. Returns its status, the stdout that `line` has not read, and its stderr."""
+        return self.process.wait(WAIT_S), "".join(self._new_lines()), self.output()
+
+    def _new_lines(self):
+        with self._stdout.open("rb") as stdout:
+            stdout.seek(self._bytes_read)
+            while (line := stdout.readline()).endswith(b"\n"):
+                self._bytes_read += len(line)
+                yield line.decode(errors="replace")
+
+
+def replica_of(folder, name, *arguments):
+    """A replica of the folder's bot.py, on a port that the system chooses."""
+    return Process(folder, "run", "bot:agent", "--name", name, "--listen", "127.0.0.1:0", "--json", *arguments)
+
+
+class Replicas(contextlib.ExitStack):
+    """Replicas of the folder's bot.py, on ports that the system chooses. They end with the `with` block."""
+
+    def __init__(self, folder, **variables):
+        super().__init__()
+        self.folder = folder
+        self.processes = {}
+        self.addresses = {}
+        self._variables = variables
+
+    def start(self, name, *options, program=CURRENT):
+        """Returns once it has caught up. The first replica founds the mesh."""
+        joining = [f"--join={address}" for address in self.addresses.values()] or ["--new"]
+        self.run(["run", "bot.py:agent", "--name", name, "--listen", "127.0.0.1:0", *joining, *options], program)
+
+    def run(self, arguments, program=CURRENT):
+        name = arguments[arguments.index("--name") + 1]
+        environment = program.environment(**self._variables)
+        process = Process(self.folder, *arguments, "--json", command=program.command, environment=environment)
+        self.processes[name] = self.enter_context(process)
+        self.addresses[name] = process.event("listening")["address"]
+        self.until_started(name)
+
+    def until_started(self, name):
+        self.processes[name].event("settled")
+
+    def freeze(self, name):
+        self.processes[name].freeze()
+
+    def kill(self, name):
+        self.processes[name].kill()
