@@ -2,18 +2,15 @@
 
 import json
 import os
-import subprocess
-import sys
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
+from tests.processes import Process
+from tests.release.program import CURRENT
 
-from actonce.lab.bench.event_log import BEGAN, ENDED, Reader, Writer, elsewhere, under_way
+from actonce.lab.bench.event_log import BEGAN, ENDED, PASSED, Line, Reader, Writer, elsewhere, under_way
 from actonce.lab.bench.figures import Figures, Sample, by_deaths, spread
-
-ROOT = Path(__file__).resolve().parents[3]
-SOURCES = os.pathsep.join(str(ROOT / name) for name in ("crdt", "transports", "runtime"))
-WAIT_S = 120.0
 
 
 def test_a_diary_is_followed_line_by_line(tmp_path: Path) -> None:
@@ -70,17 +67,51 @@ def test_a_task_that_lost_a_process_before_is_counted_apart() -> None:
     assert again == [3.0]
 
 
+def stopped_after_the_gate(lines: list[Line], posts: list[dict]) -> int:
+    """The number of duplicates that runtime/docs/concepts/guarantees.md allows: a process was stopped between the gate
+    and the socket. Its gate is then its last event until it resumes, and its post arrives after its successor's."""
+    arrivals = defaultdict(list)
+    for post in posts:
+        arrivals[f"reply/{post['body']['to']}/#1"].append(post["fence"])
+    count = 0
+    for key, fences in arrivals.items():
+        gates = {line.fence: line for line in lines if (line.what, line.subject) == (PASSED, key)}
+        if len(fences) == 2 and fences[0] > fences[1]:
+            successor, stopped = (gates[fence] for fence in fences)
+            later = [line.at for line in lines if line.pid == stopped.pid and line.at > stopped.at]
+            count += stopped.at < successor.at < min(later, default=0.0)
+    return count
+
+
+@pytest.mark.parametrize(
+    ("gate_at", "next_event_at", "fences", "allowed"),
+    [(1.0, 4.0, [2, 1], 1), (1.0, 4.0, [1, 2], 0), (3.5, 4.0, [2, 1], 0), (1.0, 1.1, [2, 1], 0)],
+    ids=["in the window", "sent before the stop", "gate after the stop", "not stopped at the gate"],
+)
+def test_only_a_stop_between_gate_and_socket_excuses_a_duplicate(gate_at, next_event_at, fences, allowed) -> None:
+    lines = [
+        Line(gate_at, PASSED, "reply/m/#1", fence=1, pid=10),
+        Line(3.0, PASSED, "reply/m/#1", fence=2, pid=20),
+        Line(next_event_at, ENDED, "reply/m", fence=1, pid=10),
+    ]
+    assert stopped_after_the_gate(lines, [{"body": {"to": "m"}, "fence": fence} for fence in fences]) == allowed
+
+
 @pytest.mark.slow
-def test_a_small_run() -> None:
-    command = [sys.executable, "-W", "error", "-m", "actonce", "bench", "failover", "--json"]
-    options = ["--kills", "1", "--stops", "1", "--vanishes", "1", "--work", "0.2"]
-    environment = {**os.environ, "PYTHONPATH": SOURCES}
-    command += options
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=WAIT_S, check=False)
-    assert done.returncode == 0, done.stderr
-    found = json.loads(done.stdout)
-    assert (found["lost"], found["doubled"], found["stuck"], found["digests"]) == (0, 0, 0, 1)
+def test_a_small_run(tmp_path: Path) -> None:
+    options = ["--kills=1", "--stops=1", "--vanishes=1", "--work=1", "--keep", "--json"]
+    environment = CURRENT.environment(TMPDIR=str(tmp_path))
+    with Process(tmp_path, "bench", "failover", *options, environment=environment) as process:
+        status, out, err = process.ended()
+    assert out, err
+    found = json.loads(out)
+    (kept,) = tmp_path.glob("actonce-bench-*")
+    posts = [json.loads(line) for line in (kept / "posts.jsonl").read_text().splitlines()]
+    allowed = stopped_after_the_gate(Reader(kept / "diary").read(), posts)
+    assert allowed <= 1
+    assert (found["lost"], found["doubled"], found["stuck"], found["digests"]) == (0, allowed, 0, 1), err
+    assert status == (1 if allowed else 0), err
     assert found["certain_n"] >= 1
     assert 0 < found["certain_p50_s"] < found["silent_p99_s"]
     assert found["silent_p99_s"] > 1.0, "suspicion cannot be that fast"
-    assert {"killed", "stopped", "vanished"} <= {word for line in done.stderr.splitlines() for word in line.split()[:1]}
+    assert {"killed", "stopped", "vanished"} <= {word for line in err.splitlines() for word in line.split()[:1]}
