@@ -12,6 +12,7 @@ import asyncio
 import json
 import os
 import subprocess
+import sys
 import tempfile
 import time
 from typing import Any
@@ -19,7 +20,6 @@ from typing import Any
 import click
 
 from actonce import Agent, CallableSink, Context
-from actonce.lab.mesh import ACTONCE
 from benchmarks.waiting import alone, fill
 
 
@@ -40,7 +40,7 @@ async def approve(ctx: Context, payload: str) -> Any:
 
 def time_check(target: str, address: str) -> str:
     """Run `actonce check` once, and describe it."""
-    command = [*ACTONCE, "check", target, f"--at={address}", "--json"]
+    command = [sys.executable, "-m", "actonce", "check", target, f"--at={address}", "--json"]
     before = os.times()
     began = time.perf_counter()
     report = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)

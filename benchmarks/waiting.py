@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -35,7 +36,7 @@ async def approve(ctx: Context, payload: str) -> Any:
 
 def alone(folder: str, target: str) -> Mesh:
     """One replica at default settings."""
-    return Mesh(Path(folder), Network.local(1), target)
+    return Mesh(Path(folder), Network.local(1), target, {"PYTHONPATH": os.pathsep.join(sys.path)})
 
 
 async def fill(replica: Replica, tasks: int, payload: str) -> None:
