@@ -1,4 +1,4 @@
-"""50 conversations of 20 turns on real processes, sent through changing replicas, with a join, a kill and a stop."""
+"""Conversations of 20 turns on real processes, sent through changing replicas, with a join, a kill and a stop."""
 
 import json
 import signal
@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 from tests.release.rig import NAMES, WAIT_S, Rig
 
-CHATS = 50
 TURNS = 20
 STOP_S = 3.0
 """Longer than suspicion and grace, so that the stopped replica's turns are taken over."""
@@ -33,15 +32,16 @@ def converse(rig, chat, numbers):
 
 
 @pytest.mark.slow
-def test_every_turn_is_answered_once_in_order_and_sees_all_earlier_ones(tmp_path):
+@pytest.mark.parametrize("chats", [10, pytest.param(50, marks=pytest.mark.soak)])
+def test_every_turn_is_answered_once_in_order_and_sees_all_earlier_ones(chats, tmp_path):
     replies = tmp_path / "replies.jsonl"
     replies.touch()
-    with Rig(fixtures=Path(__file__).with_name("chat"), folder=tmp_path) as rig, ThreadPoolExecutor(CHATS) as users:
+    with Rig(fixtures=Path(__file__).with_name("chat"), folder=tmp_path) as rig, ThreadPoolExecutor(chats) as users:
 
         def during(numbers, fault):
             """Inject the fault once a fifth of these turns is answered."""
-            calls = [users.submit(converse, rig, chat, numbers) for chat in range(CHATS)]
-            rig.until("answers", lambda: replies.read_text().count("\n") >= CHATS * (numbers[0] + 1))
+            calls = [users.submit(converse, rig, chat, numbers) for chat in range(chats)]
+            rig.until("answers", lambda: replies.read_text().count("\n") >= chats * (numbers[0] + 1))
             fault()
             for call in calls:
                 call.result()
@@ -70,9 +70,9 @@ def test_every_turn_is_answered_once_in_order_and_sees_all_earlier_ones(tmp_path
         rig.until("all outcomes", lambda: not any(row["open_turns"] for row in rig.get("c", "/conversations")))
         rig.wait_for_equal_digests()
         bodies = [json.loads(line)["body"] for line in replies.read_text().splitlines()]
-        for chat in range(CHATS):
+        for chat in range(chats):
             numbers = [number for number in range(TURNS) if not fails(chat, number)]
             answered = [(body["n"], body["seen"]) for body in bodies if body["chat"] == chat]
             assert answered == [(number, numbers[:index]) for index, number in enumerate(numbers)]
             assert rig.get("b", f"/conversations/chat/{chat}")["memory"]["history"]["value"] == numbers
-        assert len(rig.get("a", "/dead")) == CHATS // 10
+        assert len(rig.get("a", "/dead")) == chats // 10

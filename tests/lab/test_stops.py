@@ -14,7 +14,7 @@ import pytest
 from tests.lab.support import Loaded, loaded
 
 from actonce.core.settings import LAN
-from actonce.lab.bench.event_log import BEGAN, ENDED, PASSED, REFUSED, Line, under_way
+from actonce.lab.bench.event_log import BEGAN, ENDED, PASSED, REFUSED, Line, elsewhere, under_way
 from actonce.lab.demo.report import count_posts
 from actonce.lab.mesh import Replica
 from actonce_transports.limits import Timings
@@ -23,12 +23,8 @@ ROWS = 10_000
 RATE = 40.0
 FEED_DELAY_MS = 150.0
 """Long, so that some effects are on their way at any moment."""
-WINDOW_S = 0.02
-"""Between the last check and the socket: microseconds, unless the machine is busy.
-See runtime/docs/concepts/guarantees.md."""
 GIVEN_UP_S = LAN.suspicion_s + LAN.grace_s
-LONG_S = GIVEN_UP_S + 1.4
-"""Long enough for all of its tasks to begin elsewhere before it wakes, on a busy machine too: a few dozen at once."""
+LONG_S = GIVEN_UP_S + 0.4
 UNANSWERED_S = Timings().handshake_s + 1.0
 """Long enough for the others to have dialled it in vain."""
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
@@ -62,8 +58,8 @@ def early(lines: list[Line], stop: Stop) -> list[Line]:
 def overtaken(lines: list[Line], stop: Stop) -> list[str]:
     """Tasks of the sleeper that began elsewhere while it slept."""
     began = (line for line in lines if line.what == BEGAN and line.pid != stop.pid)
-    elsewhere = {line.subject for line in began if stop.stopped < line.at < stop.whole}
-    return [task for task in stop.running if task in elsewhere]
+    taken = {line.subject for line in began if stop.stopped < line.at < stop.whole}
+    return [task for task in stop.running if task in taken]
 
 
 def finished_elsewhere(lines: list[Line], stop: Stop) -> set[str]:
@@ -83,25 +79,47 @@ def left_before(lines: list[Line], stop: Stop) -> set[str]:
     }
 
 
-def in_the_window(lines: list[Line], stop: Stop) -> str:
-    """The effect that the sleeper was perhaps about to give to its socket: one at most, as one loop does it. If it was,
-    it leaves when the sleeper wakes, and only a sink that checks the fence refuses it."""
-    passed = (line for line in lines if line.what == PASSED and line.pid == stop.pid and line.at < stop.stopped)
-    last = max(passed, key=lambda line: line.at, default=None)
-    return last.subject if last is not None and stop.stopped - last.at < WINDOW_S else ""
+def in_the_window(lines: list[Line], stop: Stop, posts: list[dict]) -> set[str]:
+    """The effect, if any, that the sleeper held between the gate and its socket: the gate is its last event, and the
+    post arrived after it woke. Only a sink that checks the fence refuses it (runtime/docs/concepts/guarantees.md)."""
+    last = [line for line in lines if line.pid == stop.pid and line.at < stop.woke][-1]
+    woke_at = stop.woke + time.time() - time.monotonic()
+    late = {
+        f"reply/{post['body']['to']}/#1" for post in posts if post["body"]["by"] == stop.name and post["at"] > woke_at
+    }
+    return {last.subject} & late if last.what == PASSED else set()
+
+
+async def freeze_while_posting(stage: Loaded) -> tuple[Replica, float] | None:
+    """A replica that now stands still with a post on its way, and since when. None if we were too late for one."""
+    for replica in stage.mesh.replicas:
+        if posting(stage, replica, time.monotonic()):
+            replica.child.freeze()
+            stopped = time.monotonic()
+            if posting(stage, replica, stopped):
+                return replica, stopped
+            replica.child.signal(signal.SIGCONT)
+    return None
 
 
 async def stop_for(stage: Loaded, seconds: float) -> Stop:
-    """Stop a replica at work, wake it, and wait until the mesh is whole."""
+    """Stop a replica at work, wake it, and wait until the mesh is whole. A stop that outlasts the grace also lasts
+    until the others have given it up and finished its tasks."""
     mesh = stage.mesh
     await mesh.until_whole()
     await mesh.until("load", lambda: len(stage.relay.deliveries) > RATE)
-    victim, *_ = await mesh.until("a post", lambda: [replica for replica in mesh.replicas if posting(stage, replica)])
-    victim.child.signal(signal.SIGSTOP)
-    pid, stopped = victim.child.pid, time.monotonic()  # not before: what it still did must not count as under way
-    await asyncio.sleep(seconds)
+    victim, stopped = await mesh.until("a post", lambda: freeze_while_posting(stage))
+    pid = victim.child.pid
     running = under_way([line for line in stage.diary.read() if line.at <= stopped], pid)
     others = [replica for replica in mesh.replicas if replica is not victim]
+
+    async def is_replaced() -> bool:
+        ended = elsewhere([line for line in stage.diary.read() if line.at > stopped], ENDED, pid)
+        return ended.keys() >= set(running) and not any([await sees(replica, victim.name) for replica in others])
+
+    await asyncio.sleep(seconds)
+    if seconds > GIVEN_UP_S:
+        await mesh.until("the takeover", is_replaced)
     woke = missing = time.monotonic()
     victim.child.signal(signal.SIGCONT)
     while True:
@@ -113,9 +131,9 @@ async def stop_for(stage: Loaded, seconds: float) -> Stop:
     return Stop(victim.name, pid, stopped, woke, missing, time.monotonic(), running)
 
 
-def posting(stage: Loaded, replica: Replica) -> bool:
+def posting(stage: Loaded, replica: Replica, now: float) -> bool:
     """Whether an effect of it is on its way, and stays so for a while."""
-    lines, pid, since = stage.diary.read(), replica.child.pid, time.monotonic() - FEED_DELAY_MS / 2000
+    lines, pid, since = stage.diary.read(), replica.child.pid, now - FEED_DELAY_MS / 2000
     left = (line for line in lines if line.what == PASSED and line.pid == pid and line.at > since)
     passed = {line.subject.rpartition("/")[0] for line in left}
     return bool(passed.intersection(under_way(lines, pid)))
@@ -141,7 +159,7 @@ async def run_stops(folder: Path, lengths: list[float], **environment: str) -> t
     lost, doubled = count_posts([message.id for message in stage.messages], posts)
     wrong = [f"{refused} messages between replicas were refused"] * bool(refused)
     wrong += [f"{name} is lost" for name in lost if doubts.get(f"reply/{name}/#1") != "skipped"]
-    slipped = {in_the_window(stage.diary.lines, stop) for stop in stops} & set(doubts)
+    slipped = {key for stop in stops for key in in_the_window(stage.diary.lines, stop, posts)} & set(doubts)
     wrong += [f"{name} is doubled" for name in doubled if f"reply/{name}/#1" not in slipped]
     for stop in stops:
         over = finished_elsewhere(stage.diary.lines, stop)
@@ -152,7 +170,7 @@ async def run_stops(folder: Path, lengths: list[float], **environment: str) -> t
     return stage, stops, wrong
 
 
-@pytest.mark.parametrize("askable", ["1", "0"], ids=["lookup", "no lookup"])
+@pytest.mark.parametrize("askable", [pytest.param("1", marks=pytest.mark.soak), "0"], ids=["lookup", "no lookup"])
 async def test_a_stopped_replica_lets_nothing_out_when_it_wakes(tmp_path: Path, askable: str) -> None:
     lengths = [0.5, UNANSWERED_S] if askable == "1" else [LONG_S]
     stage, stops, wrong = await run_stops(tmp_path, lengths, ACTONCE_BENCH_ASKABLE=askable)
@@ -161,7 +179,6 @@ async def test_a_stopped_replica_lets_nothing_out_when_it_wakes(tmp_path: Path, 
         assert stop.running
         if seconds > GIVEN_UP_S:
             assert sorted(overtaken(stage.diary.lines, stop)) == sorted(stop.running)
-            assert stop.missing > stop.woke
             assert early(stage.diary.lines, stop) == []
         else:
             assert overtaken(stage.diary.lines, stop) == []
@@ -169,5 +186,5 @@ async def test_a_stopped_replica_lets_nothing_out_when_it_wakes(tmp_path: Path, 
 
 
 async def test_a_replica_that_goes_on_regardless_is_found(tmp_path: Path) -> None:
-    stage, stops, wrong = await run_stops(tmp_path, [2.0, 2.0], ACTONCE_LAB_PLANT="deaf")
+    stage, stops, wrong = await run_stops(tmp_path, [LONG_S, LONG_S], ACTONCE_LAB_PLANT="deaf")
     assert wrong or any(early(stage.diary.lines, stop) for stop in stops)
