@@ -12,6 +12,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -68,7 +69,7 @@ class NostrSink:
         try:
             from coincurve import PrivateKey, PublicKeyXOnly
         except ImportError:
-            raise ConfigError("NostrSink needs secp256k1: pip install 'actonce[nostr]'") from None
+            raise ConfigError(f"NostrSink needs secp256k1: {_how_to_install()}") from None
         try:
             self._uses_tls = parse_uri(relay).secure
         except InvalidURI as error:
@@ -262,3 +263,12 @@ async def _close(socket: ClientConnection) -> None:
 def _has_control(content: str, tags: list[Any]) -> bool:
     """NIP-01 names the escapes of seven characters; of other control characters two programs make two hashes."""
     return any(_CONTROL.search(text) for text in [content, *(part for tag in tags for part in tag)])
+
+
+def _how_to_install() -> str:
+    if sys.version_info < (3, 14):
+        return "pip install 'actonce[nostr]'"
+    return (
+        "the extra 'nostr' leaves coincurve out from Python 3.14 on, where its version 21 does not build; "
+        "use Python 3.11 to 3.13, or install a later coincurve"
+    )

@@ -4,14 +4,20 @@ from __future__ import annotations
 
 import hashlib
 import json
+import sys
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from importlib.util import find_spec
 from typing import Any
 
-from coincurve import PublicKeyXOnly
+import pytest
 from websockets.asyncio.server import Server, ServerConnection, serve
+
+CAN_SIGN = sys.version_info < (3, 14) or find_spec("coincurve") is not None
+"""Before Python 3.14 the extra `dev` installs coincurve, so there a test fails without it."""
+needs_coincurve = pytest.mark.skipif(not CAN_SIGN, reason="coincurve does not install on this Python")
 
 
 @dataclass
@@ -68,6 +74,8 @@ class Relay:
         return is_signed and is_answer and is_fresh and event["pubkey"] in self.members
 
     def take(self, event: dict[str, Any]) -> tuple[bool, str]:
+        from coincurve import PublicKeyXOnly
+
         row = [0, *(event[name] for name in ("pubkey", "created_at", "kind", "tags", "content"))]
         name = hashlib.sha256(json.dumps(row, separators=(",", ":"), ensure_ascii=False).encode()).digest()
         if name.hex() != event["id"]:

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 import pytest
-from tests.runtime.sinks.relay import Relay, relaying
+from tests.runtime.sinks.relay import Relay, needs_coincurve, relaying
 from tests.runtime.sinks.test_http_sink import closed, opened
 from tests.runtime.sinks.test_http_stream import begin_with_a_silent_address
 
@@ -14,7 +14,7 @@ from actonce.core.errors import ConfigError, GateClosed, SinkError, SinkRefused,
 from actonce.sinks.nostr import NostrSink
 from actonce_crdt import Json
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, needs_coincurve]
 SECRET = "1" * 64
 AT = 1_700_000_000.0
 SHORT_S = 0.3

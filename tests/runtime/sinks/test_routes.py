@@ -4,12 +4,13 @@ import asyncio
 import os
 import ssl
 import subprocess
+import sys
 from contextlib import asynccontextmanager, suppress
 from urllib.parse import urlsplit
 
 import httpcore
 import pytest
-from tests.runtime.sinks.relay import Relay, relaying
+from tests.runtime.sinks.relay import Relay, needs_coincurve, relaying
 from tests.runtime.sinks.test_http_sink import BODY, WAIT_S, closed, http, opened, serving, using
 from tests.runtime.sinks.test_nostr_sink import AT, SECRET
 
@@ -150,13 +151,29 @@ async def test_another_kind_of_proxy_is_refused_without_its_password(proxy):
     assert "hidden" not in str(caught.value)
 
 
-async def test_matrix_and_nostr_use_the_proxy():
+async def test_matrix_uses_the_proxy():
     answer = http(200, b'{"event_id": "$1"}')
-    async with serving(answer) as server, relaying(Relay()) as relay, proxying() as (proxy, heads):
+    async with serving(answer) as server, proxying() as (proxy, heads):
         matrix = MatrixSink(server.url, "token", room="!a:b", shared_device=True, proxy=proxy)
         assert await matrix.publish({"text": "hello"}, "k", 1, opened) == {"event_id": "$1"}
         await matrix.aclose()
+    assert [head.split()[0] for head in heads] == ["PUT"]
+
+
+@needs_coincurve
+async def test_nostr_uses_the_proxy():
+    async with relaying(Relay()) as relay, proxying() as (proxy, heads):
         nostr = NostrSink(relay.url, SECRET, proxy=proxy)
         await nostr.publish(nostr.stamped("hello", AT), "k", 1, opened)
-    assert [head.split()[0] for head in heads] == ["PUT", "CONNECT"]
+    assert [head.split()[0] for head in heads] == ["CONNECT"]
     assert len(relay.arrivals) == 1
+
+
+@pytest.mark.parametrize(
+    ("version", "advice"), [((3, 13), r"pip install 'actonce\[nostr\]'"), ((3, 14), "use Python 3.11 to 3.13")]
+)
+def test_a_nostr_sink_without_coincurve_says_what_to_do(monkeypatch, version, advice):
+    with monkeypatch.context() as patch, pytest.raises(ConfigError, match=advice):  # noqa: PT012
+        patch.setitem(sys.modules, "coincurve", None)
+        patch.setattr(sys, "version_info", version)
+        NostrSink("ws://127.0.0.1:9", SECRET)
