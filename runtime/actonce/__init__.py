@@ -70,7 +70,8 @@ if TYPE_CHECKING:
     from actonce.core.streams import StreamReset
     from actonce.core.url_keys import mask_url_keys
     from actonce.core.values.typed import to_json
-    from actonce.engine.context import Child, Context, SyncContext, current_context
+    from actonce.engine.context import Context, SyncContext, current_context
+    from actonce.engine.context_calls import Child
     from actonce.features.conversations.api import Conversation
     from actonce.features.effects.endpoints import Failover
     from actonce.features.effects.function_sink import idempotency_key
@@ -100,7 +101,8 @@ _LAZY = {
     "actonce.core.auth.tls_options": ("Tls",),
     "actonce.core.values.typed": ("to_json",),
     "actonce.core.url_keys": ("mask_url_keys",),
-    "actonce.engine.context": ("Child", "Context", "SyncContext", "current_context"),
+    "actonce.engine.context": ("Context", "SyncContext", "current_context"),
+    "actonce.engine.context_calls": ("Child",),
     "actonce.features.conversations.api": ("Conversation",),
     "actonce.features.effects.endpoints": ("Failover",),
     "actonce.core.logs": ("JsonLogFormatter", "add_log_context"),

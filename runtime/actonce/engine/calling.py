@@ -6,10 +6,9 @@ import inspect
 import traceback
 from typing import Any
 
-from actonce.engine.context import Context, SyncContext, handling
-from actonce.engine.services import HandlerServices
+from actonce.engine.context import SyncContext, handling
+from actonce.engine.context_calls import Calls
 from actonce.features.steps.api import inside
-from actonce.model.run import Run
 
 WORKER_TRACEBACK = "_actonce_worker_traceback"
 """The attribute in which an error that ended a handler in a worker process has its traceback, as text."""
@@ -19,15 +18,17 @@ class ReplayAttempt(BaseException):
     """The attempt starts again with its recorded steps, and does not count as another."""
 
 
-async def call_handler(services: HandlerServices, run: Run, context: Context, payload: Any) -> Any:
-    """What the handler of `run` returns: an async one runs here, a plain one in a worker thread.
+async def call_handler(calls: Calls, payload: Any) -> Any:
+    """What the handler of an attempt returns: an async one runs here, a plain one in a worker thread.
 
     A thread cannot be stopped from outside. When its task is taken over it is left alone; the gate is shut for it.
     """
+    services = calls.services
+    run = calls.run
     handler = run.spec.handler
     inside.set("")
     try:
-        with handling(context):
+        with handling(calls) as context:
             if not run.spec.is_async:
                 runner = services.world.runner
                 return await runner.plain(lambda run_async: handler(SyncContext(context, run_async), payload))

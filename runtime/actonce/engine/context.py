@@ -1,4 +1,8 @@
-"""The handler context: the task's identity, and the calls for steps, effects, child tasks, quotas and memory."""
+"""The handler context: the task's identity, and the calls for steps, effects, child tasks, quotas and memory.
+
+Both classes hand each call to a `Backend`. Recorded digests hold the names of their coroutines and lambdas, and the
+arguments of these (`features/steps/identity.py`), so a change to those can make a rerun miss a parallel step.
+"""
 
 from __future__ import annotations
 
@@ -6,72 +10,42 @@ import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from typing import Any, TypeVar
 
 from actonce.core.durations import Duration
-from actonce.core.errors import ConfigError, PayloadInvalid, TaskFailed
-from actonce.core.naming import Key, parse_duration_s
-from actonce.core.placement import Way
+from actonce.core.errors import ConfigError
+from actonce.core.naming import Key
+from actonce.core.values.payloads import pack_payload
 from actonce.core.world import RunAsync
-from actonce.engine.actions import Actions
+from actonce.engine.backend import Backend, LocalBackend
+from actonce.engine.context_calls import Calls, Child
 from actonce.engine.eager import eager
-from actonce.engine.services import HandlerServices
-from actonce.features.conversations.api import Conversation, message_spec
-from actonce.features.effects.functions import FunctionEffects
+from actonce.features.conversations.api import Conversation
 from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending, SyncSpending
-from actonce.features.quotas.pool import Pool
-from actonce.features.steps import entropy
-from actonce.features.steps.api import StepRunner, awaited, inside
-from actonce.features.steps.calls import Caller, is_on_loop
+from actonce.features.steps.api import awaited, inside
 from actonce.features.steps.entropy import UUID, Random
 from actonce.features.steps.functions import may_be_skipped, run_from_thread
-from actonce.features.steps.options import Step, check_step_name
-from actonce.features.steps.timeouts import has_timed_out
-from actonce.features.streams.api import CHECKPOINT, Emitter
-from actonce.features.telemetry.api import context_for_child
-from actonce.features.waits.api import SyncWaitRunner, Until, WaitRunner
-from actonce.model.agent import unpack_result
-from actonce.model.run import Run
-from actonce.tasks.deadline import AttemptDeadline
-from actonce.tasks.inbox import check_kind
-from actonce.tasks.readiness import make_terms
-from actonce.tasks.turn_terms import with_conversation
-from actonce_crdt import unpack_value
+from actonce.features.steps.options import Step, keyed_name
+from actonce.features.streams.api import CHECKPOINT, pack_event
+from actonce.features.waits.api import Until
 
 _Result = TypeVar("_Result")
 
-
-@dataclass(frozen=True, slots=True)
-class Child:
-    """A task spawned by a handler. Pass it to `Context.gather` to wait for its result."""
-
-    id: str
+_pack_payload = partial(pack_payload, "the payload", with_notes=True)
+_pack_body = partial(pack_payload, "the body")
 
 
 class Context:
     """The first argument of an async handler. It is valid only while that handler runs."""
 
-    def __init__(self, services: HandlerServices, run: Run) -> None:
-        self._services = services
-        self._run = run
-        self.deadline = AttemptDeadline()
-        self._steps = StepRunner(services=services.for_steps, run=run, deadline=self.deadline, on_retry=self._restart)
-        self._steps.lead()
-        self._emitter = Emitter(runner=services.world.runner, streams=services.streams, run=run)
-        self._waits = WaitRunner(services=services.for_waits, steps=self._steps, step=self.step)
-        self._effects = FunctionEffects(services.for_effects, self._steps)
-        self._actions = Actions(services, self._steps)
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._run = backend.run
         self._sync: SyncContext | None = None
-        self._memory = MemoryView(services.memory, run, services.world.wall, services.agent.merges)
-        self._memory._transaction.check_thread_write = self._steps.thread_writes.check
-
-    def _is_on_loop(self) -> bool:
-        return is_on_loop(self._services.world.runner.loop)
 
     @property
     def task(self) -> str:
@@ -109,12 +83,12 @@ class Context:
         Only calls in the main flow come in the same order in every rerun. A library can number those to get keys for
         its steps, and must derive other keys from its input.
         """
-        return self._steps.is_main_flow()
+        return self._backend.is_main_flow()
 
     @property
     def memory(self) -> MemoryView:
         """The agent's replicated memory. See `MemoryView`."""
-        return self._memory
+        return self._backend.memory
 
     @property
     def conversation(self) -> Conversation:
@@ -123,7 +97,7 @@ class Context:
         Raises:
             ConfigError: the task belongs to no conversation.
         """
-        return Conversation(self._memory, self._run)
+        return Conversation(self.memory, self._run)
 
     def step(self, name: str | Step, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         """Run `fn(*args, **kwargs)` and record its result. A rerun of the handler, on any replica, gets that result.
@@ -153,11 +127,11 @@ class Context:
             GateClosed: another replica has the task; this handler is being cancelled.
         """
         # Deliberately not async: concurrent steps, as in a `gather`, are ordered as they are written.
-        return self._steps.perform(self._steps.declare(name, fn, args, kwargs))
+        return self._backend.step(name, fn, args, kwargs).perform()
 
     async def has_step(self, name: str | Step) -> bool:
         """Whether the first step with this name and key has a recorded result. It runs and records nothing."""
-        return await self._steps.is_recorded(name)
+        return await self._backend.ask(Calls.has_step, keyed_name(name if isinstance(name, Step) else Step(name)))
 
     def skippable(self, what: str) -> AbstractContextManager[None]:
         """Mark a block that a rerun of the handler may skip, because a framework resumes behind it.
@@ -168,7 +142,7 @@ class Context:
         Args:
             what: names the code in those errors, such as "a node of a graph".
         """
-        self._steps.replay.may_skip_steps = True
+        self._backend.notify(Calls.skippable)
         return may_be_skipped(what)
 
     def patched(self, name: str) -> bool:
@@ -180,10 +154,7 @@ class Context:
         Raises:
             ConfigError: the name is invalid, or a step encloses the call.
         """
-        check_step_name(name, what="a patch")
-        if self.in_step:
-            raise ConfigError(f"ctx.patched({name!r}) is inside a step, whose function may change freely: leave it out")
-        return self._steps.replay.patched(name)
+        return self._backend.call(Calls.patched, name)
 
     def effect(
         self, name: str | Effect, fn: Callable[..., Any], /, *args: Any, **kwargs: Any
@@ -207,25 +178,19 @@ class Context:
             KeyReused: this attempt has already used the key.
             StepsChanged, GateClosed: as for a step.
         """
-        return self._effects.declare(name, fn, args, kwargs)
+        return self._backend.effect(name, fn, args, kwargs)
 
     def now(self, *, key: object = None) -> Coroutine[Any, Any, datetime]:
         """The time in UTC, recorded as a step so that a rerun of the handler gets the same. `key` is as in `Step`."""
-        return entropy.now(self._steps, key)
+        return self._backend.declare(Calls.now, key)
 
     def uuid(self, *, key: object = None) -> Coroutine[Any, Any, UUID]:
         """A random UUID, recorded as `now` is."""
-        return entropy.uuid(self._steps, key)
+        return self._backend.declare(Calls.uuid, key)
 
     def random(self, *, key: object = None) -> Coroutine[Any, Any, Random]:
         """A `random.Random` whose seed is recorded as `now` is. Do not use it for secrets."""
-        return entropy.random(self._steps, key)
-
-    def _restart(self, step: str) -> None:
-        """The step's function is called again: its events are withdrawn, and its posts and children keep their keys."""
-        self._emitter.withdraw(step)
-        self._actions.restart(step)
-        self._effects.restart(step)
+        return self._backend.declare(Calls.random, key)
 
     async def sleep(self, duration: Until, *, name: str | None = None) -> None:
         """Sleep durably. The deadline is recorded, so the sleep survives restarts and does not start over.
@@ -241,7 +206,7 @@ class Context:
             ConfigError: the duration is invalid, or a step encloses the call.
             NeedsUpgrade: a replica of release 0.1.0 holds the mesh back.
         """
-        await self._waits.wait(self._waits.sleep_spec(duration, name))
+        await self._backend.wait(Calls.sleep, duration, name).perform()
 
     async def wait_for(self, name: str, *, timeout: Until | None = None, returns: Any = None) -> Any:  # noqa: ASYNC109
         """Wait durably for a signal from `Handle.signal`, and return its value. See `sleep` for how a handler waits.
@@ -258,7 +223,7 @@ class Context:
             PayloadInvalid: the name is invalid, or the value does not fit `returns`. That signal is consumed.
             ConfigError, NeedsUpgrade: as `sleep`.
         """
-        return await self._waits.wait(self._waits.signal_spec(name, timeout=timeout, returns=returns))
+        return await self._backend.wait_for(name, timeout, returns).perform()
 
     async def next_message(self, timeout: Until | None = None) -> Any:  # noqa: ASYNC109
         """Wait durably for the next turn of this conversation, and return its payload. See `sleep` for how it waits.
@@ -271,7 +236,7 @@ class Context:
             WaitTimeout: no message came in time.
             ConfigError: the task belongs to no conversation, or as in `sleep`.
         """
-        return await self._waits.wait(message_spec(self._services.for_messages, self._run, self.deadline, timeout))
+        return await self._backend.next_message(timeout).perform()
 
     @eager
     def spawn(
@@ -300,21 +265,16 @@ class Context:
             StepsChanged: as for a step.
             GateClosed: another replica has the task, or it was cancelled.
         """
-
-        async def perform(caller: Caller) -> Child:
-            services = self._services
-            check_kind(services.agent, kind)
-            if services.agent.tasks[kind].placement.way is Way.LOCAL:
-                why = "and nobody receives a child: use 'spread' or 'primary'"
-                raise ConfigError(f"{kind!r} has placement='local', {why}")
-            ids = _ids("after", [after] if isinstance(after, str | Child) else after)
-            trace = context_for_child(self._run)
-            terms = make_terms(services.world.wall(), priority=priority, delay=delay, after=ids, trace=trace)
-            packed = services.values.pack("the payload", payload, fits=services.agent.payload_type(kind))
-            terms = with_conversation(terms, services.agent, kind, packed, conversation)
-            return Child(await self._actions.spawn(kind, packed, key, terms, caller))
-
-        return self._actions.declare(f"a child of kind {kind!r}", perform)
+        return self._backend.declare(
+            Calls.spawn,
+            kind,
+            self._backend.portable(payload, _pack_payload),
+            key=key,
+            priority=priority,
+            delay=delay,
+            after=[after] if isinstance(after, str | Child) else list(after),
+            conversation=conversation,
+        )
 
     async def gather(self, *tasks: Child | str, return_exceptions: bool = False) -> list[Any]:
         """Wait until all these tasks have finished, and return their results in order.
@@ -328,17 +288,7 @@ class Context:
             TaskFailed: a task failed, was cancelled or was quarantined. With `return_exceptions` the error is
                 returned in place of that result.
         """
-        return await self._gather(tasks, self._steps.replay.caller(has_site=False), return_exceptions)
-
-    async def _gather(self, tasks: Sequence[Child | str], caller: Caller, return_exceptions: bool) -> list[Any]:
-        ids = _ids("gather", tasks)
-        results: list[Any] = []
-        for task, (ok, packed) in zip(ids, await self._actions.gather(ids, caller), strict=True):
-            failure = None if ok else TaskFailed(f"task {task!r} failed: {unpack_value(packed)!s}")
-            if failure is not None and not return_exceptions:
-                raise failure
-            results.append(unpack_result(self._services.agent, task, packed) if failure is None else failure)
-        return results
+        return await self._backend.declare(Calls.gather, tasks, return_exceptions)
 
     @eager
     def post(self, sink: str, body: object, *, key: Key | None = None) -> Coroutine[Any, Any, Any]:
@@ -360,7 +310,7 @@ class Context:
             PayloadInvalid, PayloadTooLarge: the body cannot be stored.
             StepsChanged, GateClosed: as for a step.
         """
-        return self._actions.declare(f"a post to {sink!r}", partial(self._actions.post, sink, body, key))
+        return self._backend.declare(Calls.post, sink, self._backend.portable(body, _pack_body), key)
 
     def emit(self, event: object) -> Awaitable[None]:
         """Send an event to the readers of this task's stream: see `Handle.stream`.
@@ -371,8 +321,7 @@ class Context:
         Raises:
             PayloadInvalid, PayloadTooLarge: the event cannot be packed, or has more than 256 KiB.
         """
-        if not has_timed_out():
-            self._emitter.emit(event, step=inside.get() or "")
+        self._backend.notify(Calls.emit, self._backend.portable(event, pack_event))
         return CHECKPOINT
 
     def quota(
@@ -406,19 +355,8 @@ class Context:
             QuotaTimeout, QuotaBusy: no permits were available.
             GateClosed: another replica has the task, or this attempt has ended.
         """
-        pool = self._quota_pool(name)
-        timeout_s = None if timeout is None else parse_duration_s(timeout)
-        return Spending(
-            self._services.for_quotas,
-            self._run,
-            self.deadline,
-            pool,
-            units,
-            timeout_s=timeout_s,
-            nowait=nowait,
-            priority=priority,
-            scope=scope,
-            unsent=unsent,
+        return self._backend.quota(
+            name, timeout=timeout, nowait=nowait, priority=priority, scope=scope, unsent=unsent, units=units
         )
 
     def quota_limits(self, name: str) -> dict[str, int]:
@@ -427,14 +365,7 @@ class Context:
         Raises:
             ConfigError: there is no such quota.
         """
-        return self._quota_pool(name).spec.most_at_once()
-
-    def _quota_pool(self, name: str) -> Pool:
-        pool = self._services.quotas.pools.get(name)
-        if pool is None:
-            known = ", ".join(sorted(self._services.agent.quotas)) or "none"
-            raise ConfigError(f"agent {self._services.agent.name!r} has no quota {name!r}; it has: {known}")
-        return pool
+        return self._backend.call(Calls.quota_limits, name)
 
     def from_thread(self, fn: Callable[..., Awaitable[_Result]], /, *args: Any) -> _Result:
         """Run async `fn(*args)` on the handler's event loop, block until it ends, and return its result.
@@ -444,11 +375,10 @@ class Context:
         Raises:
             ConfigError: called on that event loop.
         """
-        runner = self._services.world.runner
-        if is_on_loop(runner.loop):
+        if self._backend.is_on_loop():
             raise ConfigError("a sync call would block the event loop: use its async form, or run it in a thread")
         step = inside.get()
-        result: _Result = run_from_thread(runner.from_thread, lambda: awaited(step, fn(*args)))
+        result: _Result = self._backend.from_thread(lambda: awaited(step, fn(*args)))
         return result
 
 
@@ -457,10 +387,10 @@ class SyncContext:
 
     def __init__(self, context: Context, run: RunAsync) -> None:
         self._context = context
+        self._backend = context._backend
         self._run: RunAsync = partial(run_from_thread, run)
         context._sync = self
-        context._steps.lead()
-        self._waits = SyncWaitRunner(context._waits, step=self.step, run_async=run)
+        self._backend.lead_thread(run)
 
     def _ask(self, call: Callable[[], Awaitable[Any]]) -> Any:
         """Run `call()` on the event loop, as part of the step that encloses this thread's code."""
@@ -490,7 +420,7 @@ class SyncContext:
     @property
     def in_main_flow(self) -> bool:
         """As `Context.in_main_flow`. An event loop that runs in the handler's own thread counts as the main flow."""
-        return self._context._steps.is_main_thread()
+        return self._backend.is_main_thread()
 
     @property
     def memory(self) -> MemoryView:
@@ -504,8 +434,7 @@ class SyncContext:
 
     def step(self, name: str | Step, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """As `Context.step`; blocks. A sync `fn` runs in this thread, or in another one if the step has a timeout."""
-        steps = self._context._steps
-        return steps.perform_in_thread(steps.declare(name, fn, args, kwargs), self._run)
+        return self._backend.step(name, fn, args, kwargs).perform_here()
 
     def has_step(self, name: str | Step) -> bool:
         """As `Context.has_step`."""
@@ -546,16 +475,15 @@ class SyncContext:
 
     def sleep(self, duration: Until, *, name: str | None = None) -> None:
         """As `Context.sleep`. When the handler is unloaded, this raises a `BaseException` that ends its thread."""
-        self._waits.wait(self._context._waits.sleep_spec(duration, name))
+        self._backend.wait(Calls.sleep, duration, name).perform_here()
 
     def wait_for(self, name: str, *, timeout: Until | None = None, returns: Any = None) -> Any:
         """As `Context.wait_for`; blocks this thread as `sleep` does."""
-        return self._waits.wait(self._context._waits.signal_spec(name, timeout=timeout, returns=returns))
+        return self._backend.wait_for(name, timeout, returns).perform_here()
 
     def next_message(self, timeout: Until | None = None) -> Any:
         """As `Context.next_message`; blocks this thread as `sleep` does."""
-        context = self._context
-        return self._waits.wait(message_spec(context._services.for_messages, context._run, context.deadline, timeout))
+        return self._backend.next_message(timeout).perform_here()
 
     def spawn(
         self,
@@ -577,8 +505,7 @@ class SyncContext:
 
     def gather(self, *tasks: Child | str, return_exceptions: bool = False) -> list[Any]:
         """As `Context.gather`; blocks this thread."""
-        context = self._context
-        return self._finish(context._gather(tasks, context._steps.replay.caller(has_site=False), return_exceptions))
+        return self._finish(self._backend.declare(Calls.gather, tasks, return_exceptions))
 
     def post(self, sink: str, body: object, *, key: Key | None = None) -> Any:
         """As `Context.post`; blocks this thread until the effect is done."""
@@ -625,7 +552,7 @@ def current_context() -> Context | SyncContext | None:
     sync handler get its `SyncContext`, and all other code gets the `Context`.
     """
     context = _current.get()
-    if context is None or context._sync is None or context._is_on_loop():
+    if context is None or context._sync is None or context._backend.is_on_loop():
         return context
     return context._sync
 
@@ -636,20 +563,12 @@ def set_current_context(context: Context) -> None:
 
 
 @contextmanager
-def handling(context: Context) -> Iterator[None]:
-    """The block in which the handler of this context runs."""
+def handling(calls: Calls) -> Iterator[Context]:
+    """The block in which the handler of an attempt runs, and its context in the replica."""
+    context = Context(LocalBackend(calls))
     set_current_context(context)
     try:
-        yield
+        yield context
     except Exception as error:
-        context._steps.attempt_failed(error)
+        calls.steps.attempt_failed(error)
         raise
-
-
-def _ids(where: str, tasks: Sequence[Child | str]) -> list[str]:
-    ids = [one.id if isinstance(one, Child) else one for one in tasks]
-    for one in ids:
-        if not isinstance(one, str):
-            hint = ": give them one by one, as gather(*children)" if isinstance(one, list | tuple) else ""
-            raise PayloadInvalid(f"{where}: {one!r} is neither a child nor the id of a task{hint}")
-    return ids

@@ -23,7 +23,7 @@ from actonce.core.values.refused_payloads import refusal_in
 from actonce.core.values.typed import unpack_typed
 from actonce.engine.calling import ReplayAttempt, call_handler, trace
 from actonce.engine.conclusion import conclude
-from actonce.engine.context import Context
+from actonce.engine.context_calls import Calls
 from actonce.engine.resending import resend
 from actonce.engine.services import HandlerServices
 from actonce.features.effects.resends import is_resend
@@ -185,31 +185,31 @@ async def _store_writes(services: HandlerServices, run: Run) -> None:
 
 
 async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio.CancelScope) -> object:
-    context = Context(services, run)
-    context.deadline.scope = scope
+    calls = Calls(services, run)
+    calls.deadline.scope = scope
     if is_resend(run.task):
-        return await resend(services, run, context, unpack_value(packed))
+        return await resend(services, run, calls, unpack_value(packed))
     if (refusal := refusal_in(packed)) is not None:
         raise PayloadInvalid(refusal)
     try:
-        value = await _call_declared(services, run, context, packed)
+        value = await _call_declared(services, run, calls, packed)
     except Exception:
-        context._steps.replay.check()  # whatever the handler has made of a divergence
+        calls.steps.replay.check()  # whatever the handler has made of a divergence
         raise
-    await conclude(services, context._steps, context._actions)
+    await conclude(services, calls.steps, calls.actions)
     return value
 
 
-async def _call_declared(services: HandlerServices, run: Run, context: Context, packed: bytes) -> object:
+async def _call_declared(services: HandlerServices, run: Run, calls: Calls, packed: bytes) -> object:
     if services.call_in_process is not None:
-        return await services.call_in_process(context, packed)
+        return await services.call_in_process(calls, packed)
     payload = unpack_typed(packed, services.agent.payload_type(run.spec.kind), what="the payload")
     if run.spec.poll is not None:
         return await poll_forever(services.for_sources, run, run.spec.poll)
     if run.spec.merge is not None:
-        merge = partial(call_handler, services, run, context)
+        merge = partial(call_handler, calls)
         return await resolve(run, world=services.world, memory=services.memory, merge=merge)
-    return await call_handler(services, run, context, payload)
+    return await call_handler(calls, payload)
 
 
 def _final(group: ExceptionGroup) -> Exception | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from actonce.engine.context import Context
+from actonce.engine.context_calls import Calls
 from actonce.engine.services import HandlerServices
 from actonce.features.effects.endpoints import sent_as
 from actonce.features.effects.resends import POST_KEY
@@ -13,17 +13,17 @@ from actonce.model.run import Run
 from actonce_crdt import Intent, Json
 
 
-async def resend(services: HandlerServices, run: Run, context: Context, payload: Any) -> Json:
+async def resend(services: HandlerServices, run: Run, calls: Calls, payload: Any) -> Json:
     """Post the recorded body of the effect that the payload names, and return the receipt."""
     key: str = payload["effect"]
     resends = services.for_effects.doubts.resends
     intent: Intent | None = await services.ask(lambda reply: reply(resends.wanted(run.task, key)))
     if intent is None:
         return None
-    body = await services.values.unpack(intent.body, run, context.deadline)
+    body = await services.values.unpack(intent.body, run, calls.deadline)
     run.spec = replace(run.spec, on_doubt="ask")  # an operator's answer covers one send
     with sent_as(f"{run.task}/{POST_KEY}", key):
-        receipt: Json = await context.post(intent.sink, body, key=POST_KEY)
+        receipt: Json = await calls.post(intent.sink, body, POST_KEY)
 
     def finish(reply: Any) -> None:
         resends.finish(run.task, key)

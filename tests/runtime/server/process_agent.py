@@ -16,6 +16,7 @@ from decimal import Decimal
 
 import actonce
 from actonce import Agent, CallableSink, Effect, NonRetryable, Step
+from actonce.features.steps import identity
 
 agent = Agent("kevin")
 posts = []
@@ -161,6 +162,33 @@ def everything_sync(ctx, price: Price):
     found.append(repr(ctx.gather(ctx.spawn("double", price))))
     ctx.sleep(0.001)
     found.append(repr(ctx.wait_for("price", returns=Price)))
+    return found
+
+
+@both("skips", retries=1, on_changed="fail")
+async def skips(ctx, payload):
+    with ctx.skippable("a node"):
+        await ctx.step(Step("node", key=ctx.attempt), int)
+    answer = await ctx.wait_for("go")
+    if ctx.attempt == 1:
+        raise Declined(1)
+    return [answer, ctx.patched("new")]
+
+
+@both("digests")
+def digests(ctx, payload):
+    """Of a step that is given the contexts and their methods, and of a branch that is a wait."""
+
+    async def on_loop():
+        return actonce.current_context()
+
+    other = ctx.from_thread(on_loop)
+    branch = other.wait_for("go")
+    found = [
+        identity.of_call(print, (ctx, ctx.step, ctx.sleep, ctx.now, other, other.step, other.sleep), {}).digest,
+        identity.of_branch(branch.cr_frame),
+    ]
+    branch.close()
     return found
 
 

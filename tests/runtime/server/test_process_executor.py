@@ -20,7 +20,6 @@ from tests.runtime.server.process_agent import Price, agent, posts
 
 from actonce import LAN, Agent, ConfigError, Context, Replica, SinkRefused, Spend, SyncContext, TaskFailed
 from actonce.server.process import attempt
-from actonce.server.process.context import WorkerContext
 from actonce.server.process.link import Callback
 from actonce.server.process.messages import Function, Invoke
 from actonce.server.process.quota import WorkerSpend
@@ -94,6 +93,23 @@ async def test_the_whole_context_behaves_as_it_does_inline(tmp_path):
             assert await anext(aiter(turn.stream())) == "listening"
         await replica.submit("chat", Price(Decimal(2)))
         assert await turn.result(WAIT_S) == ["one", repr(Price(Decimal(2)))]
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+@pytest.mark.parametrize("kind", ["skips", "skips-inline"])
+async def test_a_rerun_passes_a_skippable_block_and_takes_a_patch(tmp_path, kind):
+    async with start(tmp_path) as replica:
+        handle = await replica.submit(kind, None)
+        await handle.signal("go", "yes")
+        assert await handle.result(WAIT_S) == ["yes", True]
+
+
+@pytest.mark.anyio
+async def test_digests_of_a_context_are_those_that_release_0_2_0_recorded(tmp_path):
+    async with start(tmp_path) as replica:
+        assert await result(replica, "digests") == ["9a8ebea4c041b59602191eec", "0b7b98c0d4100bda56b2a669"]
+        assert await result(replica, "digests-inline") == ["d4e5ab9f6fb8e4164cb58d5d", "c7ad9e779a1a845433c08950"]
 
 
 @pytest.mark.anyio
@@ -236,12 +252,11 @@ def test_an_effect_is_not_called_after_the_gate_has_closed():
     assert calls == [1]
 
 
-def test_every_call_of_a_context_has_its_counterpart_in_a_worker():
+def test_every_call_of_a_context_has_its_counterparts():
     def public(cls):
         return {name for name in vars(cls) if not name.startswith("_")}
 
-    local = {"task", "attempt", "fence", "in_step", "memory", "conversation", "skippable"}
-    assert public(Context) == public(SyncContext) == public(WorkerContext) | local
+    assert public(Context) == public(SyncContext)
     assert public(Spend) == public(WorkerSpend)
 
 

@@ -13,7 +13,7 @@ from actonce.core.values.refused_payloads import refusal_in
 from actonce.core.values.typed import unpack_typed
 from actonce.engine.calling import ReplayAttempt, call_handler
 from actonce.engine.conclusion import conclude, differences_of
-from actonce.engine.context import Context
+from actonce.engine.context_calls import Calls
 from actonce.engine.dry_run.findings import Finding, Verdict, of_divergence, of_error
 from actonce.engine.dry_run.services import dry_services
 from actonce.engine.engine import Engine
@@ -50,7 +50,7 @@ class _Progress:
 
     run: Run
     woken: asyncio.Future[None]
-    context: Context | None = None
+    calls: Calls | None = None
     error: BaseException | None = None
     has_returned: bool = False
     has_stopped: bool = False
@@ -162,11 +162,11 @@ class DryRuns:
             new_turn = partial(self._engine.turns.new_turn, run.task, conversation_of(run.spec, packed), 0)
             run.turn = await services.ask(lambda reply: reply(new_turn()))
         if run.steps or run.effects:
-            context = progress.context = Context(services, run)
-            await call_handler(services, run, context, payload)
+            calls = progress.calls = Calls(services, run)
+            await call_handler(calls, payload)
             check_reads(run)
             progress.has_returned = True
-            await conclude(services, context._steps, context._actions)
+            await conclude(services, calls.steps, calls.actions)
 
     async def _before_new(self, run: Run) -> None:
         """Never returns."""
@@ -193,8 +193,8 @@ class DryRuns:
         quiet_polls = 0
         delivered = 0
         while not call.done():
-            if progress.has_stopped and progress.context is not None and progress.run.missing_blob is None:
-                replay = progress.context._steps.replay
+            if progress.has_stopped and progress.calls is not None and progress.run.missing_blob is None:
+                replay = progress.calls.steps.replay
                 if len(replay.matcher.delivered) > delivered:
                     delivered = len(replay.matcher.delivered)
                     quiet_polls = 0
@@ -213,16 +213,16 @@ class DryRuns:
 
     def _judge(self, progress: _Progress, state: TaskState, *, is_in_time: bool) -> Finding:
         spec = progress.run.spec
-        replay = None if progress.context is None else progress.context._steps.replay
+        replay = None if progress.calls is None else progress.calls.steps.replay
         if replay is not None and replay.divergence is not None:
             return of_divergence(replay.divergence, progress.error, spec)
         if not is_in_time or isinstance(progress.error, Interrupted):
             return Finding(Verdict.HANGS, f"its replay did not end within {self._limit_s:g} s")
         if progress.error is not None:
             return of_error(progress.error, spec, last_error=state.tries.error if state.tries else "")
-        if progress.context is None or replay is None:
+        if progress.calls is None or replay is None:
             return Finding(Verdict.FITS)
-        is_at_end = progress.has_returned or _is_in_unfinished_step(progress.context._steps)
+        is_at_end = progress.has_returned or _is_in_unfinished_step(progress.calls.steps)
         if not is_at_end and _is_behind(replay, is_exact=len(progress.parked) > 1):
             return Finding(Verdict.UNSURE, "an operation without a record comes before the end of its history")
         if is_held(state):

@@ -171,9 +171,8 @@ class StepRunner:
             case _:
                 return plan
 
-    async def is_recorded(self, step: str | Step) -> bool:
+    async def is_recorded(self, label: str) -> bool:
         """See `Context.has_step`."""
-        label = keyed_name(step if isinstance(step, Step) else Step(step))
         self.replay.may_skip_steps = True
         with self.replay.order.busy():
             found: bool = await self.services.ask(lambda reply: reply(self.services.steps.has_result(self.run, label)))

@@ -25,6 +25,9 @@ VALUES_MAX = 20_000
 
 _SCALARS = (str, bytes, int, float, UUID, Decimal, date, time, timedelta, PurePath)
 
+renames: dict[str, Callable[[str], str]] = {}
+"""Module -> the name that digests hold in place of the qualified name of each of its classes and functions."""
+
 
 class _Reach(Enum):
     """Which containers a digest looks into."""
@@ -63,7 +66,8 @@ def of_branch(frame: FrameType) -> str:
     names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
     values = frame.f_locals
     digest = _Digest()
-    digest.add((code.co_qualname, *map(values.get, names)), _Reach.BRANCH)
+    name = _recorded_name(frame.f_globals.get("__name__"), code.co_qualname)
+    digest.add((name, *map(values.get, names)), _Reach.BRANCH)
     digest.add(tuple(map(values.get, code.co_freevars)), _Reach.CAPTURED)
     return digest.text()
 
@@ -99,7 +103,7 @@ class _Digest:
                 self.add(part, its_reach, depth + 1)
             self._write(")")
         else:
-            self._write(type(value).__qualname__)
+            self._write(_name_of(type(value)))
             self.opaque.append(value)
 
     def _parts(self, value: Any, reach: _Reach) -> Iterable[tuple[object, _Reach]] | None:
@@ -127,7 +131,7 @@ class _Digest:
         if isinstance(value, MethodType):
             return [(value.__func__, reach), (value.__self__, _Reach.CAPTURED)]
         if isinstance(value, FunctionType):
-            self._write(value.__qualname__)
+            self._write(_name_of(value))
             if value.__name__ == "<lambda>":
                 self._write(value.__code__.co_names)
             self.opaque.append(value.__code__)
@@ -135,10 +139,9 @@ class _Digest:
                 return []
             self._functions.add(value)
             return [((value.__defaults__, *_captured(value)), _Reach.CAPTURED)]
-        name = getattr(value, "__qualname__", None)
-        if not isinstance(name, str):
+        if not isinstance(getattr(value, "__qualname__", None), str):
             return None
-        self._write(name)
+        self._write(_name_of(value))
         owner = getattr(value, "__self__", None)  # of a built-in method
         return [(owner, _Reach.CAPTURED)]
 
@@ -146,6 +149,15 @@ class _Digest:
         data = value if isinstance(value, bytes) else str(value).encode(errors="surrogatepass")
         self._hash.update(f"{type(value).__name__} {len(data)} ".encode())
         self._hash.update(data)
+
+
+def _name_of(value: Any) -> str:
+    return _recorded_name(getattr(value, "__module__", None), value.__qualname__)
+
+
+def _recorded_name(module: object, name: str) -> str:
+    rename = renames.get(module) if isinstance(module, str) else None
+    return name if rename is None else rename(name)
 
 
 def _captured(function: FunctionType) -> list[object]:

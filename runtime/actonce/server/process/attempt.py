@@ -1,4 +1,4 @@
-"""One attempt in a worker process, on the replica's side: serves the handler's requests with the real `Context`."""
+"""One attempt in a worker process, on the replica's side: serves the handler's requests with its `Calls`."""
 
 from __future__ import annotations
 
@@ -21,16 +21,15 @@ from actonce.core.logs import log_scope
 from actonce.core.trace_context import current_trace_context
 from actonce.core.values.typed import Packed
 from actonce.engine.calling import WORKER_TRACEBACK, ReplayAttempt
-from actonce.engine.context import Context, handling
-from actonce.engine.services import HandlerServices
+from actonce.engine.context import handling
+from actonce.engine.context_calls import Calls
 from actonce.features.steps.calls import Origin, origin
 from actonce.features.steps.functions import inside, skippable
-from actonce.model.run import Run
 from actonce.server.process import messages
 from actonce.server.process.child import END_S, WorkerProcess
 from actonce.server.process.errors import ErrorTable
 from actonce.server.process.messages import Ended, Function, Mode, Request, Returned
-from actonce.server.process.operations import WAITS, Operations
+from actonce.server.process.operations import Operations
 from actonce.server.process.pool import WorkerPool
 from actonce.server.process.target import Target
 from actonce_crdt import has_notes, unpack_value
@@ -61,17 +60,15 @@ class _Open:
 class ProcessAttempt:
     """Use it on the handler loop, once."""
 
-    def __init__(
-        self, *, pool: WorkerPool, target: Target, services: HandlerServices, run: Run, context: Context
-    ) -> None:
+    def __init__(self, *, pool: WorkerPool, target: Target, calls: Calls) -> None:
         self._pool = pool
         self._target = target
-        self._services = services
-        self._run = run
-        self._context = context
+        self._services = calls.services
+        self._run = calls.run
+        self._calls = calls
         self._loop = asyncio.get_running_loop()
-        self._operations = Operations(services=services, run=run, context=context, invoker=self)
-        self._errors = ErrorTable(home=str(getattr(run.spec.handler, "__module__", "")), is_worker=False)
+        self._operations = Operations(calls, invoker=self)
+        self._errors = ErrorTable(home=str(getattr(self._run.spec.handler, "__module__", "")), is_worker=False)
         self._worker: WorkerProcess | None = None
         self._variables = Variables()
         self._began: asyncio.Future[None] = self._loop.create_future()
@@ -93,7 +90,7 @@ class ProcessAttempt:
             WorkerCrashed: the worker ended first.
             ReplayAttempt: the handler gave up its worker during a wait, which is over now.
         """
-        with handling(self._context):
+        with handling(self._calls):
             self._variables = copy_context()
             worker = self._worker = await self._acquire()
             try:
@@ -113,7 +110,7 @@ class ProcessAttempt:
 
         timer = self._loop.call_later(SLOT_KEPT_S, give_up_slot)
         try:
-            with self._context.deadline.waiting():
+            with self._calls.deadline.waiting():
                 return await self._pool.acquire(self._run)
         finally:
             timer.cancel()
@@ -138,7 +135,7 @@ class ProcessAttempt:
                 trace=current_trace_context(),
             )
         )
-        with self._context.deadline.waiting():
+        with self._calls.deadline.waiting():
             await _any_done(self._began, self._ended, worker.ended, limit_s=IMPORT_S)
         if not self._began.done() and not self._ended.done():
             if not worker.is_new:
@@ -165,7 +162,7 @@ class ProcessAttempt:
             return Packed(ended.result)
         for number in ended.causes:
             if (cause := self._errors.get(number)) is not None:
-                self._context._steps.attempt_failed(cause)
+                self._calls.steps.attempt_failed(cause)
         error = self._errors.receive(ended.error)
         vars(error)[WORKER_TRACEBACK] = ended.error.traceback
         raise error
@@ -198,7 +195,7 @@ class ProcessAttempt:
     async def _only_waits(self) -> bool:
         heard_at = self._heard_at
         requests = [one.request for one in self._open.values() if one.task is not None]
-        if not requests or any(one.operation not in WAITS for one in requests) or self._operations.holds_permits:
+        if not requests or any(not one.is_wait for one in requests) or self._operations.holds_permits:
             return False
         if any(one.scope.has_timer for one in requests):
             return False
@@ -221,20 +218,20 @@ class ProcessAttempt:
         requests = [one.request for one in self._open.values() if one.task is not None]
         callers = {one.scope.invocation for one in requests if one.operation == "gather"}
         enclosing = {variables[_request] for number, (variables, _) in self._invocations.items() if number in callers}
-        others = [one for one in requests if one.operation not in WAITS]
+        others = [one for one in requests if not one.is_wait]
         return bool(callers) and all(one.operation == "step" and one.number in enclosing for one in others)
 
     async def _unload(self, worker: WorkerProcess) -> None:
         """End the handler, keep its waits going, and return when it must be replayed."""
         started = {one.task: one.request for one in self._open.values() if one.task is not None}
-        waits = [task for task, request in started.items() if request.operation in WAITS]
+        waits = [task for task, request in started.items() if request.is_wait]
         is_alone = all(one.request.scope.is_alone for one in self._open.values())
         self._is_serving = False
         self._pool.blocked.discard(self._run)
         for step, request in started.items():
-            if request.operation not in WAITS:
+            if not request.is_wait:
                 step.cancel()
-        with self._pool.unloading(), self._context.deadline.waiting():
+        with self._pool.unloading(), self._calls.deadline.waiting():
             worker.send(messages.Unload())
             await _any_done(self._ended, worker.ended, limit_s=UNLOAD_S)
             self._release()
@@ -307,7 +304,7 @@ class ProcessAttempt:
             )
         )
         args, kwargs = messages.load(request.arguments, what=f"an argument of ctx.{request.operation}")
-        return getattr(self._operations, request.operation)(*args, **kwargs)
+        return self._operations.serve(request.operation, args, kwargs)
 
     def _start(self, one: _Open) -> None:
         one.task = self._loop.create_task(one.work, context=one.variables)

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from functools import partial
 
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel
-from actonce.engine.context import Context
+from actonce.engine.context_calls import Calls
 from actonce.engine.services import HandlerServices
 from actonce.model.agent import Agent
 from actonce.model.run import Run
@@ -44,15 +43,16 @@ class ProcessExecutor:
         """The services with which `run_handler` calls this run's handler in the right place."""
         if run.spec.executor != "process":
             return services
-        return replace(services, call_in_process=partial(self._call, services, run))
+        return replace(services, call_in_process=self._call)
 
     def killing(self, job: Cancel, run: Run) -> Cancel:
         """The run's job, whose cancellation also kills its worker."""
         return _Killing(job, self._pool, run) if run.spec.executor == "process" else job
 
-    async def _call(self, services: HandlerServices, run: Run, context: Context, payload: bytes) -> object:
-        target = self._targets.get(run.spec.kind) or locate(self._agent, run.spec)
-        attempt = ProcessAttempt(pool=self._pool, target=target, services=services, run=run, context=context)
+    async def _call(self, calls: Calls, payload: bytes) -> object:
+        spec = calls.run.spec
+        target = self._targets.get(spec.kind) or locate(self._agent, spec)
+        attempt = ProcessAttempt(pool=self._pool, target=target, calls=calls)
         return await attempt.perform(payload)
 
     async def close(self) -> None:

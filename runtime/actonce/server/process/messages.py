@@ -66,6 +66,7 @@ class Scope:
     is_handling_error: bool = False
     has_timer: bool = False
     """The handler has put a time limit of its own around the request."""
+    is_durable_wait: bool = False
 
 
 # From the replica
@@ -133,13 +134,18 @@ class Began:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """A call of the handler's context: a method of `Operations`."""
+    """A call of the handler's context: a method of `Operations` or of `Calls`."""
 
     number: int
     operation: str
     arguments: bytes
     scope: Scope
     mode: Mode
+
+    @property
+    def is_wait(self) -> bool:
+        """Whether it may last for days."""
+        return self.scope.is_durable_wait or self.operation == "gather"
 
 
 @dataclass(frozen=True, slots=True)

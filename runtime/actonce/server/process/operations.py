@@ -1,4 +1,4 @@
-"""What a worker may ask of its replica: the calls of the real `Context`, with values in packed or plain form."""
+"""What a worker may ask of its replica: any method of `Calls`, and the calls that need code on both sides."""
 
 from __future__ import annotations
 
@@ -10,22 +10,16 @@ from typing import Any, Protocol
 
 from actonce.core.errors import GateClosed
 from actonce.core.values.typed import Packed
-from actonce.engine.context import Context
-from actonce.engine.services import HandlerServices
-from actonce.features.conversations.api import message_spec
+from actonce.engine.context_calls import Calls
 from actonce.features.effects.function_sink import idempotency_key
 from actonce.features.effects.options import Effect
 from actonce.features.quotas.api import Spending
 from actonce.features.steps.calls import Origin, origin
 from actonce.features.steps.identity import Identity
 from actonce.features.steps.options import Step
-from actonce.features.waits.api import Until
-from actonce.model.run import Run
+from actonce.features.waits.api import Until, WaitSpec
 from actonce.server.process.messages import Function
 from actonce_crdt import Json, unpack_value
-
-WAITS = frozenset({"sleep", "wait_for", "next_message", "gather"})
-"""The operations that may last for days."""
 
 _Pending = Coroutine[Any, Any, Any]
 
@@ -45,14 +39,18 @@ class Invoker(Protocol):
 class Operations:
     """Those of one attempt. Each is called on the handler loop, with the context variables of its request."""
 
-    def __init__(self, *, services: HandlerServices, run: Run, context: Context, invoker: Invoker) -> None:
-        self._services = services
-        self._run = run
-        self._context = context
+    def __init__(self, calls: Calls, *, invoker: Invoker) -> None:
+        self._calls = calls
         self._invoker = invoker
         self._opaque: dict[int, object] = {}
         self._cursors: dict[int, Iterator[Any]] = {}
         self._spendings: dict[int, Spending] = {}
+
+    def serve(self, operation: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        """The answer to a request, or a coroutine that gives it. A method here replaces its namesake in `Calls`."""
+        method = getattr(self, operation, None) or getattr(self._calls, operation)
+        answer = method(*args, **kwargs)
+        return self._calls.waits.wait(answer) if isinstance(answer, WaitSpec) else answer
 
     # Steps and effects
 
@@ -62,11 +60,11 @@ class Operations:
 
         self._identify(*identity)
         options.retry_on = lambda error: self._invoker.wants_retry(error, on_timeout=retries_timeout)
-        return self._context.step(options, function)
+        return self._calls.step(options, function)
 
     def effect(self, options: Effect, identity: tuple[str, list[int]], call: bytes, *, has_lookup: bool) -> _Pending:
         async def function(*shown: Any, **named: Any) -> Any:
-            until = min(self._services.gate.until, self._run.until)
+            until = min(self._calls.services.gate.until, self._calls.run.until)
             return await self._invoker.invoke(Function.MAIN, key=idempotency_key(), until=until)
 
         async def lookup(key: str) -> Any:
@@ -75,7 +73,7 @@ class Operations:
         self._identify(*identity)
         options.lookup = lookup if has_lookup else None
         described: Any = unpack_value(call)
-        return self._context.effect(options, function, *described["args"], **described["kwargs"])
+        return self._calls.effects.declare(options, function, tuple(described["args"]), described["kwargs"])
 
     def _identify(self, digest: str, opaque: list[int]) -> None:
         """Each object that the digest does not cover has a stand-in here, by its id in the worker."""
@@ -84,37 +82,10 @@ class Operations:
         stand_ins = tuple(self._opaque.setdefault(number, object()) for number in opaque)
         origin.set(replace(place, identity=Identity(digest=digest, opaque=stand_ins)))
 
-    def has_step(self, options: Step) -> _Pending:
-        return self._context.has_step(options)
+    # Typed waits
 
-    def patched(self, name: str) -> bool:
-        return self._context.patched(name)
-
-    def draw(self, what: str, key: str | None) -> _Pending:
-        draws = {"now": self._context.now, "uuid": self._context.uuid, "random": self._context.random}
-        return draws[what](key=key)
-
-    # Posts, children and events
-
-    def post(self, sink: str, body: bytes, **options: Any) -> _Pending:
-        return self._context.post(sink, unpack_value(body), **options)
-
-    def spawn(self, kind: str, payload: bytes, **options: Any) -> _Pending:
-        return self._context.spawn(kind, Packed(payload), **options)
-
-    def gather(self, *tasks: Any, return_exceptions: bool) -> _Pending:
-        return self._context.gather(*tasks, return_exceptions=return_exceptions)
-
-    def emit(self, event: bytes) -> None:
-        self._context.emit(unpack_value(event))
-
-    # Waits
-
-    def sleep(self, duration: Until, name: str | None) -> _Pending:
-        return self._context.sleep(duration, name=name)
-
-    def wait_for(self, name: str, timeout: Until | None, *, is_typed: bool) -> _Pending:
-        spec = self._context._waits.signal_spec(name, timeout=timeout, returns=Packed)
+    def wait_for(self, name: str, timeout: Until | None, *, is_typed: bool) -> WaitSpec:
+        spec = self._calls.wait_for(name, timeout, Packed)
 
         async def resolve(key: Json) -> Any:
             assert spec.resolve is not None
@@ -123,28 +94,28 @@ class Operations:
                 await self._invoker.invoke(Function.CHECK, value)
             return value
 
-        return self._context._waits.wait(replace(spec, resolve=resolve))
+        return replace(spec, resolve=resolve)
 
-    def next_message(self, timeout: Until | None) -> _Pending:
-        spec = message_spec(self._services.for_messages, self._run, self._context.deadline, timeout)
+    def next_message(self, timeout: Until | None) -> WaitSpec:
+        spec = self._calls.next_message(timeout)
 
         async def resolve(recorded: Any) -> Any:
             assert spec.resolve is not None
             await spec.resolve(recorded)  # raises if it does not fit
             return Packed(recorded[1])
 
-        return self._context._waits.wait(replace(spec, resolve=resolve))
+        return replace(spec, resolve=resolve)
 
     # Memory
 
     def memory(self, method: str, /, *args: Any, **kwargs: Any) -> Any:
-        return getattr(self._context.memory._transaction, method)(*args, **kwargs)
+        return getattr(self._calls.memory._transaction, method)(*args, **kwargs)
 
     def memory_now_ms(self) -> int:
-        return self._context.memory._transaction.now_ms
+        return self._calls.memory._transaction.now_ms
 
     def memory_text(self, name: str) -> str:
-        return self._context.memory._transaction.draft(name).text
+        return self._calls.memory._transaction.draft(name).text
 
     def open_cursor(self, cursor: int, method: str, /, *args: Any, **kwargs: Any) -> None:
         self._cursors[cursor] = self.memory(method, *args, **kwargs)
@@ -161,11 +132,8 @@ class Operations:
     def holds_permits(self) -> bool:
         return any(spending.spend is not None for spending in self._spendings.values())
 
-    def quota_limits(self, name: str) -> dict[str, int]:
-        return self._context.quota_limits(name)
-
     def quota(self, number: int, name: str, /, **options: Any) -> None:
-        self._spendings[number] = self._context.quota(name, **options)
+        self._spendings[number] = self._calls.quota(name, **options)
 
     async def enter_quota(self, number: int) -> None:
         await self._spendings[number].__aenter__()

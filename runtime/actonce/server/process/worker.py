@@ -22,12 +22,12 @@ from actonce.core.errors import ConfigError, told
 from actonce.core.logs import add_log_context, log_scope
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
-from actonce.engine.context import set_current_context
+from actonce.engine.context import Context, SyncContext, set_current_context
 from actonce.features.steps.functions import inside
 from actonce.model.agent import TaskSpec
 from actonce.model.run import Run
 from actonce.server.process import messages, target
-from actonce.server.process.context import WorkerContext, WorkerSyncContext
+from actonce.server.process.backend import WorkerBackend, keep_recorded_names
 from actonce.server.process.errors import ErrorTable
 from actonce.server.process.link import Link
 from actonce.server.process.messages import HEADER, Begin, Ended
@@ -37,6 +37,7 @@ from actonce.server.tracing import continuing_trace
 def serve(channel: int) -> None:
     """Run the attempts that the replica sends over this socket. Never returns."""
     guard_loggers()
+    keep_recorded_names()
     faulthandler.enable()  # a segmentation fault prints where it happened
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
@@ -136,11 +137,11 @@ async def _call_handler(link: Link, begin: Begin, spec: TaskSpec) -> Any:
         turn=begin.turn,
     )
     payload = unpack_typed(begin.payload, spec.payload_type, what="the payload")
-    context = WorkerContext(link, run)
+    context = Context(WorkerBackend(link, run))
     inside.set("")
     set_current_context(context)
     if not spec.is_async:
-        return await link.in_thread(lambda: spec.handler(WorkerSyncContext(context), payload))
+        return await link.in_thread(lambda: spec.handler(SyncContext(context, link.from_thread), payload))
     link.lead()
     value = spec.handler(context, payload)
     return await value if inspect.isawaitable(value) else value

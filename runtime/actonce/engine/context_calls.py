@@ -1,0 +1,203 @@
+"""What each call of `ctx` does in the replica, and the state of one attempt that the calls share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+from typing import Any
+
+from actonce.core.durations import Duration
+from actonce.core.errors import ConfigError, PayloadInvalid, TaskFailed
+from actonce.core.naming import Key, parse_duration_s
+from actonce.core.placement import Way
+from actonce.engine.actions import Actions
+from actonce.engine.services import HandlerServices
+from actonce.features.conversations.api import message_spec
+from actonce.features.effects.functions import FunctionEffects
+from actonce.features.memory.api import MemoryView
+from actonce.features.quotas.api import Spending
+from actonce.features.quotas.pool import Pool
+from actonce.features.steps import entropy
+from actonce.features.steps.api import StepRunner, inside
+from actonce.features.steps.calls import Caller
+from actonce.features.steps.entropy import UUID, Random
+from actonce.features.steps.options import Step, check_step_name
+from actonce.features.steps.timeouts import has_timed_out
+from actonce.features.streams.api import Emitter
+from actonce.features.telemetry.api import context_for_child
+from actonce.features.waits.api import Until, WaitRunner, WaitSpec
+from actonce.model.agent import unpack_result
+from actonce.model.run import Run
+from actonce.tasks.deadline import AttemptDeadline
+from actonce.tasks.inbox import check_kind
+from actonce.tasks.readiness import make_terms
+from actonce.tasks.turn_terms import with_conversation
+from actonce_crdt import unpack_value
+
+
+@dataclass(frozen=True, slots=True)
+class Child:
+    """A task spawned by a handler. Pass it to `Context.gather` to wait for its result."""
+
+    id: str
+
+
+class Calls:
+    """Those of one attempt, wherever its handler runs. Create it in the attempt's asyncio task.
+
+    Each method is documented at its namesake in `Context`. One that is recorded notes its caller at once and returns a
+    coroutine, so that concurrent calls are ordered as they are written. A wait returns its `WaitSpec`.
+    """
+
+    def __init__(self, services: HandlerServices, run: Run) -> None:
+        self.services = services
+        self.run = run
+        self.deadline = AttemptDeadline()
+        self.steps = StepRunner(services=services.for_steps, run=run, deadline=self.deadline, on_retry=self._restart)
+        self.steps.lead()
+        self._emitter = Emitter(runner=services.world.runner, streams=services.streams, run=run)
+        self.waits = WaitRunner(services=services.for_waits, steps=self.steps, step=self.step)
+        self.effects = FunctionEffects(services.for_effects, self.steps)
+        self.actions = Actions(services, self.steps)
+        self.memory = MemoryView(services.memory, run, services.world.wall, services.agent.merges)
+        self.memory._transaction.check_thread_write = self.steps.thread_writes.check
+
+    def _restart(self, step: str) -> None:
+        """The step's function is called again: its events are withdrawn, and its posts and children keep their keys."""
+        self._emitter.withdraw(step)
+        self.actions.restart(step)
+        self.effects.restart(step)
+
+    # Steps
+
+    def step(self, name: str | Step, fn: Callable[..., Any], /, *args: Any) -> Coroutine[Any, Any, Any]:
+        return self.steps.perform(self.steps.declare(name, fn, args, {}))
+
+    async def has_step(self, label: str) -> bool:
+        return await self.steps.is_recorded(label)
+
+    def skippable(self) -> None:
+        self.steps.replay.may_skip_steps = True
+
+    def patched(self, name: str) -> bool:
+        check_step_name(name, what="a patch")
+        if inside.get():
+            raise ConfigError(f"ctx.patched({name!r}) is inside a step, whose function may change freely: leave it out")
+        return self.steps.replay.patched(name)
+
+    def now(self, key: object) -> Coroutine[Any, Any, datetime]:
+        return entropy.now(self.steps, key)
+
+    def uuid(self, key: object) -> Coroutine[Any, Any, UUID]:
+        return entropy.uuid(self.steps, key)
+
+    def random(self, key: object) -> Coroutine[Any, Any, Random]:
+        return entropy.random(self.steps, key)
+
+    # Waits
+
+    def sleep(self, duration: Until, name: str | None) -> WaitSpec:
+        return self.waits.sleep_spec(duration, name)
+
+    def wait_for(self, name: str, timeout: Until | None, returns: Any) -> WaitSpec:
+        return self.waits.signal_spec(name, timeout=timeout, returns=returns)
+
+    def next_message(self, timeout: Until | None) -> WaitSpec:
+        return message_spec(self.services.for_messages, self.run, self.deadline, timeout)
+
+    # Children, posts and events
+
+    def spawn(
+        self,
+        kind: str,
+        payload: object,
+        *,
+        key: Key | None,
+        priority: int,
+        delay: Duration | None,
+        after: Sequence[Child | str],
+        conversation: Key | None,
+    ) -> Coroutine[Any, Any, Child]:
+        async def perform(caller: Caller) -> Child:
+            services = self.services
+            check_kind(services.agent, kind)
+            if services.agent.tasks[kind].placement.way is Way.LOCAL:
+                why = "and nobody receives a child: use 'spread' or 'primary'"
+                raise ConfigError(f"{kind!r} has placement='local', {why}")
+            ids = _ids("after", after)
+            trace = context_for_child(self.run)
+            terms = make_terms(services.world.wall(), priority=priority, delay=delay, after=ids, trace=trace)
+            packed = services.values.pack("the payload", payload, fits=services.agent.payload_type(kind))
+            terms = with_conversation(terms, services.agent, kind, packed, conversation)
+            return Child(await self.actions.spawn(kind, packed, key, terms, caller))
+
+        return self.actions.declare(f"a child of kind {kind!r}", perform)
+
+    def gather(self, tasks: Sequence[Child | str], return_exceptions: bool) -> Coroutine[Any, Any, list[Any]]:
+        return self._gather(tasks, self.steps.replay.caller(has_site=False), return_exceptions)
+
+    async def _gather(self, tasks: Sequence[Child | str], caller: Caller, return_exceptions: bool) -> list[Any]:
+        ids = _ids("gather", tasks)
+        results: list[Any] = []
+        for task, (ok, packed) in zip(ids, await self.actions.gather(ids, caller), strict=True):
+            failure = None if ok else TaskFailed(f"task {task!r} failed: {unpack_value(packed)!s}")
+            if failure is not None and not return_exceptions:
+                raise failure
+            results.append(unpack_result(self.services.agent, task, packed) if failure is None else failure)
+        return results
+
+    def post(self, sink: str, body: object, key: Key | None) -> Coroutine[Any, Any, Any]:
+        return self.actions.declare(f"a post to {sink!r}", partial(self.actions.post, sink, body, key))
+
+    def emit(self, event: object) -> None:
+        if not has_timed_out():
+            self._emitter.emit(event, step=inside.get() or "")
+
+    # Quotas
+
+    def quota(
+        self,
+        name: str,
+        *,
+        timeout: Duration | None,
+        nowait: bool,
+        priority: int,
+        scope: str,
+        units: dict[str, int],
+        unsent: tuple[type[BaseException], ...] = (),
+    ) -> Spending:
+        pool = self._quota_pool(name)
+        timeout_s = None if timeout is None else parse_duration_s(timeout)
+        return Spending(
+            self.services.for_quotas,
+            self.run,
+            self.deadline,
+            pool,
+            units,
+            timeout_s=timeout_s,
+            nowait=nowait,
+            priority=priority,
+            scope=scope,
+            unsent=unsent,
+        )
+
+    def quota_limits(self, name: str) -> dict[str, int]:
+        return self._quota_pool(name).spec.most_at_once()
+
+    def _quota_pool(self, name: str) -> Pool:
+        pool = self.services.quotas.pools.get(name)
+        if pool is None:
+            known = ", ".join(sorted(self.services.agent.quotas)) or "none"
+            raise ConfigError(f"agent {self.services.agent.name!r} has no quota {name!r}; it has: {known}")
+        return pool
+
+
+def _ids(where: str, tasks: Sequence[Child | str]) -> list[str]:
+    ids = [one.id if isinstance(one, Child) else one for one in tasks]
+    for one in ids:
+        if not isinstance(one, str):
+            hint = ": give them one by one, as gather(*children)" if isinstance(one, list | tuple) else ""
+            raise PayloadInvalid(f"{where}: {one!r} is neither a child nor the id of a task{hint}")
+    return ids

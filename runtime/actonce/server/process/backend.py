@@ -1,0 +1,272 @@
+"""The backend of `ctx` in a worker process. Each call is a request to the attempt's `Calls` in the replica.
+
+Functions, types and `retry_on` stay here. Values cross in packed form, and are restored to their types here.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable, Coroutine
+from copy import copy
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge, StepTimeout
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import Packed, has_model, unpack_typed
+from actonce.core.world import RunAsync
+from actonce.engine.backend import Pending
+from actonce.engine.context import Context
+from actonce.features.effects.function_sink import describe_call
+from actonce.features.effects.options import Effect
+from actonce.features.memory.api import MemoryView
+from actonce.features.quotas.api import Spending
+from actonce.features.steps import identity
+from actonce.features.steps.calls import current_task, is_on_loop
+from actonce.features.steps.functions import inside, result_type
+from actonce.features.steps.options import Step, keyed_name, wants_retry
+from actonce.features.waits.api import Until
+from actonce.model.run import Run
+from actonce.server.process.link import Callback, Callbacks, Link
+from actonce.server.process.memory import WorkerMemory
+from actonce.server.process.messages import Function, Scope
+from actonce.server.process.quota import WorkerSpending
+
+log = logging.getLogger("actonce.handlers")
+
+_RECORDED_AS_WORKER = re.compile(r"Context\b|SyncContext(\.(step|sleep|wait_for|next_message|gather))?$")
+
+
+def keep_recorded_names() -> None:
+    """Name the contexts in this process's digests as release 0.2.0 did, whose workers had classes of their own.
+
+    Otherwise a rerun would miss the records of parallel steps and effects whose arguments or branches hold `ctx`.
+    """
+    identity.renames[Context.__module__] = lambda name: f"Worker{name}" if _RECORDED_AS_WORKER.match(name) else name
+
+
+def _unchanged(value: Any) -> Any:
+    return value
+
+
+class _Declared:
+    """A request whose place in the order is fixed, and the type of its answer. Recorded digests hold this name."""
+
+    def __init__(
+        self,
+        link: Link,
+        number: int,
+        *,
+        callbacks: Callbacks | None = None,
+        convert: Callable[[Any], Any] = _unchanged,
+        has_timeout: bool = False,
+    ) -> None:
+        self._link = link
+        self._number = number
+        self._callbacks = callbacks
+        self._convert = convert
+        self._has_timeout = has_timeout
+
+    async def perform(self) -> Any:
+        return self._convert(await self._link.perform(self._number, self._callbacks))
+
+    def perform_here(self) -> Any:
+        if self._has_timeout:  # its function runs in another thread, which can be given up
+            return self._link.from_thread(self.perform)
+        return self._convert(self._link.perform_here(self._number, self._callbacks))
+
+
+class _Wait:
+    """A wait. It is declared when it is performed, since only then can the timers around it be found."""
+
+    def __init__(
+        self,
+        link: Link,
+        declare: Callable[[Scope], int],
+        *,
+        callbacks: Callbacks | None = None,
+        convert: Callable[[Any], Any] = _unchanged,
+    ) -> None:
+        self._link = link
+        self._declare = declare
+        self._callbacks = callbacks
+        self._convert = convert
+
+    async def perform(self) -> Any:
+        return await self._declared(await self._link.scope_of_wait()).perform()
+
+    def perform_here(self) -> Any:
+        return self._declared(self._link.scope(is_step=True)).perform_here()
+
+    def _declared(self, scope: Scope) -> _Declared:
+        number = self._declare(replace(scope, is_durable_wait=True))
+        return _Declared(self._link, number, callbacks=self._callbacks, convert=self._convert)
+
+
+class WorkerBackend:
+    """The `Backend` of a handler in a worker process. Its `run` is a copy."""
+
+    def __init__(self, link: Link, run: Run) -> None:
+        self._link = link
+        self.run = run
+        self.memory: MemoryView = WorkerMemory(link)
+
+    # Where the handler runs
+
+    def lead_thread(self, run_async: RunAsync) -> None:
+        self._link.lead()
+
+    def is_main_flow(self) -> bool:
+        return self._link.is_main_flow()
+
+    def is_main_thread(self) -> bool:
+        return self._link.is_main_thread()
+
+    def is_on_loop(self) -> bool:
+        return is_on_loop(self._link.loop)
+
+    def from_thread(self, function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+        return self._link.from_thread(function)
+
+    # Calls with plain arguments
+
+    def call(self, method: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        return self._link.call(method.__name__, *args, **kwargs)
+
+    def notify(self, method: Callable[..., Any], /, *args: Any, **kwargs: Any) -> None:
+        self._link.notify(method.__name__, *args, **kwargs)
+
+    def ask(self, method: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
+        link = self._link
+        return link.perform(link.declare(method.__name__, link.scope(), *args, **kwargs))
+
+    def declare(self, method: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
+        link = self._link
+        return _Declared(link, link.declare(method.__name__, link.scope(is_step=True), *args, **kwargs)).perform()
+
+    def wait(self, method: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Pending:
+        return _Wait(self._link, lambda scope: self._link.declare(method.__name__, scope, *args, **kwargs))
+
+    def portable(self, value: object, pack: Callable[[object], bytes]) -> object:
+        return Packed(pack(value))
+
+    # Calls with functions or types
+
+    def step(self, name: str | Step, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Pending:
+        options = name if isinstance(name, Step) else Step(name)
+        returns = result_type(fn) if options.returns is None else options.returns
+        what = f"the result of step {keyed_name(options)!r}"
+        callback = Callback(
+            fn=fn,
+            args=args,
+            kwargs=kwargs,
+            pack=partial(pack_payload, what, fits=returns),
+            wants_retry=partial(_wants_retry, options),
+        )
+        number = self._link.declare(
+            "step",
+            self._link.scope(is_step=True, arguments=(args, kwargs)),
+            _without_code(options),
+            _identify(fn, args, kwargs),
+            retries_timeout=_retries_timeout(options),
+        )
+        convert = partial(_restore, annotation=returns, what=what)
+        has_timeout = options.timeout_s is not None
+        callbacks = {Function.MAIN: callback}
+        return _Declared(self._link, number, callbacks=callbacks, convert=convert, has_timeout=has_timeout)
+
+    def effect(
+        self, name: str | Effect, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> Coroutine[Any, Any, Any]:
+        options = name if isinstance(name, Effect) else Effect(name)
+        if not callable(fn):
+            raise ConfigError(f"effect {options.name!r} needs a function, not {type(fn).__name__}")
+        if options.key is None and not inside.get() and current_task() is None and not self.is_main_flow():
+            raise ConfigError(f"effect {options.name!r} needs a key in a thread that the handler started")
+        returns = result_type(fn) if options.returns is None else options.returns
+        pack = partial(_pack_receipt, options.name, returns)
+        callbacks = {Function.MAIN: Callback(fn=fn, args=args, kwargs=kwargs, pack=pack)}
+        if options.lookup is not None:
+            callbacks[Function.LOOKUP] = Callback(fn=options.lookup, pack=partial(_pack_found, options.name, returns))
+        sent = copy(options)
+        sent.lookup = None
+        sent.returns = Packed
+        number = self._link.declare(
+            "effect",
+            self._link.scope(is_step=True, arguments=(args, kwargs)),
+            sent,
+            _identify(fn, args, kwargs),
+            describe_call(args, kwargs),
+            has_lookup=options.lookup is not None,
+        )
+
+        def convert(result: Any) -> Any:
+            return None if result is None else _restore(result, returns, what=f"the result of effect {options.name!r}")
+
+        return _Declared(self._link, number, callbacks=callbacks, convert=convert).perform()
+
+    def wait_for(self, name: str, timeout: Until | None, returns: Any) -> Pending:
+        link = self._link
+        convert = partial(_restore, annotation=returns, what=f"the value of signal {name!r}")
+        check = Callback(fn=convert, pack=lambda value: pack_payload("the result", None))
+        return _Wait(
+            link,
+            lambda scope: link.declare("wait_for", scope, name, timeout, is_typed=returns is not None),
+            callbacks={Function.CHECK: check},
+            convert=convert,
+        )
+
+    def next_message(self, timeout: Until | None) -> Pending:
+        convert = partial(_restore, annotation=self.run.spec.payload_type, what="the payload")
+        return _Wait(self._link, lambda scope: self._link.declare("next_message", scope, timeout), convert=convert)
+
+    def quota(self, name: str, *, unsent: tuple[type[BaseException], ...], **options: Any) -> Spending:
+        return WorkerSpending(self._link, name, unsent=unsent, options=options)
+
+
+def _restore(packed: Packed, annotation: Any, *, what: str) -> Any:
+    return unpack_typed(packed.data, annotation, what=what)
+
+
+def _without_code(options: Step) -> Step:
+    sent = copy(options)
+    sent.retry_on = Exception
+    sent.returns = Packed
+    return sent
+
+
+def _identify(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, list[int]]:
+    found = identity.of_call(fn, args, kwargs)
+    return found.digest, [id(one) for one in found.opaque]
+
+
+def _wants_retry(options: Step, error: Exception) -> bool:
+    return options.retries > 0 and wants_retry(options, error)
+
+
+def _retries_timeout(options: Step) -> bool:
+    """Asked in advance, since the timeout happens in the replica. A rule that fails on such an error says no."""
+    if options.timeout_s is None:
+        return False
+    try:
+        return _wants_retry(options, StepTimeout(f"step {options.name!r} timed out after {options.timeout_s:g} s"))
+    except Exception:
+        return False
+
+
+def _pack_receipt(name: str, returns: Any, result: object) -> bytes:
+    try:
+        return pack_payload("the receipt", result, with_notes=has_model(returns))
+    except (PayloadInvalid, PayloadTooLarge) as error:
+        log.warning("effect %s is done, but its receipt is None: %s; let it return an id, or plain data", name, error)
+        return pack_payload("the receipt", None)
+
+
+def _pack_found(name: str, returns: Any, found: object) -> bytes:
+    """What a lookup found must not become None, which says that the effect did not happen."""
+    try:
+        return pack_payload("the receipt", found, with_notes=has_model(returns))
+    except (PayloadInvalid, PayloadTooLarge) as error:
+        raise PayloadInvalid(f"the lookup of effect {name!r} must return plain or typed data: {error}") from None
