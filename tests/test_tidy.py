@@ -199,7 +199,7 @@ def undeclared(root: Path) -> Iterator[str]:
     needed = [*project["dependencies"], *(one for extra in project["optional-dependencies"].values() for one in extra)]
     declared = {re.split(r"[^\w-]", one)[0].removesuffix("-py") for one in needed}
     declared = {IMPORT_NAMES.get(one, one.replace("-", "_")) for one in declared}
-    known = {*PACKAGES, *sys.stdlib_module_names, *declared}
+    known = {*PACKAGES, *sys.stdlib_module_names, "annotationlib", *declared}  # standard from Python 3.14 on
     for name, tree in modules(root, SOURCE_ROOTS):
         for line, imported in imports(name, tree):
             if imported.partition(".")[0] not in known:

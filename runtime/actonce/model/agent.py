@@ -16,6 +16,7 @@ from actonce.core.lock_service import LockService
 from actonce.core.naming import check_name, parse_duration_s
 from actonce.core.placement import SPREAD, Placement, Way
 from actonce.core.sink import Sink
+from actonce.core.values.annotations import signature
 from actonce.core.values.payloads import PACKED_NONE, pack_payload
 from actonce.core.values.typed import FunctionTypes, unpack_typed
 from actonce.model.conversations import NOT_LOCAL, KeyFunction, check_key_function
@@ -128,11 +129,11 @@ def _check_handler(kind: str, handler: Callable[..., Any]) -> None:
     if inspect.isasyncgenfunction(handler) or inspect.isgeneratorfunction(handler):
         raise ConfigError(f"{handler!r} cannot handle {kind!r}: it yields, and a handler returns its result")
     try:
-        inspect.signature(handler).bind(None, None)
+        signature(handler).bind(None, None)
     except TypeError as error:
         raise ConfigError(f"{handler!r} cannot handle {kind!r}: called with ctx and payload: {error}") from None
     except (ValueError, NameError, AttributeError):
-        pass  # a builtin without a signature, or Python 3.14 evaluates a name that only type checkers import
+        pass  # a builtin without a signature, or a `__signature__` that evaluates an undefined name
 
 
 @dataclass(slots=True)

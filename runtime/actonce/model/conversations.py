@@ -8,6 +8,7 @@ from typing import Any, TypeAlias
 
 from actonce.core.errors import ConfigError, PayloadInvalid, told
 from actonce.core.naming import Key, key_text
+from actonce.core.values.annotations import signature
 
 KeyFunction: TypeAlias = Callable[[Any], Key]
 
@@ -26,7 +27,7 @@ def check_key_function(function: object) -> None:
     if not callable(function) or inspect.iscoroutinefunction(function):
         raise ConfigError(f"conversation={function!r}: use {example}")
     try:
-        inspect.signature(function).bind(None)
+        signature(function).bind(None)
     except TypeError as error:
         raise ConfigError(f"conversation={function!r}: {error}; use {example}") from None
     except (ValueError, NameError, AttributeError):

@@ -20,6 +20,7 @@ from actonce.core.errors import ConfigError, GateClosed, SinkError, SinkRefused,
 from actonce.core.files import lock_file, require_posix, sync_file
 from actonce.core.naming import as_seconds
 from actonce.core.sink import Gate
+from actonce.core.values.annotations import signature
 from actonce_crdt import Json
 
 T = TypeVar("T")
@@ -199,11 +200,11 @@ def check_call(fn: Callable[..., Any], *names: str) -> None:
         ConfigError: `fn` does not take these.
     """
     try:
-        inspect.signature(fn).bind(*names)
+        signature(fn).bind(*names)
     except TypeError as error:
         raise ConfigError(f"{fn!r} cannot be a sink's: called with {' and '.join(names)}: {error}") from None
     except (ValueError, NameError, AttributeError):
-        pass  # a builtin without a signature, or Python 3.14 evaluates a name that only type checkers import
+        pass  # a builtin without a signature, or a `__signature__` that evaluates an undefined name
 
 
 async def in_worker(gate: Gate, call: Callable[[], T]) -> T:

@@ -175,6 +175,27 @@ async def test_results_and_changes_of_the_context_keep_their_types(sdk, durable,
     assert await replayed(work, tmp_path) == expected
 
 
+@pytest.mark.parametrize("written", ["'Undefined'", "Undefined"])
+async def test_a_field_of_an_undefined_type_spoils_no_other_of_the_context(sdk, durable, server, tmp_path, written):
+    if written == "Undefined" and sys.version_info < (3, 14):
+        pytest.skip("annotations are lazy from Python 3.14 on")
+    names = {"Booking": Booking, "__name__": __name__}
+    exec(f"class Trip(Booking):\n    client: {written} = None", names)
+
+    @sdk.function_tool
+    async def book(wrapper: sdk.RunContextWrapper):
+        wrapper.context.seat = Seat(row=7)
+
+    server.script = calling(("book", {}))
+
+    async def work(ctx):
+        trip = names["Trip"]()
+        await durable.run(sdk.Agent(name="clerk", tools=[book]), "Go", context=trip)
+        return trip.seat
+
+    assert await replayed(work, tmp_path) == Seat(row=7)
+
+
 async def test_parallel_runs_get_their_own_answers_in_any_order(sdk, durable, server, tmp_path):
     server.script = lambda request: say(f"{request['messages'][-1]['content']} {len(server.calls)}")
     clerk = sdk.Agent(name="clerk")

@@ -35,7 +35,7 @@ def test_defaults() -> None:
 
 
 class Late:
-    """As a function of Python 3.14 that is annotated with what only type checkers import."""
+    """As a wrapper that evaluates annotations which name what only type checkers import."""
 
     @property
     def __signature__(self) -> Signature:

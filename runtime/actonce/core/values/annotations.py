@@ -1,4 +1,4 @@
-"""Reads the annotations of users' functions and classes, including those that are postponed as text.
+"""Reads the annotations of users' functions and classes, whether they are text or, from Python 3.14 on, lazy.
 
 Each annotation is resolved alone, so a name that only type checkers import spoils no other. Pydantic is recognised by
 its attributes and never imported.
@@ -13,11 +13,21 @@ import typing
 from collections import ChainMap
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from types import ModuleType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, NotRequired, Required, TypeVar, Union, get_args, get_origin
 
 import msgspec
+
+if sys.version_info >= (3, 14):
+    import annotationlib
+
+    # A name that is not defined becomes a `ForwardRef`, which `resolve` treats as it treats text.
+    _get_annotations = partial(annotationlib.get_annotations, format=annotationlib.Format.FORWARDREF)
+    _signature = partial(inspect.signature, annotation_format=annotationlib.Format.FORWARDREF)
+else:
+    _get_annotations = inspect.get_annotations
+    _signature = inspect.signature
 
 Scope = Mapping[str, Any]
 _SCOPE = "__actonce_scope__"
@@ -28,6 +38,19 @@ _FALLBACK: Scope = {"Json": Any}
 
 class Unresolved(Exception):
     """An annotation cannot be evaluated, as when only type checkers import one of its names."""
+
+
+def signature(function: Callable[..., Any]) -> inspect.Signature:
+    """As `inspect.signature`, but an annotation may name what is not defined. Pass annotations to `resolve`."""
+    return _signature(function)
+
+
+def written_annotations(owner: Any) -> Mapping[str, Any]:
+    """The annotations of a function, or of a class without its bases. Pass each to `resolve`."""
+    try:
+        return _get_annotations(owner)
+    except (TypeError, ValueError):  # it is neither
+        return {}
 
 
 def is_pydantic_model(annotation: Any) -> bool:
@@ -153,7 +176,7 @@ def _class_annotations(cls: type) -> Mapping[str, Any]:
             getattr(own.get("__init__"), "__globals__", {}),  # its module may have left `sys.modules`
             getattr(sys.modules.get(base.__module__), "__dict__", {}),
         )
-        for name, written in inspect.get_annotations(base).items():
+        for name, written in written_annotations(base).items():
             try:
                 types[name] = resolve(written, *scopes)
             except Unresolved:

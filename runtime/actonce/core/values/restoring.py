@@ -7,7 +7,6 @@ takes no union of dataclasses or of pydantic models, and pydantic is optional.
 from __future__ import annotations
 
 import dataclasses
-import inspect
 import json
 import re
 from collections import Counter, OrderedDict, abc, defaultdict, deque
@@ -32,6 +31,7 @@ from actonce.core.values.annotations import (
     is_pydantic_model,
     is_typed_dict,
     is_union,
+    signature,
 )
 from actonce.core.values.plain_values import to_plain
 from actonce_crdt import ValueInvalid
@@ -413,7 +413,7 @@ def _build_pydantic(value: Any, cls: Any, path: str) -> Any:
 @lru_cache(maxsize=1024)
 def _takes_names(cls: Any) -> bool:
     """Whether `model_validate` has `by_name`, as from pydantic 2.11 on."""
-    return "by_name" in inspect.signature(cls.model_validate).parameters
+    return "by_name" in signature(cls.model_validate).parameters
 
 
 def _prepare_pydantic(value: Any, cls: Any, path: str) -> Any:

@@ -17,7 +17,18 @@ from functools import partial
 from typing import Any, get_args, get_origin
 
 from actonce.core.errors import PayloadInvalid
-from actonce.core.values.annotations import Scope, Unresolved, bare, closure, is_model, is_union, local_scope, resolve
+from actonce.core.values.annotations import (
+    Scope,
+    Unresolved,
+    bare,
+    closure,
+    is_model,
+    is_union,
+    local_scope,
+    resolve,
+    signature,
+    written_annotations,
+)
 from actonce.core.values.exact.reading import read_notes
 from actonce.core.values.plain_values import to_plain
 from actonce.core.values.restoring import MAPPINGS, SEQUENCES, TEXT_TYPES, Misfit, build
@@ -157,7 +168,7 @@ class FunctionTypes:
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
         self._layers = _layers(function)
-        self._scope: Scope = local_scope(self._layers[-1]) if _has_annotations(self._layers[-1]) else {}
+        self._scope: Scope = local_scope(self._layers[-1]) if written_annotations(self._layers[-1]) else {}
         self._known: dict[str, Any] = {}
 
     @property
@@ -176,13 +187,11 @@ class FunctionTypes:
 
     def _read_payload(self) -> Any:
         try:
-            parameters = inspect.signature(self._function).parameters.values()
-            written = [one.annotation for one in parameters if one.kind in _POSITIONAL][1]
-        except (ValueError, TypeError, NameError, AttributeError, IndexError):
+            parameters = signature(self._function).parameters.values()
+            annotation = self._resolve([one.annotation for one in parameters if one.kind in _POSITIONAL][1])
+        except (ValueError, TypeError, IndexError):  # it has no signature, or no such parameter
             return None
-        try:
-            annotation = self._resolve(written)
-        except Unresolved as error:
+        except (Unresolved, NameError, AttributeError) as error:
             name = getattr(self._layers[-1], "__qualname__", self._function)
             log.warning("%s gets its payload as plain data, since its annotation cannot be resolved: %s", name, error)
             return None
@@ -196,8 +205,8 @@ class FunctionTypes:
         if isinstance(function, type):
             return function if treatment(function) else None
         try:
-            annotation = self._resolve(getattr(function, "__annotations__", {}).get("return", Any))
-        except (Unresolved, NameError):
+            annotation = self._resolve(written_annotations(function).get("return", Any))
+        except Unresolved:
             return None
         if get_origin(annotation) in (abc.Awaitable, abc.Coroutine) and get_args(annotation):
             annotation = get_args(annotation)[-1]
@@ -223,10 +232,3 @@ def _layers(function: Any) -> list[Any]:
             break
         layers.append(function)
     return layers
-
-
-def _has_annotations(function: Any) -> bool:
-    try:
-        return bool(getattr(function, "__annotations__", None))
-    except NameError:  # Python 3.14 evaluates them here
-        return False

@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
+import inspect
 import json
+import sys
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
+from functools import lru_cache, partial
+from types import SimpleNamespace
 from typing import Any, get_type_hints
 
 from pydantic import BaseModel
 
 from actonce import Context, SyncContext
 from actonce.integrations.openai_agents.values import dump_typed, is_plain, load_typed, to_text
+
+if sys.version_info >= (3, 14):
+    import annotationlib
+
+    _written_annotations = partial(annotationlib.get_annotations, format=annotationlib.Format.FORWARDREF)
+else:
+    _written_annotations = inspect.get_annotations
 
 Snapshot = dict[str, list[str] | None]
 """Field -> its form ("plain" or "typed") and its JSON, or None if it is not data."""
@@ -62,10 +73,23 @@ def _values(target: Any) -> dict[Any, Any]:
 def _annotations(target: Any) -> dict[str, Any]:
     if isinstance(target, BaseModel):
         return {name: one.annotation for name, one in type(target).model_fields.items()}
-    try:
-        return get_type_hints(type(target))
-    except (NameError, TypeError):  # as for a name that is imported only for type checkers
-        return {}
+    owner: type = type(target)
+    return _class_annotations(owner)
+
+
+@lru_cache(maxsize=1024)
+def _class_annotations(owner: type) -> dict[str, Any]:
+    """Each is resolved alone, so that one which cannot be spoils no other."""
+    found: dict[str, Any] = {}
+    for cls in reversed(owner.__mro__):
+        names = {**vars(cls), **getattr(sys.modules.get(cls.__module__), "__dict__", {})}
+        names |= {one.__name__: one for one in vars(cls).get("__type_params__", ())}
+        for name, written in _written_annotations(cls).items():
+            try:
+                found |= get_type_hints(SimpleNamespace(__annotations__={name: written}), {}, names)
+            except (NameError, AttributeError, TypeError):  # as for a name that is imported only for type checkers
+                found[name] = None
+    return found
 
 
 def _dump(value: object, annotation: Any) -> list[str] | None:
