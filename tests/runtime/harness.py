@@ -1,13 +1,17 @@
-"""Replicas in virtual time, one agent, for tests that look at one part of the engine at a time."""
+"""The harness of all tests that run replicas in virtual time."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+import random
+from collections import Counter
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, TypeVar
 
 from actonce.core.settings import LAN, Settings
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.engine import Engine
 from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.lab.sim.run import MakeAgent
+from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce.tasks.inbox import Submitted
@@ -15,29 +19,74 @@ from actonce_crdt import VERSION, Done, Json, TaskState, unpack_value
 
 Result = TypeVar("Result")
 WAIT_S = 60.0
+WHOLE_S = 30.0
+SETTLE_S = 5.0
 
 
 class Lab(Cluster):
-    """A mesh of replicas that run `agent`; sinks and handlers are shared by all of them."""
+    """A mesh of replicas. They share the sinks and handlers of one `Agent`, or each process makes its own."""
+
+    wait_s = WAIT_S
+    """How long `sure` waits."""
 
     def __init__(
-        self, agent: Agent, names: str = "a", settings: Settings = LAN, seed: int = 1, version: int = VERSION
+        self,
+        agent: Agent | MakeAgent,
+        names: Sequence[str] = "a",
+        settings: Settings = LAN,
+        seed: int = 1,
+        version: int = VERSION,
+        roster: tuple[str, ...] = (),
     ) -> None:
-        super().__init__(seed, names, lambda world, feed: agent, settings, version=version)
+        make_agent = (lambda world, feed: agent) if isinstance(agent, Agent) else agent
+        super().__init__(seed, names, make_agent, settings, roster, version)
         self.names = names
 
-    async def form(self) -> Engine:
-        """All replicas in one view; returns the first."""
-        for index, name in enumerate(self.names):
+    def launch(self, names: Sequence[str] | None = None) -> None:
+        """Start these replicas, or all. The first makes the mesh."""
+        for index, name in enumerate(names or self.names):
             self.start(name, new=index == 0)
-        size = len(self.names)
-        await self.sure(lambda: all(len(e.membership.view.members) == size for e in self.live()))
-        await self.sure(lambda: all(e.membership.act_until() > e.world.now() for e in self.live()))
-        return self.engine(self.names[0])
 
-    async def sure(self, condition: Callable[[], bool]) -> None:
+    async def meet(self, names: Sequence[str] | None = None) -> None:
+        """Launch, and wait until the replicas see each other. They may not act yet."""
+        self.launch(names)
+        await self.sure(lambda: self.all_see(len(names or self.names)))
+
+    async def form(self, names: Sequence[str] | None = None) -> Engine:
+        """Launch, and wait until the replicas act in one view. Returns the first."""
+        self.launch(names)
+        await self.sure(self.is_formed)
+        return self.engine((names or self.names)[0])
+
+    def all_see(self, size: int) -> bool:
+        return all(len(engine.membership.view.members) == size for engine in self.live())
+
+    def all_act(self) -> bool:
+        """Whether every live replica may act, in a view of exactly the live ones."""
+        live = {engine.me for engine in self.live()}
+        return all(e.membership.view.members == live and e.membership.act_until() > e.world.now() for e in self.live())
+
+    def is_formed(self) -> bool:
+        return self.all_act() and not any(engine.membership.view.lingering for engine in self.live())
+
+    async def formed(self, timeout_s: float = SETTLE_S) -> bool:
+        return await self.until(self.is_formed, timeout_s)
+
+    async def whole(self) -> bool:
+        """Wait until all replicas are live, in one view, and act."""
+        return await self.until(lambda: len(self.live()) == len(self.nodes) and self.all_act(), WHOLE_S)
+
+    async def sure(self, condition: Callable[[], bool], limit_s: float | None = None) -> None:
         """Wait in virtual time for what must come."""
-        assert await self.until(condition, WAIT_S), [list(engine.notes) for engine in self.live()]
+        assert await self.until(condition, limit_s or self.wait_s), self.story()
+
+    async def done(self, timeout_s: float = WAIT_S) -> bool:
+        """Wait until no task is open and all documents are equal."""
+        return await self.until(lambda: not any(e.claims.open for e in self.live()) and self.converged(), timeout_s)
+
+    async def quiet(self, timeout_s: float = WAIT_S) -> bool:
+        """Wait until no task is open, all documents are equal and on disk. False if that does not happen."""
+        return await self.until(lambda: all(map(_is_done, self.live())) and self.converged(), timeout_s)
 
     async def lapse(self, seconds: float) -> None:
         """Let virtual time go by."""
@@ -47,6 +96,25 @@ class Lab(Cluster):
         world = self.nodes[name].world
         assert world is not None
         return world
+
+    def is_up(self, name: str) -> bool:
+        world = self.nodes[name].world
+        return world is not None and not world.dead
+
+    def restart(self, name: str) -> Engine:
+        """kill -9 and a new process at once."""
+        self.kill(name)
+        return self.start(name)
+
+    def isolate(self, name, *, both_ways=True):
+        for other in self.nodes.keys() - {name}:
+            self.cut(name, other)
+            if both_ways:
+                self.cut(other, name)
+
+    def heal(self):
+        for source, target in sorted(self.network.cuts):
+            self.uncut(source, target)
 
     def put(self, kind: str, payload: Json = None, key: str | None = "k", name: str = "a") -> list[Submitted]:
         """Submit; the list gets the answer once the task is safe."""
@@ -64,6 +132,31 @@ class Lab(Cluster):
         self.engine(name).inbox.result(f"{kind}/{key}", done.append)
         await self.sure(lambda: bool(done))
         return done[0].ok, unpack_value(done[0].result)
+
+    def knows_outcome(self, task: str) -> list[str]:
+        """Settled live replicas that know how this task ended. (One that restarts may know what nobody read.)"""
+        settled = [engine for engine in self.live() if engine.membership.settled is not None]
+        states = [(engine.me.name, engine.ledger.tasks.get(task)) for engine in settled]
+        return [name for name, state in states if state is not None and state.done is not None]
+
+    def twice(self) -> list[str]:
+        """Effects that the feed carried out more than once."""
+        return sorted(key for key, count in Counter(self.feed.keys()).items() if count > 1)
+
+    def lost(self) -> list[str]:
+        """Acknowledged tasks without their effect."""
+        return sorted(set(self.acknowledged) - {post.key.rpartition("/")[0] for post in self.feed.posts})
+
+    def story(self) -> str:
+        """For the message of a failure."""
+        lines = [f"seed {self.seed}, {self.loop.time():.3f} s; failures {self.failures}"]
+        for engine in self.live():
+            until = engine.membership.act_until() - engine.world.now()
+            lines.append(f"{engine.me} acts for {until:.3f} s, open {list(engine.claims.open)}")
+            lines.append(f"    {engine.membership.view}")
+            lines += [f"    {at - 1_700_000_000:.3f} {text}" for at, text in list(engine.notes)[-20:]]
+        lines += [str(post) for post in self.feed.posts if post.key in self.twice()]
+        return "\n".join(lines)
 
 
 class Later:
@@ -85,3 +178,18 @@ async def turns(count: int = 20) -> None:
     """Let the loop turn, without time passing."""
     for _ in range(count):
         await asyncio.sleep(0)
+
+
+def broken(cluster: Cluster) -> list[str]:
+    """What the checkers say."""
+    return [violation for checker in (*SAFETY, *LIVENESS) for violation in checker(cluster)]
+
+
+def dice(seed: int, part: str) -> random.Random:
+    """Randomness of a scenario itself, apart from that of its mesh."""
+    return random.Random(f"scenario/{part}/{seed}")
+
+
+def _is_done(engine: Engine) -> bool:
+    written = engine.ledger.durable_clock == engine.ledger.next_clock
+    return not engine.claims.open and engine.executor.idle and written

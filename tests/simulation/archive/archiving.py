@@ -4,24 +4,22 @@ import asyncio
 from collections import Counter
 from dataclasses import replace
 
-from tests.simulation.mesh import Team
+from tests.runtime.harness import Lab, broken
 
 from actonce import Agent
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.core.values.payloads import pack_payload
 from actonce.lab.sim.feed import FeedSink
-from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
 from actonce.storage.archive_rows import task_key
 
-WAIT_S = 60.0
 EXPIRING = replace(EAGER_ARCHIVE, retention_s=1.0, forget_after_s=2.0)
 
 
-class Archiving(Team):
+class Archiving(Lab):
     """Tasks of kind `reply` make one step and one post. Those of kind `flaky` then fail while `broken` is set."""
 
     def __init__(self, names="abc", settings=EAGER_ARCHIVE, seed=1):
-        super().__init__(seed, names, self._agent, settings)
+        super().__init__(self._agent, names, settings, seed)
         self.runs = Counter()
         self.steps = Counter()
         self.broken = True
@@ -58,8 +56,8 @@ class Archiving(Team):
 
         return agent
 
-    async def sure(self, condition, what):
-        assert await self.until(condition, WAIT_S), f"never happened: {what}; {self.failures}"
+    async def happens(self, condition, what):
+        assert await self.until(condition, self.wait_s), f"never happened: {what}; {self.failures}"
 
     def add(self, name, **node):
         """Start a replica that was not there before, with an empty disk."""
@@ -79,7 +77,7 @@ class Archiving(Team):
         for key in keys:
             self.submit(name, kind, payload, key)
         ledger = self.engine(name).ledger
-        await self.sure(lambda: all(ledger.task(f"{kind}/{key}").done for key in keys), "the outcomes")
+        await self.happens(lambda: all(ledger.task(f"{kind}/{key}").done for key in keys), "the outcomes")
 
     async def archive(self, name, keys, payload=None, kind="reply"):
         """The same, and wait until the replica holds them only in its archive."""
@@ -105,8 +103,8 @@ class Archiving(Team):
 
     async def settle(self):
         """Wait until all is done and equal, then apply every checker."""
-        await self.sure(lambda: self.converged() and not any(one.claims.open for one in self.live()), "convergence")
-        violations = [violation for checker in (*SAFETY, *LIVENESS) for violation in checker(self)]
+        await self.happens(lambda: self.converged() and not any(one.claims.open for one in self.live()), "convergence")
+        violations = broken(self)
         assert not violations, violations
 
 

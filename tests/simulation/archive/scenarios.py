@@ -23,7 +23,7 @@ SLOW_LINK = 60_000.0
 
 async def a_repeated_key_returns_the_archived_outcome():
     mesh = Archiving()
-    await mesh.form()
+    await mesh.meet()
     await mesh.archive("a", keys(10), "first")
     mesh.kill("b")
     mesh.start("b")
@@ -32,7 +32,7 @@ async def a_repeated_key_returns_the_archived_outcome():
     assert await mesh.whole()
     for name in "abd":
         answers = mesh.put(name, "k0", "first")
-        await mesh.sure(lambda answers=answers: answers, "the answer")
+        await mesh.happens(lambda answers=answers: answers, "the answer")
         assert not answers[0].new
         assert unpack_value(mesh.engine(name).inbox.outcome("reply/k0").result) == "first"
         with pytest.raises(KeyReused):
@@ -44,18 +44,18 @@ async def a_repeated_key_returns_the_archived_outcome():
 
 async def a_retry_finds_the_archived_steps_and_receipts():
     mesh = Archiving()
-    await mesh.form()
+    await mesh.meet()
     await mesh.archive("a", ["f"], kind="flaky")
     mesh.broken = False
     mesh.engine("b").commands.retry("flaky/f", lambda outcome: None)
-    await mesh.sure(lambda: (done := mesh.engine("c").ledger.task("flaky/f").done) and done.ok, "the retry")
+    await mesh.happens(lambda: (done := mesh.engine("c").ledger.task("flaky/f").done) and done.ok, "the retry")
     await mesh.settle()
     assert (mesh.runs["flaky/f"], mesh.steps["flaky/f"], mesh.feed.keys().count("flaky/f/#1")) == (2, 1, 1)
 
 
 async def a_task_can_depend_on_an_archived_one():
     mesh = Archiving()
-    await mesh.form()
+    await mesh.meet()
     await mesh.archive("a", ["before"])
     await mesh.archive("a", ["failed"], kind="flaky")
     mesh.submit("b", "reply", None, "after", after=["reply/before"])
@@ -66,7 +66,7 @@ async def a_task_can_depend_on_an_archived_one():
 
 async def only_missed_rows_cross_the_network():
     mesh = Archiving()
-    await mesh.form()
+    await mesh.meet()
     await mesh.archive("a", keys(40), BULKY)
     await mesh.settle()
     await asyncio.sleep(3.0)
@@ -82,7 +82,7 @@ async def only_missed_rows_cross_the_network():
 
 async def behind(mesh, absent):
     """Sixty bulky tasks are archived while `absent` is down."""
-    await mesh.form()
+    await mesh.meet()
     mesh.kill(absent)
     await mesh.archive("a", keys(60), BULKY)
     mesh.network.bytes_per_s = SLOW_LINK
@@ -95,7 +95,7 @@ async def the_source_dies_during_the_copy(follow=False):
         mesh.kill("c")
     copier = "f" if follow else "b"
     engine = mesh.add("f", follow=True) if follow else mesh.start("b")
-    await mesh.sure(
+    await mesh.happens(
         lambda: engine.ledger.document.client_count > 3 or engine.archive_sync.counts["rows_fetched"], "rows"
     )
     mesh.kill("a")
@@ -120,7 +120,7 @@ async def a_long_copy_does_not_end_in_starting_alone():
     await behind(mesh, "b")
     began = mesh.loop.time()
     engine = mesh.start("b")
-    await mesh.sure(lambda: engine.membership.settled is not None, "catching up")
+    await mesh.happens(lambda: engine.membership.settled is not None, "catching up")
     assert engine.membership.settled is Settled.PEER
     assert mesh.loop.time() - began > 2.5
     await mesh.settle()
@@ -134,13 +134,13 @@ async def replicas_that_are_catching_up_serve_their_archive():
     mesh.nodes["a"].join = mesh.nodes["c"].join = ("a", "c")
     mesh.start("a")
     mesh.start("c")
-    await mesh.sure(lambda: all(mesh.has_row("c", f"reply/{key}") for key in reversed(keys(60))), "the copy")
+    await mesh.happens(lambda: all(mesh.has_row("c", f"reply/{key}") for key in reversed(keys(60))), "the copy")
     assert mesh.engine("a").membership.settled is None  # it waits for b
 
 
 async def both_sides_keep_acting_while_they_copy():
     mesh = Archiving("ab")
-    await mesh.form()
+    await mesh.meet()
     mesh.cut("a", "b")
     mesh.cut("b", "a")
     await asyncio.sleep(3.0)
@@ -164,12 +164,12 @@ async def both_sides_keep_acting_while_they_copy():
 
 async def a_crash_loses_nothing_that_left_the_document():
     mesh = Archiving()
-    await mesh.form()
+    await mesh.meet()
     for round_number in range(6):
         for key in keys(6, f"r{round_number}-"):
             mesh.submit("a", "reply", None, key)
         number = mesh.engine("b").ledger.archive.head.number
-        await mesh.sure(lambda number=number: mesh.engine("b").ledger.archive.head.number > number, "an eviction")
+        await mesh.happens(lambda number=number: mesh.engine("b").ledger.archive.head.number > number, "an eviction")
         await asyncio.sleep(0.004 * round_number)
         mesh.kill("b")
         mesh.start("b")
@@ -180,27 +180,27 @@ async def a_crash_loses_nothing_that_left_the_document():
 
 async def a_returning_replica_does_not_bring_expired_tasks_back():
     mesh = Archiving("abc", EXPIRING)
-    await mesh.form()
+    await mesh.meet()
     await mesh.archive("a", keys(10))
     old = mesh.nodes["c"].disk.archive
-    await mesh.sure(lambda: old.get(task_key("reply/k0")), "the row on c")
+    await mesh.happens(lambda: old.get(task_key("reply/k0")), "the row on c")
     mesh.kill("c")
     row = old.get(task_key("reply/k0"))
-    await mesh.sure(lambda: not mesh.has_row("a", "reply/k0"), "the expiry")
+    await mesh.happens(lambda: not mesh.has_row("a", "reply/k0"), "the expiry")
     mesh.engine("a").ledger.merge_rows([(row.key, row.data)], 0)  # as its feed would, before it has read the floor
     assert not mesh.has_row("a", "reply/k0")
     mesh.start("c")
-    await mesh.sure(lambda: not any(mesh.has_row("c", f"reply/{key}") for key in keys(10)), "the expiry on c")
+    await mesh.happens(lambda: not any(mesh.has_row("c", f"reply/{key}") for key in keys(10)), "the expiry on c")
     await mesh.settle()
     assert set(mesh.runs.values()) == {1}
 
 
 async def an_expired_key_runs_again_although_its_owner_still_has_the_row():
     mesh = Archiving("ab", EXPIRING)
-    await mesh.form()
+    await mesh.meet()
     mesh.engine("b").ledger.expiry.step = lambda: None  # its sweep lags
     await mesh.archive("a", keys(8), "first")
-    await mesh.sure(lambda: not any(mesh.has_row("a", f"reply/{key}") for key in keys(8)), "the expiry on a")
+    await mesh.happens(lambda: not any(mesh.has_row("a", f"reply/{key}") for key in keys(8)), "the expiry on a")
     assert all(mesh.has_row("b", f"reply/{key}") for key in keys(8))
     for name in "ab":  # no pass comes, which would separate the two runs as well
         mesh.engine(name).compactor._next_pass = lambda now, acting: None
@@ -214,18 +214,18 @@ async def an_expired_key_runs_again_although_its_owner_still_has_the_row():
 
 async def a_dependency_outlives_its_retention():
     mesh = Archiving("ab", EXPIRING)
-    await mesh.form()
+    await mesh.meet()
     mesh.submit("a", "reply", None, "later", after=["reply/needed"], delay=12.0)
     await mesh.archive("a", ["needed", "unneeded"])
-    await mesh.sure(lambda: not mesh.has_row("a", "reply/unneeded"), "the expiry")
+    await mesh.happens(lambda: not mesh.has_row("a", "reply/unneeded"), "the expiry")
     assert mesh.has_row("a", "reply/needed")
-    await mesh.sure(lambda: mesh.runs["reply/later"], "the dependent task")
-    await mesh.sure(lambda: not mesh.has_row("a", "reply/needed"), "the expiry of the dependency")
+    await mesh.happens(lambda: mesh.runs["reply/later"], "the dependent task")
+    await mesh.happens(lambda: not mesh.has_row("a", "reply/needed"), "the expiry of the dependency")
 
 
 async def a_damaged_row_is_repaired_from_a_peer():
     mesh = Archiving()
-    await mesh.form()
+    await mesh.meet()
     await mesh.archive("a", keys(5), "first")
     await mesh.settle()
     mesh.nodes["a"].disk.archive.flip(task_key("reply/k0"))
@@ -239,7 +239,7 @@ async def a_damaged_row_is_repaired_from_a_peer():
 
 async def a_damaged_row_does_not_read_as_never_done():
     mesh = Archiving("ab")
-    await mesh.form()
+    await mesh.meet()
     await mesh.archive("a", keys(5))
     await mesh.settle()
     mesh.kill("b")
@@ -258,7 +258,7 @@ async def a_damaged_row_does_not_read_as_never_done():
 
 async def a_salvaged_archive_is_refilled_before_its_replica_acts():
     mesh = Archiving()
-    await mesh.form()
+    await mesh.meet()
     await mesh.archive("a", keys(60), BULKY)
     await mesh.settle()
     mesh.kill("c")
@@ -267,14 +267,14 @@ async def a_salvaged_archive_is_refilled_before_its_replica_acts():
     mesh.network.bytes_per_s = SLOW_LINK
     engine = mesh.start("c")
     assert not all(mesh.has_row("c", f"reply/{key}") for key in keys(60))
-    await mesh.sure(lambda: engine.membership.settled is not None, "catching up")
+    await mesh.happens(lambda: engine.membership.settled is not None, "catching up")
     assert all(mesh.has_row("c", f"reply/{key}") for key in keys(60))
     await mesh.settle()
 
 
 async def a_salvaged_replica_does_not_block_the_restart_of_the_others():
     mesh = Archiving("abc", replace(EAGER_ARCHIVE, start_alone_after_s=3.0))
-    await mesh.form()
+    await mesh.meet()
     mesh.kill("b")
     await mesh.archive("a", keys(10))
     await asyncio.sleep(1.0)
@@ -289,7 +289,7 @@ async def a_salvaged_replica_does_not_block_the_restart_of_the_others():
 
 async def a_follower_cannot_vouch_for_a_salvaged_archive():
     mesh = Archiving("ab")
-    await mesh.form()
+    await mesh.meet()
     await mesh.archive("a", keys(10))
     mesh.add("f", follow=True)
     await mesh.settle()
@@ -298,51 +298,51 @@ async def a_follower_cannot_vouch_for_a_salvaged_archive():
     disk = mesh.nodes["a"].disk
     disk.archive.salvage(disk.rng)
     engine = mesh.start("a")
-    await mesh.sure(lambda: all(mesh.has_row("a", f"reply/{key}") for key in keys(10)), "the rows of the follower")
+    await mesh.happens(lambda: all(mesh.has_row("a", f"reply/{key}") for key in keys(10)), "the rows of the follower")
     await asyncio.sleep(2.0)
     assert not engine.ledger.archive.head.complete
 
 
 async def a_row_arrives_however_long_it_takes():
     mesh = Archiving("ab")
-    await mesh.form()
+    await mesh.meet()
     mesh.kill("b")
     await mesh.archive("a", ["large"], 100, kind="long")
     mesh.network.bytes_per_s = 100_000.0
     mesh.start("b")
-    await mesh.sure(lambda: mesh.has_row("b", "long/large"), "the row")
+    await mesh.happens(lambda: mesh.has_row("b", "long/large"), "the row")
 
 
 async def a_returning_replica_does_not_join_two_runs_of_a_key():
     mesh = Archiving("ab", replace(EXPIRING, compact_after_entries=512))
-    await mesh.form()
+    await mesh.meet()
     ours = [key for key in keys(40) if owner(f"reply/{key}", mesh.engine("a").membership.in_play(), bool).name == "a"]
     await mesh.work("a", ours[:1], "first")
     await asyncio.sleep(0.1)
     mesh.kill("b")
     task = f"reply/{ours[0]}"
     assert mesh.engine("b").ledger.state.knows(task)
-    await mesh.sure(lambda: task not in mesh.engine("a").ledger.tasks, "the expiry")
+    await mesh.happens(lambda: task not in mesh.engine("a").ledger.tasks, "the expiry")
     mesh.submit("a", "reply", "second", ours[0], delay=4.0)
     mesh.start("b")
-    await mesh.sure(lambda: mesh.runs[task] == 2, "the second run")
+    await mesh.happens(lambda: mesh.runs[task] == 2, "the second run")
 
 
 async def drift_is_found_by_the_fingerprint():
     mesh = Archiving("ab")
-    await mesh.form()
+    await mesh.meet()
     await mesh.archive("a", keys(5))
     await asyncio.sleep(3.0)
     archive = mesh.engine("b").ledger.archive
     archive.delete(archive.get(task_key("reply/k0")))
     archive.commit()
-    await mesh.sure(lambda: mesh.has_row("b", "reply/k0"), "the repair")
+    await mesh.happens(lambda: mesh.has_row("b", "reply/k0"), "the repair")
     await mesh.settle()
 
 
 async def ram_does_not_grow_with_history():
     mesh = Archiving("ab")
-    await mesh.form()
+    await mesh.meet()
     for batch in range(8):
         await mesh.work("a", keys(20, f"b{batch}-"))
         await asyncio.sleep(0.4)

@@ -33,7 +33,7 @@ def test_scenario(scenario):
 def test_a_start_reads_no_finished_history(monkeypatch):
     async def scenario():
         mesh = Archiving("a")
-        await mesh.form()
+        await mesh.meet()
         await mesh.archive("a", keys(100))
         mesh.kill("a")
         monkeypatch.setattr(OutcomeWitness, "watch", lambda self, engine: None)  # it looks every outcome up

@@ -4,8 +4,8 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from tests.runtime.harness import run
 from tests.simulation.archive.archiving import Archiving, keys
-from tests.simulation.mesh import run
 
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.mesh import archive_sync, compaction
@@ -18,7 +18,7 @@ PAUSE_S = compaction.SILENCE_WAITS * PATIENT.archive_after_s
 async def partitioned(seconds, settings=PATIENT, payload=None):
     """Both sides have run the same ten tasks."""
     mesh = Archiving(settings=settings)
-    await mesh.form()
+    await mesh.meet()
     assert await mesh.whole()
     for link in LINKS_OF_C:
         mesh.cut(*link)
@@ -49,7 +49,7 @@ def test_a_short_partition_heals_without_copying_rows():
         heal(mesh)
         await mesh.settle()
         assert not any(engine.archive_sync.counts["updates_held"] for engine in mesh.live())
-        await mesh.sure(lambda: all(archived(mesh)), "archiving")
+        await mesh.happens(lambda: all(archived(mesh)), "archiving")
 
     run(scenario)
 

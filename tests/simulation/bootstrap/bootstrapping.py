@@ -53,10 +53,6 @@ class Fleet(Lab):
         engine.membership.view_changed.subscribe(watch)
         return engine
 
-    def is_up(self, name):
-        world = self.nodes[name].world
-        return world is not None and not world.dead
-
     def start_all(self, names=None):
         for name in names or self.names:
             if not self.is_up(name):

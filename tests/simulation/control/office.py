@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from tests.runtime.harness import Lab
 from tests.simulation.control.planted_control import SETTINGS, make_agent
-from tests.simulation.mesh import Team
 
 from actonce.core.settings import Settings
 from actonce.lab.sim import ordering
@@ -20,7 +20,7 @@ from actonce.tasks.control_state import Target
 AGENT = Target()
 
 
-class Office(Team):
+class Office(Lab):
     """Replicas that talk."""
 
     def __init__(
@@ -30,11 +30,11 @@ class Office(Team):
         settings: Settings = SETTINGS,
         agent: Callable[[SimWorld, Feed], Agent] = make_agent,
     ) -> None:
-        super().__init__(seed, names, agent, settings, roster=tuple(names))
+        super().__init__(agent, names, settings, seed, roster=tuple(names))
         self.answers: list[Ordered] = []
 
     async def form(self) -> None:
-        await super().form()
+        await self.meet()
         assert await self.until(lambda: all(e.electorate.votes for e in self.live()), 10.0)
 
     def talk(self, count: int, work_s: float = 0.3, kind: str = "talks", start: int = 0) -> None:
@@ -49,9 +49,6 @@ class Office(Team):
         count = len(self.answers)
         assert await self.until(lambda: len(self.answers) > count or count > 0, timeout_s)
         return self.answers.pop()
-
-    async def done(self, timeout_s: float = 60.0) -> bool:
-        return await self.until(lambda: all(not e.claims.open for e in self.live()) and self.converged(), timeout_s)
 
     def begins(self) -> list[tuple[str, str]]:
         return [(str(event.facts[0]), str(event.facts[1])) for event in self.history.of("begin")]

@@ -6,9 +6,9 @@ import asyncio
 import re
 
 import pytest
+from tests.runtime.harness import run
 from tests.simulation.control.office import AGENT, Office, broken
 from tests.simulation.control.planted_control import POSTS, make_agent
-from tests.simulation.mesh import run
 from tests.simulation.sources.polling import Polling
 
 from actonce.core.errors import Draining, NoSuchTarget, PayloadInvalid

@@ -6,11 +6,11 @@ import asyncio
 
 import anyio
 import pytest
+from tests.runtime.harness import run
 from tests.simulation.control import planted_control
 from tests.simulation.control.office import AGENT, Office, broken
 from tests.simulation.control.planted_control import POSTS
 from tests.simulation.followers.flocks import Flock
-from tests.simulation.mesh import run
 from tests.simulation.planted import Patch
 
 from actonce.core.errors import NotSettled, WrongState
@@ -125,7 +125,7 @@ def test_a_replica_with_a_new_disk_takes_no_order_before_it_has_read_its_own_of_
             assert (await cluster.answered()).missing == ()
         cluster.kill("b")
         cluster.wipe("b")
-        assert await cluster.until(lambda: all(len(e.membership.view.members) == 2 for e in cluster.live()), 10.0)
+        assert await cluster.until(lambda: cluster.all_see(2), 10.0)
         engine = cluster.start("b")
         with pytest.raises(NotSettled, match="b has not read yet what was ordered before"):
             cluster.order("b", "halt")
@@ -146,9 +146,7 @@ def cut(cluster: Cluster, one: str, others: str, *, heal: bool = False) -> None:
 async def away_and_back(away: str) -> tuple[Office, list[str]]:
     """An emergency stop while c is away, in one of six ways; the effects that left it after it was back."""
     cluster = Office(4, "abcd")
-    for index, name in enumerate("abc"):
-        cluster.start(name, new=index == 0)
-    assert await cluster.until(lambda: all(len(e.membership.view.members) == 3 for e in cluster.live()), 10.0)
+    await cluster.meet("abc")
     cluster.talk(12, 2.0)
     await asyncio.sleep(1.0)
     late = "d" if away == "new" else "c"

@@ -9,7 +9,8 @@ from dataclasses import replace
 from itertools import count
 
 import anyio
-from tests.simulation.mesh import GIVEN_UP_S, Team, broken
+from tests.runtime.harness import Lab, broken
+from tests.simulation.mesh import GIVEN_UP_S
 
 from actonce import Agent, WaitTimeout
 from actonce.core.ownership import Member, owner
@@ -19,15 +20,14 @@ from actonce.lab.sim.feed import FeedSink
 from actonce_crdt import VERSION, unpack_value
 
 HOUR_S = 3600.0
-WAIT_S = 60.0
 
 
-class Chat(Team):
+class Chat(Lab):
     """Each turn appends its number to the history, and returns the history that it found."""
 
     def __init__(self, names="abc", *, settings=LAN, seed=1, version=VERSION, extend=None, **options):
         roster = tuple(names) if options.get("guard") == "majority" else ()
-        super().__init__(seed, names, self._agent, settings, roster, version)
+        super().__init__(self._agent, names, settings, seed, roster=roster, version=version)
         self.options = {"conversation": lambda message: message["chat"], "retries": 0, **options}
         self.extend = extend
         self.key = "7"
@@ -69,8 +69,7 @@ class Chat(Team):
         """Start these replicas, or all. With `ranking`, the conversation prefers the replicas in that order."""
         if ranking is not None:
             self.key = next(str(key) for key in count() if _ranking(f"chat/{key}", self.nodes) == ranking)
-        for index, name in enumerate(names or self.nodes):
-            self.start(name, new=index == 0)
+        self.launch(names)
         await self.acting()
         if self.roster:
             await self.sure(lambda: all(engine.electorate.votes for engine in self.live()))
@@ -85,9 +84,6 @@ class Chat(Team):
             )
 
         await self.sure(all_act)
-
-    async def sure(self, condition):
-        assert await self.until(condition, WAIT_S), (self.started, self.failures)
 
     async def lapse(self, seconds):
         """Let virtual time go by."""
@@ -112,16 +108,6 @@ class Chat(Team):
 
     def retry(self, name, number):
         self.engine(name).commands.retry(f"chat/{number}", lambda answer: None)
-
-    def isolate(self, name, *, both_ways=True):
-        for other in self.nodes.keys() - {name}:
-            self.cut(name, other)
-            if both_ways:
-                self.cut(other, name)
-
-    def heal(self):
-        for source, target in sorted(self.network.cuts):
-            self.uncut(source, target)
 
     def crash_unheard(self, name):
         """Kill an isolated replica, so that its last entries are on its own disk only."""

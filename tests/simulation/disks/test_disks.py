@@ -15,8 +15,9 @@ from collections.abc import Callable, Coroutine
 from dataclasses import replace
 
 import pytest
+from tests.runtime.harness import run
 from tests.simulation.disks import planted_disks
-from tests.simulation.mesh import Mesh, Plan, run
+from tests.simulation.mesh import Mesh, Plan
 from tests.simulation.planted import Patch, make_agent, only, scenario
 
 from actonce.core.errors import MessageInvalid

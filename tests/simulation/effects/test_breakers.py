@@ -10,7 +10,7 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.simulation.mesh import Team, broken
+from tests.runtime.harness import Lab, broken
 
 import actonce.features.effects.endpoints
 from actonce.core.breaker import BACKOFF_S_MAX, Breaker
@@ -46,11 +46,11 @@ class Absent(FeedSink):
         return await super().publish(body, key, fence, gate)
 
 
-class Sinks(Team):
+class Sinks(Lab):
     """Kinds `ill` and `well`, each with a sink of its own name; `ill_at` says where the former does not answer."""
 
     def __init__(self, seed: int, ill_at: str) -> None:
-        super().__init__(seed, "abc", self._agent)
+        super().__init__(self._agent, "abc", seed=seed)
         self.ill_at = ill_at
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
@@ -67,7 +67,7 @@ class Sinks(Team):
 
     async def play(self, drain_s: float) -> None:
         """Tasks of both kinds, all the time, and then so long for all to end."""
-        await self.form()
+        await self.meet()
         dice = random.Random(f"breakers/{self.seed}")
         for number in range(TASKS):
             kind = ("ill", "well")[number % 2]
@@ -152,8 +152,8 @@ def test_the_pause_that_a_sink_asks_for_takes_neither_time_nor_slots_of_handlers
     """Without that, all that came in the meantime would be in the list of the dead."""
 
     async def scenario() -> None:
-        cluster = Team(1, "ab", agent_of, replace(LAN, slots=2))
-        await cluster.form()
+        cluster = Lab(agent_of, "ab", replace(LAN, slots=2))
+        await cluster.meet()
         for number in range(12):
             cluster.submit("a", "limited", "limited", f"k{number}")
         await anyio.sleep(LIMIT_S / 2)
@@ -176,8 +176,8 @@ def test_a_task_that_waits_long_for_its_sink_may_see_any_number_of_crashes(monke
     monkeypatch.setattr(Limited, "limit_s", (crashes + 1) * each_s)
 
     async def scenario() -> None:
-        cluster = Team(1, "ab", agent_of)
-        await cluster.form()
+        cluster = Lab(agent_of, "ab")
+        await cluster.meet()
         cluster.submit("a", "limited", "limited", "k")
         for _ in range(crashes):
             await anyio.sleep(each_s)

@@ -9,7 +9,7 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.simulation.mesh import Team, dice, run
+from tests.runtime.harness import Lab, dice, run
 from tests.simulation.planted import Patch, only
 
 from actonce.engine.context import Context
@@ -68,8 +68,8 @@ def check(cluster: Cluster) -> dict[str, Any]:
 
 async def two_sides(seed: int) -> Cluster:
     """Cut for longer than the grace; the same messages reach both sides, others only one; healed when all is quiet."""
-    cluster, random = Team(seed, "abc", make_agent), dice(seed, "sides")
-    await cluster.form()
+    cluster, random = Lab(make_agent, "abc", seed=seed), dice(seed, "sides")
+    await cluster.meet()
     side = random.choice(["a", "b", "c"])
     pairs = [pair for other in "abc" if other != side for pair in ((side, other), (other, side))]
     for pair in pairs:

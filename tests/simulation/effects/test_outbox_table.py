@@ -17,6 +17,7 @@ from typing import Any
 import anyio
 import anyio.lowlevel
 import pytest
+from tests.runtime.harness import SETTLE_S, Lab
 from tests.simulation.effects.outbox_table import POINTS, RULES, documented
 
 from actonce.engine.context import Context
@@ -95,11 +96,13 @@ class Sorted(FeedSink):
         await self._world.alive()
 
 
-class Pair(Cluster):
+class Pair(Lab):
     """Two replicas, one task, one post, and a point at which the first who comes there is killed."""
 
+    wait_s = SETTLE_S
+
     def __init__(self, sort: Sort, rule: OnDoubt, point: str) -> None:
-        super().__init__(1, "ab", self._agent)
+        super().__init__(self._agent, "ab")
         self.sort, self.rule, self.point, self.died = sort, rule, point, False
         self.store = Store(sort.window_s)
 
@@ -127,12 +130,6 @@ class Pair(Cluster):
         if self._dies(world, point):
             world.kill()
             await world.alive()
-
-    async def form(self) -> None:
-        for name in "ab":
-            self.start(name, new=name == "a")
-        assert await self.until(lambda: all(e.membership.act_until() > e.world.now() for e in self.live()), 5.0)
-        assert all(len(engine.membership.view.members) == 2 for engine in self.live())
 
     def ask(self) -> None:
         """The message reaches both, as a relay delivers it."""
@@ -302,7 +299,7 @@ def resent_and_killed() -> tuple[int, str]:
         assert await pair.until(lambda: pair.died and pair.is_over(), 30.0)
         gone = next(name for name, node in sorted(pair.nodes.items()) if node.world is not None and node.world.dead)
         pair.start(gone)
-        assert await pair.until(lambda: all(len(e.membership.view.members) == 2 for e in pair.live()), 10.0)
+        assert await pair.until(lambda: pair.all_see(2), 10.0)
         pair.died, pair.point = False, "after the send"
         pair.live()[0].doubts.resolve(KEY, "resend", lambda word: None)
         assert await pair.until(lambda: pair.died and pair.is_over(), 30.0)

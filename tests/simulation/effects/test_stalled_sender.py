@@ -8,7 +8,8 @@ import anyio
 import pytest
 from msgspec import structs
 from tests.marks import first_is_quick
-from tests.simulation.mesh import Mesh, Plan, run
+from tests.runtime.harness import run
+from tests.simulation.mesh import Mesh, Plan
 
 from actonce.core.settings import LAN
 from actonce.engine.status import counts

@@ -7,10 +7,12 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from tests.runtime.harness import Lab
+
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
 from actonce.lab.sim.checkers import SAFETY
-from actonce.lab.sim.cluster import Cluster, simulate
+from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce.mesh.followers.overlay import ACTIVE_HARD_MAX, ACTIVE_MAX
@@ -41,12 +43,12 @@ async def tick(ctx: Context, slot: Any) -> None:
     """Does nothing."""
 
 
-class Flock(Cluster):
+class Flock(Lab):
     """Members and followers."""
 
     def __init__(self, seed: int, followers: int, members: tuple[str, ...] = MEMBERS, settings: Settings = LAN) -> None:
         self.followers = [f"f{index:03d}" for index in range(followers)]
-        super().__init__(seed, [*members, *self.followers], make_agent, settings)
+        super().__init__(make_agent, [*members, *self.followers], settings, seed)
         self.members = members
         self.dice = random.Random(f"{seed}/flock test")
         for name in self.followers:
@@ -54,10 +56,8 @@ class Flock(Cluster):
         self.keys: list[str] = []
 
     async def form(self) -> None:
-        for name in self.members:
-            self.start(name, new=name == self.members[0])
-        acting = lambda: all(len(e.membership.view.members) == len(self.members) for e in self.live())  # noqa: E731
-        assert await self.until(acting, 10.0)
+        self.launch(self.members)
+        await self.sure(lambda: self.all_see(len(self.members)), 10.0)
         for name in self.followers:
             self.start(name)
             await asyncio.sleep(0.05)
@@ -65,19 +65,15 @@ class Flock(Cluster):
 
     def linked(self) -> bool:
         """Every follower had a word of a member."""
-        live = [self.engine(name) for name in self.followers if not self.down(name)]
+        live = [self.engine(name) for name in self.followers if self.is_up(name)]
         return all(engine.dissemination.in_touch and len(engine.dissemination.views.active) > 0 for engine in live)
-
-    def down(self, name: str) -> bool:
-        world = self.nodes[name].world
-        return world is None or world.dead
 
     def ask(self, count: int = 1) -> None:
         for _ in range(count):
             key = f"k{len(self.keys)}"
             self.keys.append(key)
             for name in self.members:
-                if not self.down(name):
+                if self.is_up(name):
                     self.submit(name, "reply", key, key)
 
     async def check(self) -> None:

@@ -47,7 +47,7 @@ async def troubled(seed: int) -> None:
     for round_ in range(6):
         flock.ask(3)
         for name in flock.dice.sample(flock.followers, 4):
-            if flock.down(name):
+            if not flock.is_up(name):
                 flock.start(name)
             else:
                 flock.kill(name)
@@ -67,7 +67,7 @@ async def troubled(seed: int) -> None:
             flock.start("c")
     flock.network.loss = 0.0
     for name in flock.followers:
-        if flock.down(name):
+        if not flock.is_up(name):
             flock.start(name)
     flock.ask(3)
     assert await flock.until(flock.linked, 40.0)

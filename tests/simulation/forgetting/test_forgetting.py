@@ -381,7 +381,7 @@ def test_a_key_is_used_anew_while_voters_remember_their_grants(monkeypatch: Patc
         cluster.fails = False
         for node in cluster.nodes.values():
             node.version = 1  # with an archive, a task is forgotten whole
-        await cluster.form("abc")
+        await cluster.meet("abc")
         assert await cluster.until(lambda: all(engine.electorate.votes for engine in cluster.live()), 10.0)
         await asyncio.sleep(1.0)
         for name in "bc":

@@ -7,8 +7,8 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.runtime.harness import Lab, run
 from tests.simulation.forgetting.forgetting import FORGET_AFTER_S, RETENTION_S, SOON
-from tests.simulation.mesh import Team, run
 from tests.simulation.schedules.clockwork import Clockwork
 
 from actonce import Agent, Context
@@ -57,8 +57,8 @@ def make_agent(world: SimWorld, feed: Feed) -> Agent:
 async def forgotten(body: Json) -> Cluster:
     """Everybody has forgotten a task whose handler runs on at one of three."""
     settings = replace(SOON, effect_attempts_max=1)
-    cluster = Team(1, "abc", make_agent, settings)
-    await cluster.form()
+    cluster = Lab(make_agent, "abc", settings)
+    await cluster.meet()
     cluster.submit("a", "stuck", body, "m")
     assert await cluster.until(lambda: any(one.executor.running for one in cluster.live()), 5.0)
     await asyncio.sleep(0.5)

@@ -13,9 +13,9 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.runtime.harness import Lab
 from tests.simulation.forgetting.forgetting import FORGET_AFTER_S, RETENTION_S, SOON
 from tests.simulation.forgetting.memory_checkers import all_forgotten, sizes
-from tests.simulation.mesh import Team
 
 from actonce import Agent, Context, SyncContext
 from actonce.core.errors import SinkRefused
@@ -110,8 +110,8 @@ def quiet(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> 
 
 async def work(batches: int) -> list[dict[str, Counter[str]]]:
     """Sizes of all that each replica keeps, after each batch."""
-    cluster = Team(1, "abc", make_agent, SOON)
-    await cluster.form()
+    cluster = Lab(make_agent, "abc", SOON)
+    await cluster.meet()
     found = []
     for number in range(batches):
         await batch(cluster, number * BATCH)

@@ -3,23 +3,25 @@
 from typing import Any
 
 import anyio
+from tests.runtime.harness import Lab
 
 from actonce.core.ownership import Member, owner
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
-from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, GuardName
 
 
-class Guarded(Cluster):
+class Guarded(Lab):
     """Replicas of an agent with a guarded kind that fails until it is told not to, and a kind for delegation."""
+
+    wait_s = 10.0
 
     def __init__(
         self, names: str, guard: GuardName = "available", settings: Settings = LAN, roster: tuple[str, ...] = ()
     ) -> None:
-        super().__init__(1, names, self._agent, settings, roster)
+        super().__init__(self._agent, names, settings, roster=roster)
         self.guard, self.fails, self.kills, self.fails_after_s = guard, True, 0, 0.0
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
@@ -51,14 +53,6 @@ class Guarded(Cluster):
             await world.alive()
 
         return agent
-
-    async def form(self, names: str) -> None:
-        for index, name in enumerate(names):
-            self.start(name, new=index == 0)
-        assert await self.whole(len(names))
-
-    async def whole(self, size: int) -> bool:
-        return await self.until(lambda: all(len(e.membership.view.members) == size for e in self.live()), 10.0)
 
     async def over(self, task: str, timeout_s: float = 30.0) -> bool:
         def known() -> bool:

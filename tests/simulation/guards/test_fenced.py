@@ -13,9 +13,9 @@ from dataclasses import dataclass
 
 import pytest
 from tests.marks import first_is_quick
+from tests.runtime.harness import run
 from tests.simulation.guards import planted_locks
 from tests.simulation.guards.planted_locks import agent_maker, scenario
-from tests.simulation.mesh import run
 
 from actonce.engine.status.reporting import explain, status
 from actonce.lab.sim.plan import Burst, LockCut, LockDown, Partition, Plan, to_json

@@ -6,9 +6,9 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from tests.runtime.harness import run
 from tests.simulation.forgetting.forgetting import SOON
 from tests.simulation.guards.guarded import Guarded, first_of
-from tests.simulation.mesh import run
 
 from actonce.core.lock_records import session_key, task_key
 from actonce.core.settings import LAN
@@ -22,7 +22,7 @@ def test_what_failed_can_be_retried_while_the_service_is_told() -> None:
     async def scenario() -> None:
         cluster = Guarded("ab", "fenced")
         task = next(f"tries/k{n}" for n in range(1000) if first_of(f"tries/k{n}", "ab") == "a")
-        await cluster.form("ab")
+        await cluster.meet("ab")
         cluster.locks.slow_s["a"] = 0.3
         a = cluster.engine("a")
         cluster.submit("a", "tries", "hello", task.partition("/")[2])
@@ -38,7 +38,7 @@ def test_a_retry_that_could_not_begin_on_one_side_of_a_cut_begins_on_the_other()
     async def scenario() -> None:
         cluster = Guarded("ab", "fenced")
         task = next(f"tries/k{n}" for n in range(1000) if first_of(f"tries/k{n}", "ab") == "a")
-        await cluster.form("ab")
+        await cluster.meet("ab")
         a, b, cluster.fails_after_s = cluster.engine("a"), cluster.engine("b"), 6.0
         cluster.submit("a", "tries", "hello", task.partition("/")[2])
         await asyncio.sleep(1.0)
@@ -60,7 +60,7 @@ def test_a_key_that_was_forgotten_is_a_new_task_at_the_service_too() -> None:
     async def scenario() -> None:
         cluster = Guarded("ab", "fenced", SOON)
         cluster.fails = False
-        await cluster.form("ab")
+        await cluster.meet("ab")
         for _ in range(2):
             cluster.submit("a", "tries", "hello", "k")
             assert await cluster.until(lambda: not any("tries/k" in e.ledger.tasks for e in cluster.live()), 60.0)
@@ -73,7 +73,7 @@ def test_what_one_side_of_a_cut_has_done_the_other_does_not_do_when_it_hears_of_
     async def scenario() -> None:
         cluster = Guarded("ab", "fenced", replace(LAN, retention_s=1.0))
         cluster.fails = False
-        await cluster.form("ab")
+        await cluster.meet("ab")
         cluster.network.cut({"a"}, {"b"})
         cluster.submit("a", "tries", "hello", "k")
         assert await cluster.until(lambda: len(cluster.feed.posts) == 1, 20.0)
@@ -92,7 +92,7 @@ def test_what_the_other_side_has_done_does_not_take_the_turns_of_what_is_free() 
     async def scenario() -> None:
         cluster = Guarded("ab", "fenced")
         cluster.fails, cluster.locks.delay_s, cluster.locks.slow_share = False, (0.02, 0.02), 0.0
-        await cluster.form("ab")
+        await cluster.meet("ab")
         await asyncio.sleep(1.0)
         cluster.network.cut({"a"}, {"b"})
         for name in "ab":
@@ -113,7 +113,7 @@ def test_what_waits_for_a_slot_while_its_lease_is_lost_begins_under_the_next_one
     async def scenario() -> None:
         cluster = Guarded("a", "fenced")
         cluster.fails, cluster.locks.slow_s["a"] = False, 0.2
-        await cluster.form("a")
+        await cluster.meet("a")
         holds = cluster.engine("a").fenced.holds_of
         cluster.submit("a", "tries", "hello", "k")
         assert await cluster.until(lambda: "tries/k" in holds, 5.0)
@@ -133,7 +133,7 @@ def test_what_is_held_for_long_is_not_forgotten(monkeypatch: pytest.MonkeyPatch)
     async def scenario() -> None:
         cluster = Guarded("a", "fenced")
         cluster.fails_after_s = 60.0
-        await cluster.form("a")
+        await cluster.meet("a")
         cluster.submit("a", "tries", "hello", "k")
         register = task_key("kevin", "tries/k")
         assert await cluster.until(lambda: register in cluster.locks.registers, 5.0)
@@ -164,7 +164,7 @@ def test_what_a_version_without_the_guard_delegates_is_granted_first_and_runs_on
     async def scenario() -> None:
         cluster = Upgraded("abc", guard, replace(LAN, slots=8), tuple("abc"))
         cluster.fails = False
-        await cluster.form("abc")
+        await cluster.meet("abc")
         cluster.network.slow_s[frozenset("ab")] = far_s
         keys = [f"k{n}" for n in range(40) if first_of(f"tries/k{n}", "abc") == "a"]
         for key in keys:

@@ -11,8 +11,8 @@ from typing import Any
 import anyio
 import pytest
 from tests.marks import first_is_quick
+from tests.runtime.harness import broken, run
 from tests.simulation.guards.guarded import Guarded, first_of
-from tests.simulation.mesh import broken, run
 from tests.simulation.planted import only
 
 from actonce.core.placement import Traits
@@ -35,13 +35,13 @@ async def tried_again_by_another(guard: GuardName, timeout_s: float) -> bool:
     cluster = Guarded("abcd", guard, roster=roster)
     key = next(f"k{n}" for n in range(1000) if first_of(f"tries/k{n}", "abcd") == "d")
     task = f"tries/{key}"
-    await cluster.form("abc")
+    await cluster.meet("abc")
     cluster.submit("a", "tries", "hello", key)
     assert await cluster.over(task)
     assert cluster.feed.posts == []
     cluster.fails = False
     cluster.start("d")
-    assert await cluster.whole(4)
+    await cluster.sure(lambda: cluster.all_see(4))
     await asyncio.sleep(1.0)  # by now the lock service has been told as well
     cluster.engine("b").commands.retry(task, lambda word: None)
     if not await cluster.until(lambda: len(cluster.feed.posts) == 1, timeout_s):
@@ -77,7 +77,7 @@ def test_what_was_done_after_a_retry_stays_done_at_the_service() -> None:
         cluster = Guarded("ab", "fenced")
         key = next(f"k{n}" for n in range(1000) if first_of(f"tries/k{n}", "ab") == "a")
         task = f"tries/{key}"
-        await cluster.form("ab")
+        await cluster.meet("ab")
         cluster.submit("a", "tries", "hello", key)
         assert await cluster.over(task)
         cluster.fails = False
@@ -192,7 +192,7 @@ def test_a_delegated_task_waits_for_what_it_comes_after() -> None:
     async def scenario() -> None:
         cluster = Guarded("abc", settings=replace(LAN, slots=2))
         cluster.nodes["a"].traits = Traits(weight=100)
-        await cluster.form("abc")
+        await cluster.meet("abc")
         for number in range(12):
             cluster.submit("a", "thinks", 0.3, f"k{number}")
             after = [f"thinks/k{number}"]
@@ -216,7 +216,7 @@ def test_the_death_of_a_delegate_counts_and_what_kills_is_not_handed_round() -> 
     async def scenario() -> None:
         cluster = Guarded("abc", settings=replace(LAN, slots=1))
         cluster.nodes["a"].traits = Traits(weight=100)
-        await cluster.form("abc")
+        await cluster.meet("abc")
         cluster.submit("a", "thinks", 4.0, "long")
         await cluster.until(lambda: bool(cluster.history.of("begin")), 1.0)
         cluster.submit("a", "kills", None, "k")

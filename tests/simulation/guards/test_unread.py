@@ -11,8 +11,9 @@ import asyncio
 
 import pytest
 from tests.marks import first_is_quick
+from tests.runtime.harness import SETTLE_S, run
 from tests.simulation.guards import planted_majority as planted
-from tests.simulation.mesh import GIVEN_UP_S, SETTLE_S, run
+from tests.simulation.mesh import GIVEN_UP_S
 
 from actonce.core.ownership import owner
 from actonce.core.settings import LAN

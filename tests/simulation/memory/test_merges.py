@@ -14,7 +14,7 @@ import anyio
 import pytest
 from msgspec.structs import replace
 from tests.runtime.features.memory.reading import recall
-from tests.simulation.mesh import Team
+from tests.runtime.harness import Lab
 from tests.simulation.planted import only
 
 from actonce import Agent, Conflict, Context
@@ -124,8 +124,8 @@ def test_whatever_is_cut_or_crashes_all_that_was_written_is_merged(scenario: Sce
 
 
 async def formed(made: Merging, names: str = "abc", seed: int = 1) -> Cluster:
-    cluster = Team(seed, names, made.agent)
-    await cluster.form()
+    cluster = Lab(made.agent, names, seed=seed)
+    await cluster.meet()
     return cluster
 
 

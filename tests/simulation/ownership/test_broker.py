@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan, run
+from tests.runtime.harness import run
+from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
 from actonce.core.settings import LAN
 from actonce.engine.queries import Queries

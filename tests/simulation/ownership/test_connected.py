@@ -8,8 +8,8 @@ from __future__ import annotations
 import os
 
 import pytest
+from tests.runtime.harness import run
 from tests.simulation import planted
-from tests.simulation.mesh import run
 from tests.simulation.ownership import connected
 
 from actonce.lab.sim.plan import Burst, Crash, Drift, Join, Leave, Pause, Plan, SlowDisk, Suspend

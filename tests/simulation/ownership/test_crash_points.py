@@ -12,9 +12,10 @@ from collections.abc import Callable, Iterator
 from functools import cache
 
 import pytest
+from tests.runtime.harness import broken, run
 from tests.simulation import planted
 from tests.simulation.disks.planted_disks import lose_all
-from tests.simulation.mesh import Mesh, broken, run
+from tests.simulation.mesh import Mesh
 from tests.simulation.mesh import Plan as Handlers
 
 from actonce.lab.sim.disk import Disk

@@ -6,7 +6,8 @@ from itertools import permutations
 
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan, dice, run
+from tests.runtime.harness import dice, run
+from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
 from actonce.core.settings import LAN
 from actonce.lab.sim.checkers import posted_once

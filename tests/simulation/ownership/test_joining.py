@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import Mesh, Plan, run
+from tests.runtime.harness import run
+from tests.simulation.mesh import Mesh, Plan
 
 CUT_S = 1.3
 """Shorter than suspicion + grace: nothing may double."""

@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import Mesh, Plan, run
+from tests.runtime.harness import run
+from tests.simulation.mesh import Mesh, Plan
 
 from actonce_transports import End
 

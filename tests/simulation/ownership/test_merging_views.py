@@ -3,7 +3,8 @@
 import asyncio
 
 import pytest
-from tests.simulation.mesh import GIVEN_UP_S, SETTLE_S, Mesh, Plan, run
+from tests.runtime.harness import SETTLE_S, run
+from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 from tests.simulation.planted import Patch
 
 from actonce.core.settings import LAN

@@ -6,7 +6,8 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 import pytest
-from tests.simulation.mesh import GIVEN_UP_S, SETTLE_S, Mesh, Plan, run
+from tests.runtime.harness import SETTLE_S, run
+from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 from tests.simulation.ownership.gate import paused_at_the_gate
 from tests.simulation.planted import intent_not_adopted, settled_on_any_word
 

@@ -18,8 +18,9 @@ from functools import cache
 
 import pytest
 from tests.marks import first_is_quick
+from tests.runtime.harness import run
 from tests.simulation import planted
-from tests.simulation.mesh import Mesh, run
+from tests.simulation.mesh import Mesh
 from tests.simulation.planted import OTHERS, only, scenario
 from tests.simulation.simulator.trace import printed
 

@@ -5,7 +5,8 @@ from collections import Counter
 
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan, run
+from tests.runtime.harness import run
+from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 from tests.simulation.ownership.gate import StoppedAtTheGate, paused_at_the_gate
 
 from actonce.core.settings import LAN, Settings

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import Mesh, dice, run
+from tests.runtime.harness import dice, run
+from tests.simulation.mesh import Mesh
 
 from actonce.core.settings import LAN
 
@@ -37,20 +38,16 @@ class Losing(Mesh):
         self.paused: set[str] = set()
         self.leaving: list[asyncio.Task[None]] = []
 
-    def runs_now(self, name: str) -> bool:
-        world = self.nodes[name].world
-        return world is not None and not world.dead
-
     def happen(self, what: str, name: str, other: str) -> None:
         match what:
-            case "start" if not self.runs_now(name):
+            case "start" if not self.is_up(name):
                 self.start(name)
-            case "kill" if self.runs_now(name):
+            case "kill" if self.is_up(name):
                 self.paused.discard(name)
                 self.kill(name)
-            case "leave" if self.runs_now(name) and name not in self.paused:
+            case "leave" if self.is_up(name) and name not in self.paused:
                 self.leaving.append(asyncio.ensure_future(self.leave(name)))
-            case "pause" if self.runs_now(name) and name not in self.paused:
+            case "pause" if self.is_up(name) and name not in self.paused:
                 self.paused.add(name)
                 self.pause(name)
             case "resume" if name in self.paused:

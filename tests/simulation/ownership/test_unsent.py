@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import Mesh, Plan, run
+from tests.runtime.harness import run
+from tests.simulation.mesh import Mesh, Plan
 
 import actonce.tasks.claims
 from actonce.core.ownership import View, next_epoch

@@ -256,7 +256,7 @@ def test_a_limit_that_is_raised_or_lowered_follows_the_founder() -> None:
                 agents[name] = work.agent
                 await lab.leave(name)
                 lab.start(name)
-                await lab.sure(lambda: all(len(e.membership.view.members) == 2 for e in lab.live()))
+                await lab.sure(lambda: lab.all_see(2))
             await anyio.sleep(8.0)
             state = lab.engine("b").quotas.slots["llm/requests"].account.state()
             assert state.founded - state.destroyed == limit
@@ -280,7 +280,7 @@ def test_another_founder_where_the_journal_of_the_first_is_lost() -> None:
         agents.append(Work(limit=50, per=2.0).agent)
         for name in "ab":
             lab.start(name)
-        await lab.sure(lambda: all(len(e.membership.view.members) == 2 for e in lab.live()))
+        await lab.sure(lambda: lab.all_see(2))
         account = lab.engine("b").quotas.slots["llm/requests"].account
         await anyio.sleep(5.0)
         assert account.state().founded == 30
@@ -323,7 +323,7 @@ def test_a_mesh_that_begins_with_the_document_of_a_lost_one_has_its_rights(monke
         assert (await lab.outcome("do"))[0]
         assert lab.loop.time() - began > 10.0, "they may have been used when the others were lost"
         lab.start("b")
-        await lab.sure(lambda: all(len(engine.membership.view.members) == 2 for engine in lab.live()))
+        await lab.sure(lambda: lab.all_see(2))
         for engine in lab.live():
             assert quota_report.quotas(engine)["warnings"] == []
             assert engine.quotas.founders == [lab.engine("a").quotas.holder]
@@ -344,7 +344,7 @@ def test_a_quota_that_a_later_version_of_the_agent_declares_has_its_rights() -> 
             await lab.leave(name)
             agents[name] = Work(limit=30, per=2.0).agent
             lab.start(name)
-            await lab.sure(lambda: all(len(engine.membership.view.members) == 2 for engine in lab.live()))
+            await lab.sure(lambda: lab.all_see(2))
             warning = (
                 "llm/requests: no permits exist yet. Calls wait. Keep a running and connected: it adjusts the permits."
             )

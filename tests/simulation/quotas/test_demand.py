@@ -184,7 +184,7 @@ def test_a_witness_leaves_all_rights_to_those_that_run_handlers(witness: str) ->
         for name in "abc":
             await lab.leave(name)
             lab.start(name)
-            await lab.sure(lambda: all(len(engine.membership.view.members) == 3 for engine in lab.live()))
+            await lab.sure(lambda: lab.all_see(3))
         await anyio.sleep(10.0)
         assert sorted((held(lab, name), name == witness) for name in "abc") == [(0, True), (10, False), (10, False)]
 

@@ -18,7 +18,7 @@ def test_where_each_replica_was_new_a_limit_exists_once(later: bool) -> None:
     agents = [bare if later else work.agent]
 
     async def joined(lab: Lab) -> None:
-        await lab.sure(lambda: all(len(engine.membership.view.members) == 2 for engine in lab.live()))
+        await lab.sure(lambda: lab.all_see(2))
 
     async def scenario() -> None:
         lab = Lab(bare, "ab")

@@ -4,7 +4,7 @@ import asyncio
 import itertools
 
 import pytest
-from tests.simulation.mesh import Team, broken, run
+from tests.runtime.harness import Lab, broken, run
 
 from actonce import Agent, KeyReused, Step
 from actonce.features.steps.service import Steps
@@ -19,8 +19,8 @@ def run_handler(handler, **options):
         return agent
 
     async def scenario():
-        team = Team(1, "ab", make_agent)
-        await team.form()
+        team = Lab(make_agent, "ab")
+        await team.meet()
         assert await team.whole()
         await asyncio.sleep(1)
         team.submit("a", "turn", None, "k")

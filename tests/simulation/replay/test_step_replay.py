@@ -6,7 +6,7 @@ import re
 import anyio
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import Team, run
+from tests.runtime.harness import Lab, run
 from tests.simulation.planted import only
 
 from actonce import Agent, EffectInDoubt, Step
@@ -125,8 +125,8 @@ async def lost_claim(seed):
 
         return agent
 
-    team = Team(seed, "abc", make_agent)
-    await team.form()
+    team = Lab(make_agent, "abc", seed=seed)
+    await team.meet()
     assert await team.whole()
     await asyncio.sleep(15)
     members = [engine.me for engine in team.live()]
@@ -176,8 +176,8 @@ def test_it_does_if_steps_are_recorded_under_any_claim(monkeypatch):
 
 async def restarted_successor():
     """Returns a number that a may use at once, and the number under which b, which has forgotten it, acts alone."""
-    team = Team(1, "ab", lambda world, feed: Agent("kevin"))
-    await team.form()
+    team = Lab(lambda world, feed: Agent("kevin"), "ab")
+    await team.meet()
     assert await team.whole()
     ahead = team.engine("a").membership
     for _ in range(4):

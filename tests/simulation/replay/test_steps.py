@@ -12,7 +12,7 @@ from typing import Any
 import anyio
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import Team, broken, run
+from tests.runtime.harness import Lab, broken, run
 from tests.simulation.planted import only
 
 from actonce.engine.context import Context, SyncContext
@@ -60,13 +60,8 @@ def stepwise_agent(world: SimWorld, feed: Feed) -> Agent:
     return agent
 
 
-class Writers(Team):
+class Writers(Lab):
     """Replicas of the agent above."""
-
-    async def done(self) -> bool:
-        return await self.until(
-            lambda: all(not engine.claims.open for engine in self.live()) and self.converged(), 60.0
-        )
 
     def count(self, what: str) -> Counter[str]:  # type: ignore[override]
         """By label: how often that was seen of a step."""
@@ -75,8 +70,8 @@ class Writers(Team):
 
 async def killed_after_each_step(seed: int, names: str) -> Writers:
     """Whoever finishes a step is killed at that moment, and comes back a second later."""
-    cluster, killed = Writers(seed, names, stepwise_agent), set[str]()
-    await cluster.form()
+    cluster, killed = Writers(stepwise_agent, names, seed=seed), set[str]()
+    await cluster.meet()
     cluster.submit(names[0], "write", None, "k")
     watched = 0
     while len(killed) < len(STEPS) and cluster.loop.time() < 60.0:

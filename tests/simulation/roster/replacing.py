@@ -6,12 +6,13 @@ from collections import Counter
 from dataclasses import replace
 
 import anyio
+from tests.runtime.harness import Lab
 
 from actonce.core.errors import raise_if_error
 from actonce.core.settings import LAN
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
-from actonce.lab.sim.cluster import Cluster, Node
+from actonce.lab.sim.cluster import Node
 from actonce.lab.sim.disk import Disk
 from actonce.lab.sim.elections import ELECTIONS
 from actonce.lab.sim.feed import FeedSink
@@ -22,14 +23,15 @@ LIMIT = 60
 WINDOW_S = 2.0
 RECLAIM_S = 4.0
 RESOURCE = "llm/requests"
-WAIT_S = 40.0
 
 
-class Fleet(Cluster):
+class Fleet(Lab):
     """Replicas on separate hosts. `pay` calls a provider under a quota, and posts once."""
 
+    wait_s = 40.0
+
     def __init__(self, seed=1, *, guard="majority", reclaim=RECLAIM_S, roster=(), **settings):
-        super().__init__(seed, (), self._agent, replace(LAN, **settings), roster=tuple(roster))
+        super().__init__(self._agent, (), replace(LAN, **settings), seed, roster=tuple(roster))
         self.guard = guard
         self.reclaim = reclaim
         self.on_doubt = "resend"
@@ -60,15 +62,12 @@ class Fleet(Cluster):
     async def form(self, names="abc"):
         for name in names:
             self.add(name)
-        await self.sure(lambda: all(len(engine.membership.view.members) == len(names) for engine in self.live()))
+        await self.sure(lambda: self.all_see(len(names)))
         await self.sure(lambda: all(map(self.is_ready, names)))
         return self
 
     def monitor_permits(self):
         self._monitor = self.loop.create_task(PermitMonitor(self).run())
-
-    async def sure(self, condition, limit_s=WAIT_S):
-        assert await self.until(condition, limit_s), [(e.me.name, Queries(e).warnings()) for e in self.live()]
 
     def running(self):
         return [engine.me.name for engine in self.live()]
@@ -138,9 +137,3 @@ async def retire(fleet, name, at="a", *, stopped=True):
     Commands(fleet.engine(at)).retire_replica(name, replies.append, stopped=stopped)
     await fleet.sure(lambda: bool(replies))
     return raise_if_error(replies[0])
-
-
-def isolate(fleet, name):
-    for other in set(fleet.nodes) - {name}:
-        fleet.cut(name, other)
-        fleet.cut(other, name)

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 from tests.runtime.harness import run
-from tests.simulation.roster.replacing import LIMIT, Fleet, fleet_of, isolate, retire
+from tests.simulation.roster.replacing import LIMIT, Fleet, fleet_of, retire
 
 from actonce.core.errors import RosterRefused
 from actonce.engine.commands import Commands
@@ -18,7 +18,7 @@ def test_a_voter_leaves_soon_after_two_of_five_fell_silent(silent_s):
         fleet = await Fleet(reclaim=None).form("abcde")
         assert fleet.voters() == list("abcde")
         for name in "de":
-            isolate(fleet, name)
+            fleet.isolate(name)
             fleet.kill(name)
         await anyio.sleep(silent_s)
         await fleet.leave("a")
@@ -33,7 +33,7 @@ def test_a_voter_leaves_soon_after_two_of_five_fell_silent(silent_s):
 def test_the_only_voter_keeps_its_vote_if_its_successor_has_just_died():
     async def scenario():
         fleet = await Fleet(reclaim=None).form("ab")
-        isolate(fleet, "b")
+        fleet.isolate("b")
         fleet.kill("b")
         await fleet.leave("a")
         fleet.start("a")
@@ -50,7 +50,7 @@ def test_the_only_voter_dies_while_it_hands_over():
         async with anyio.create_task_group() as group:
             group.start_soon(fleet.leave, "a")
             await fleet.sure(lambda: fleet.voters("b") == ["b"])
-            isolate(fleet, "a")
+            fleet.isolate("a")
             fleet.kill("a")
         with pytest.raises(RosterRefused, match="nothing to recover"):
             Commands(heir).recover_roster([], lambda reply: None)

@@ -5,7 +5,7 @@ import pytest
 from tests.runtime.harness import run
 from tests.simulation.quotas.quota_work import Callers
 from tests.simulation.roster import planted_autopilot
-from tests.simulation.roster.replacing import LIMIT, RESOURCE, SHARE, WINDOW_S, Fleet, fleet_of, isolate, retire
+from tests.simulation.roster.replacing import LIMIT, RESOURCE, SHARE, WINDOW_S, Fleet, fleet_of, retire
 
 from actonce.core.errors import NoSuchTarget, RosterRefused, WrongState
 from actonce.engine.queries import Queries
@@ -56,7 +56,7 @@ def test_what_is_refused():
         for name in "ab":
             with pytest.raises(WrongState, match=f"{name} is running"):
                 await retire(fleet, name)
-        isolate(fleet, "c")
+        fleet.isolate("c")
         await anyio.sleep(2.0)
         with pytest.raises(DeathUnproved, match="c may only be cut off"):
             await retire(fleet, "c", stopped=False)
@@ -73,7 +73,7 @@ def test_leased_permits_wait_for_their_lease_even_if_the_operator_was_wrong():
     async def scenario():
         fleet = await fleet_of(reclaim=4.0)
         fleet.monitor_permits()
-        isolate(fleet, "c")
+        fleet.isolate("c")
         await load(fleet, windows=0.8)
         result = await retire(fleet, "c")
         assert (result.permits, list(result.leased)) == ({}, [RESOURCE])
@@ -121,7 +121,7 @@ def test_permits_that_exist_twice_are_withdrawn(cause, planted, monkeypatch):
                     group.start_soon(retire, fleet, "c", name)
             fleet.network.slow_s.clear()
         else:
-            isolate(fleet, "c")
+            fleet.isolate("c")
             fleet.engine("c").quotas.slots[RESOURCE].account.give("b/journal-b", SHARE)
             await anyio.sleep(0.05)
             fleet.kill("c")

@@ -5,7 +5,7 @@ from collections import Counter
 from datetime import datetime
 
 import anyio
-from tests.simulation.mesh import Team
+from tests.runtime.harness import Lab
 
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
@@ -15,7 +15,7 @@ from actonce.model.agent import Agent
 from actonce.model.schedule import Missed, Overlap
 
 
-class Clockwork(Team):
+class Clockwork(Lab):
     """Replicas with one schedule, whose handler works for a while and posts its slot."""
 
     def __init__(
@@ -30,7 +30,7 @@ class Clockwork(Team):
         work_s: float = 0.0,
         settings: Settings = LAN,
     ) -> None:
-        super().__init__(seed, names, self._agent, settings)
+        super().__init__(self._agent, names, settings, seed)
         self.line, self.tz, self.missed, self.overlap, self.work_s = line, tz, missed, overlap, work_s
         self.at_once = self.most_at_once = 0
 
@@ -53,17 +53,11 @@ class Clockwork(Team):
 
         return agent
 
-    async def form(self) -> None:
-        await super().form()
-        assert await self.whole()
-
     async def at(self, second: float) -> None:
         await asyncio.sleep(max(0.0, second - self.loop.time()))
 
     async def rest(self) -> None:
-        """Until nothing is open and all are equal."""
-        quiet = await self.until(lambda: all(not e.claims.open for e in self.live()) and self.converged(), 60.0)
-        assert quiet, [list(engine.claims.open) for engine in self.live()]
+        assert await self.done(), self.story()
 
     def slots(self) -> Counter[str]:
         """What was posted."""

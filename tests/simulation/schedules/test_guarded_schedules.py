@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from tests.simulation.mesh import run
+from tests.runtime.harness import run
 from tests.simulation.schedules.clockwork import Clockwork
 
 from actonce.lab.sim.feed import Feed

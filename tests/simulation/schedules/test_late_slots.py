@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.simulation.mesh import run
+from tests.runtime.harness import run
 from tests.simulation.schedules.clockwork import Clockwork
 
 from actonce.model.schedule import Missed, Overlap

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import broken, dice, run
+from tests.runtime.harness import broken, dice, run
 from tests.simulation.schedules.clockwork import Clockwork
 
 from actonce.core.ownership import owner
@@ -258,8 +258,7 @@ def test_daylight_saving(start: datetime, expected_utc: list[str], monkeypatch: 
     async def scenario() -> None:
         slow = Settings(heartbeat_s=10.0, tick_s=5.0, contact_window_s=60.0, suspicion_s=60.0, grace_s=30.0)
         cluster = Clockwork(1, "ab", "30 2 * * *", tz="Europe/Berlin", settings=slow)
-        for index, name in enumerate("ab"):
-            cluster.start(name, new=index == 0)
+        cluster.launch()
         await asyncio.sleep(600)
         for slot in expected_utc:
             due_s = datetime.fromisoformat(slot).timestamp() - start.timestamp()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from tests.simulation.mesh import run
+from tests.runtime.harness import run
 from tests.simulation.planted import make_agent
 
 from actonce.cli.simulate import facts

@@ -10,7 +10,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.simulation.mesh import Mesh, run
+from tests.runtime.harness import run
+from tests.simulation.mesh import Mesh
 
 from actonce.lab.sim.process import Process
 

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 import anyio
-from tests.simulation.mesh import Team, broken, dice
+from tests.runtime.harness import Lab, broken, dice
 
 from actonce import Agent, Context, Item, Polled, SourceContext
 from actonce.core.settings import LAN, Settings
@@ -35,7 +35,7 @@ class Called:
     cursor: int
 
 
-class Polling(Team):
+class Polling(Lab):
     """Replicas that poll an outside which numbers its items, and forgets those before the cursor that it is shown."""
 
     def __init__(
@@ -47,7 +47,7 @@ class Polling(Team):
         guard: GuardName = "available",
         settings: Settings = LAN,
     ) -> None:
-        super().__init__(seed, names, self._agent, settings, roster=tuple(names) if guard == "majority" else ())
+        super().__init__(self._agent, names, settings, seed, roster=tuple(names) if guard == "majority" else ())
         self.guard = guard
         self.forgets = forgets
         self.dice = dice(seed, "outside")
@@ -110,10 +110,6 @@ class Polling(Team):
 
         engine.claims.changed = looked  # type: ignore[method-assign]
         return engine
-
-    async def form(self) -> None:
-        await super().form()
-        assert await self.whole()
 
     def poller(self) -> str:
         """Who polls, as the first live replica knows."""

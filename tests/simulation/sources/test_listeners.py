@@ -11,8 +11,7 @@ from typing import Any
 import anyio
 import pytest
 from tests.marks import first_is_quick
-from tests.runtime.harness import Lab
-from tests.simulation.mesh import broken, dice, run
+from tests.runtime.harness import Lab, broken, dice, run
 
 from actonce import Agent, Context, SourceContext
 from actonce.core.errors import ConfigError, PayloadInvalid, UnknownKind
@@ -20,7 +19,6 @@ from actonce.core.settings import PAYLOAD_BYTES_MAX
 from actonce.engine.status.reporting import status
 from actonce.features.sources.backoff import AGAIN_S, AGAIN_S_MAX, pause_s
 from actonce.features.sources.listeners import HEALTHY_S
-from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 
@@ -41,11 +39,11 @@ class Room:
 Listen = Callable[[SourceContext, SimWorld], Any]
 
 
-class Listening(Cluster):
+class Listening(Lab):
     """Replicas whose source hears the room, and whose handler answers."""
 
     def __init__(self, seed: int, names: str, listen: Listen | None = None) -> None:
-        super().__init__(seed, names, self._agent)
+        super().__init__(self._agent, names, seed=seed)
         self.room, self.listen = Room(), listen or self.hear
         self.began: list[tuple[str, float]] = []
         self.new: Counter[bool] = Counter()
@@ -77,9 +75,7 @@ class Listening(Cluster):
         return agent
 
     async def form(self) -> None:
-        for index, name in enumerate(self.nodes):
-            self.start(name, new=index == 0)
-        assert await self.until(lambda: all(e.membership.act_until() > e.world.now() for e in self.live()), 20.0)
+        await super().form()
         assert await self.until(lambda: len(self.began) == len(self.nodes), 5.0)
 
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.simulation.mesh import run
+from tests.runtime.harness import run
 from tests.simulation.sources import planted_polls as planted
 from tests.simulation.sources.polling import PERIOD_S, Polling, away, killed
 

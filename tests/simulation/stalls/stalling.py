@@ -4,8 +4,8 @@ import asyncio
 from itertools import count
 
 import anyio
+from tests.runtime.harness import broken
 from tests.simulation.conversations.conversing import Chat
-from tests.simulation.mesh import broken
 
 from actonce import Agent, Item, NotSettled, Polled
 from actonce.core.ownership import Member, owner

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import anyio
 import pytest
-from tests.runtime.harness import run
-from tests.simulation.mesh import GIVEN_UP_S, Team, broken
+from tests.runtime.harness import Lab, broken, run
+from tests.simulation.mesh import GIVEN_UP_S
 
 from actonce.core.ownership import owner
 from actonce.engine.status.reporting import degraded, explain, status
@@ -20,11 +20,11 @@ BAD = "bad/1"
 INNOCENTS = 9
 
 
-class Frozen(Team):
+class Frozen(Lab):
     """`bad` holds the GIL in a step. `good` only takes its time."""
 
     def __init__(self, seed, names="abc", *, hold_s=5.0, growth_s=0.0, work_s=4.0, is_certain=True, guard="available"):
-        super().__init__(seed, names, self._agent, roster=tuple(names) if guard == "majority" else ())
+        super().__init__(self._agent, names, seed=seed, roster=tuple(names) if guard == "majority" else ())
         self.hold_s = hold_s
         self.growth_s = growth_s
         """Each stall is this much longer than the one before, so its replica wakes long after the others."""
@@ -58,16 +58,13 @@ class Frozen(Team):
         return agent
 
     async def begin(self):
-        await self.form()
+        await self.meet()
         await anyio.sleep(2.0)
         for number in range(INNOCENTS):
             self.submit("a", "good", None, str(number))
         await anyio.sleep(0.5)
         first = owner(BAD, [engine.me for engine in self.live()], lambda member: True).name
         self.submit(min(self.nodes.keys() - {first}), "bad", None, "1")
-
-    async def ends(self, limit_s=60.0):
-        return await self.until(lambda: not any(e.claims.open for e in self.live()) and self.converged(), limit_s)
 
     def outcome(self, task):
         return self.live()[0].ledger.task(task).done
@@ -83,7 +80,7 @@ async def cascade(seed, **options):
     mesh = Frozen(seed, **options)
     await mesh.begin()
     await mesh.until(lambda: bool(mesh.froze), 10.0)
-    await mesh.ends(6 * mesh.hold_s)
+    await mesh.done(6 * mesh.hold_s)
     return mesh
 
 
@@ -164,7 +161,7 @@ def test_a_task_that_never_lets_go_spares_the_last_replica_and_can_be_cancelled(
         mesh.cancel(last.me.name, BAD)
         for name in mesh.froze:
             mesh.kill(name)
-        assert await mesh.ends()
+        assert await mesh.done()
         assert mesh.outcome(BAD).how == "cancelled"
         assert mesh.innocents_are_done()
 
@@ -179,7 +176,7 @@ def test_a_task_that_loses_its_claim_in_every_stall_is_set_aside_with_advice(mon
         mesh = Frozen(1, growth_s=6.0)
         await mesh.begin()
         await anyio.sleep(1.0)
-        assert await mesh.ends(120.0)
+        assert await mesh.done(120.0)
         done = mesh.outcome(BAD)
         assert done.how == "aside"
         assert 'executor="process"' in unpack_value(done.result)
@@ -201,7 +198,7 @@ def test_a_fenced_task_whose_lease_ends_in_the_stall_comes_to_an_end():
         mesh = Frozen(1, guard="fenced", hold_s=25.0)
         await mesh.begin()
         await anyio.sleep(1.0)
-        assert await mesh.ends(200.0)
+        assert await mesh.done(200.0)
         assert len(mesh.froze) <= STALLS_MAX + 1
         assert mesh.innocents_are_done()
 
@@ -214,7 +211,7 @@ def test_a_task_whose_replicas_are_paused_or_cut_off_again_and_again_is_not_blam
     async def scenario():
         mesh = Frozen(1, work_s=15.0)
         mesh.one_host = False
-        await mesh.form()
+        await mesh.meet()
         mesh.submit("a", "good", None, "1")
         for _ in range(STALLS_MAX + 1):
             assert await mesh.until(lambda: mesh.runner_of("good/1") is not None, 10.0)
@@ -232,7 +229,7 @@ def test_a_task_whose_replicas_are_paused_or_cut_off_again_and_again_is_not_blam
             else:
                 mesh.resume(name)
             assert await mesh.whole()
-        assert await mesh.ends()
+        assert await mesh.done()
         assert mesh.outcome("good/1").ok
         for engine in mesh.live():
             assert (status(engine)["stalls"]["gil"], degraded(engine)) == (0, [])
@@ -246,7 +243,7 @@ def test_after_two_stopped_replicas_the_third_takes_over_once_it_knows_better(on
     async def scenario():
         mesh = Frozen(1, work_s=5.0)
         mesh.one_host = one_host
-        await mesh.form()
+        await mesh.meet()
         mesh.submit("a", "good", None, "1")
         stopped = []
         for _ in range(2):

@@ -4,7 +4,7 @@ import asyncio
 
 import anyio
 import pytest
-from tests.simulation.mesh import Team, broken, run
+from tests.runtime.harness import Lab, broken, run
 
 from actonce import Agent
 from actonce.engine.wiring import Parts
@@ -46,8 +46,8 @@ def hasty_agent(world, feed):
 
 
 async def formed(names="abc", make_agent=stepping_agent):
-    team = Team(1, names, make_agent)
-    await team.form()
+    team = Lab(make_agent, names)
+    await team.meet()
     assert await team.whole()
     await asyncio.sleep(1)
     return team

@@ -7,8 +7,8 @@ from datetime import datetime
 import anyio
 import pytest
 from tests.marks import first_is_quick
-from tests.runtime.harness import Lab
-from tests.simulation.mesh import Mesh, Plan, broken, run
+from tests.runtime.harness import Lab, broken, run
+from tests.simulation.mesh import Mesh, Plan
 from tests.simulation.schedules.clockwork import Clockwork
 from tests.simulation.sources.polling import Polling
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import run
+from tests.runtime.harness import run
 from tests.simulation.planted import make_agent, only, scenario
 
 from actonce.core.placement import Traits

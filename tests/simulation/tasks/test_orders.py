@@ -10,7 +10,7 @@ from typing import Any
 import anyio
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import Team, broken, dice, run
+from tests.runtime.harness import Lab, broken, dice, run
 from tests.simulation.planted import only
 
 from actonce.core.settings import LAN, Settings
@@ -30,11 +30,11 @@ UNHEARD = 1
 """Deaths that may go uncounted: of the first process, which may die before anybody heard of its claim."""
 
 
-class Office(Team):
+class Office(Lab):
     """Replicas of an agent with a kind of task for each scenario. Killed processes come back."""
 
     def __init__(self, seed: int, names: str, settings: Settings = LAN) -> None:
-        super().__init__(seed, names, self._agent, settings)
+        super().__init__(self._agent, names, settings, seed)
         self.suicides: list[str] = []
 
     def _agent(self, world: SimWorld, feed: Feed) -> Agent:
@@ -101,7 +101,7 @@ class Office(Team):
 async def poisoned(seed: int, names: str, after_s: float, innocents: int) -> Office:
     """One task that kills whoever runs it, among others that do not."""
     cluster = Office(seed, names)
-    await cluster.form()
+    await cluster.meet()
     for number in range(innocents):
         cluster.submit(names[number % len(names)], "thinks", 1.5, f"i{number}")
     assert await cluster.until(lambda: len(cluster.acknowledged) == innocents, 1.0)
@@ -133,7 +133,7 @@ def test_processes_that_leave_in_good_order_are_no_deaths(killed: bool) -> None:
 
     async def scenario() -> None:
         cluster = Office(1, "abc", Settings(drain_s=0.2))
-        await cluster.form()
+        await cluster.meet()
         cluster.submit("a", "thinks", 9.0, "k")
         for round_ in range(2 * DEATHS_MAX):
             await asyncio.sleep(1.0)
@@ -158,7 +158,7 @@ def test_processes_that_leave_in_good_order_are_no_deaths(killed: bool) -> None:
 def test_a_task_that_gets_on_is_not_set_aside_whatever_dies() -> None:
     async def scenario() -> None:
         cluster = Office(1, "abc")
-        await cluster.form()
+        await cluster.meet()
         cluster.submit("a", "works", 10.0, "k")
         for _ in range(4):
             posts = len(cluster.feed.posts)
@@ -196,7 +196,7 @@ def test_what_was_set_aside_can_be_tried_again_and_dropped() -> None:
 async def cancelled(seed: int) -> Office:
     """Ten tasks of five posts each; every other one is cancelled, at any replica and at any time."""
     cluster, random = Office(seed, "abc"), dice(seed, "cancel")
-    await cluster.form()
+    await cluster.meet()
     for number in range(10):
         cluster.submit(random.choice("abc"), "works", 1.0, f"k{number}")
     for number in range(0, 10, 2):
@@ -241,7 +241,7 @@ def test_cancellations_and_children_on_bad_days(seed: int) -> None:
 def test_a_task_begins_when_its_time_has_come_and_after_those_that_it_waits_for() -> None:
     async def scenario() -> None:
         cluster = Office(1, "abc")
-        await cluster.form()
+        await cluster.meet()
         wall_s = cluster.engine("a").world.wall()
         at = cluster.loop.time()
         cluster.submit("a", "works", 1.0, "first")
@@ -266,7 +266,7 @@ def test_a_task_begins_when_its_time_has_come_and_after_those_that_it_waits_for(
 def test_a_task_fails_with_what_it_waits_for() -> None:
     async def scenario() -> None:
         cluster = Office(1, "abc")
-        await cluster.form()
+        await cluster.meet()
         cluster.submit("a", "works", 9.0, "first")
         cluster.submit("b", "works", 0.1, "second", after=["works/first"])
         cluster.submit("c", "works", 0.1, "third", after=["works/second"])
@@ -282,7 +282,7 @@ def test_a_task_fails_with_what_it_waits_for() -> None:
 def test_the_highest_priority_goes_first() -> None:
     async def scenario() -> None:
         cluster = Office(1, "a", Settings(slots=1))
-        await cluster.form()
+        await cluster.meet()
         cluster.submit("a", "works", 0.5, "first")
         await asyncio.sleep(0.1)
         for number, priority in enumerate([0, -5, 7, 0, 7]):
@@ -300,7 +300,7 @@ def test_the_highest_priority_goes_first() -> None:
 def test_parents_that_wait_leave_their_slots_to_their_children(names: str, slots: int) -> None:
     async def scenario() -> None:
         cluster = Office(1, names, Settings(slots=slots))
-        await cluster.form()
+        await cluster.meet()
         cluster.submit("a", "sums", 4, "k")
         assert await cluster.done()
         assert cluster.outcome("sums/k") == ("done", 16)
@@ -314,7 +314,7 @@ def test_parents_that_wait_leave_their_slots_to_their_children(names: str, slots
 def test_a_parent_that_runs_again_has_the_same_children(seed: int) -> None:
     async def scenario() -> None:
         cluster = Office(seed, "abc")
-        await cluster.form()
+        await cluster.meet()
         cluster.submit("a", "sums", 5, "k")
         for _ in range(3):
             await asyncio.sleep(dice(seed, "kill").uniform(0.01, 0.05))
@@ -356,7 +356,7 @@ def test_a_poison_task_goes_round_for_ever_without_the_rule(
 
     async def scenario() -> None:
         cluster = Office(1, "abc")
-        await cluster.form()
+        await cluster.meet()
         for name in "abc":
             cluster.submit(name, "kills", 0.0, "k")
         await cluster.until(lambda: len(cluster.suicides) > DEATHS_MAX + UNHEARD, 60.0)
@@ -370,7 +370,7 @@ def test_the_innocent_are_given_up_without_the_rule(monkeypatch: pytest.MonkeyPa
 
     async def scenario() -> None:
         cluster = Office(1, "a")
-        await cluster.form()
+        await cluster.meet()
         for number in range(6):
             cluster.submit("a", "thinks", 1.5, f"i{number}")
         cluster.submit("a", "kills", 0.5, "k")

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.mesh import Team, run
+from tests.runtime.harness import Lab, run
 
 from actonce.core.placement import Traits
 from actonce.engine.context import Context
@@ -35,10 +35,10 @@ def make_agent(world: SimWorld, feed: Feed) -> Agent:
 
 
 async def cluster(seed: int, **traits: Traits) -> Cluster:
-    made = Team(seed, sorted(traits), make_agent)
+    made = Lab(make_agent, sorted(traits), seed=seed)
     for name in traits:
         made.nodes[name].traits = traits[name]
-    await made.form()
+    await made.meet()
     return made
 
 
@@ -155,8 +155,8 @@ def test_replicas_that_declare_different_placements_never_both_act(seed: int) ->
 
             return agent
 
-        mesh = Team(seed, "abc", changing)
-        await mesh.form()
+        mesh = Lab(changing, "abc", seed=seed)
+        await mesh.meet()
         for index in range(60):
             for name in "abc":
                 mesh.submit(name, "moved", index, f"m{index}")
@@ -188,8 +188,8 @@ def test_a_task_waits_for_a_replica_that_has_a_handler_and_harms_nobody_meanwhil
 
             return agent
 
-        mesh = Team(seed, "abc", changing)
-        await mesh.form()
+        mesh = Lab(changing, "abc", seed=seed)
+        await mesh.meet()
         mesh.submit("c", "added", 1, "it")
         await asyncio.sleep(0.2)
         mesh.kill("c")

@@ -3,7 +3,8 @@
 import asyncio
 
 import pytest
-from tests.simulation.mesh import Mesh, Plan, run
+from tests.runtime.harness import run
+from tests.simulation.mesh import Mesh, Plan
 
 from actonce.core.settings import LAN, LAPTOP, WAN, Settings
 

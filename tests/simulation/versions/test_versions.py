@@ -4,8 +4,8 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from tests.runtime.harness import SETTLE_S, run
 from tests.simulation.forgetting.forgetting import NEAR, WORK
-from tests.simulation.mesh import SETTLE_S, run
 from tests.simulation.planted import make_agent
 from tests.simulation.versions import upgrading
 from tests.simulation.versions.planted_versions import BUGS

@@ -7,7 +7,8 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from tests.simulation.mesh import GIVEN_UP_S, SETTLE_S, Mesh, Plan
+from tests.runtime.harness import SETTLE_S
+from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
 from actonce.core.errors import JournalTooNew, NeedsUpgrade, NoSuchTarget, WrongState
 from actonce.core.settings import LAN

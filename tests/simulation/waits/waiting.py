@@ -4,12 +4,12 @@ import asyncio
 from collections import Counter
 from dataclasses import replace
 
+from tests.runtime.harness import Lab, broken
+
 from actonce import Agent, WaitTimeout
 from actonce.core.settings import EAGER_ARCHIVE, LAN
-from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.run import Scenario, Work
-from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
 from actonce_crdt import parse_ref, unpack_value
 
 DAY_S = 86_400.0
@@ -65,17 +65,15 @@ def agent_maker(declare=None, *, guard="available", can_lookup=True):
     return make
 
 
-class Desk(Cluster):
+class Desk(Lab):
+    wait_s = 30.0
+
     def __init__(self, declare=None, *, names="abc", settings=QUICK, guard="available", can_lookup=True, **options):
         maker = agent_maker(declare, guard=guard, can_lookup=can_lookup)
-        super().__init__(1, names, maker, settings, roster=tuple(names) if guard == "majority" else (), **options)
-
-    async def sure(self, condition, limit_s=30.0):
-        assert await self.until(condition, limit_s), self.failures
+        super().__init__(maker, names, settings, roster=tuple(names) if guard == "majority" else (), **options)
 
     async def form(self, names=None):
-        for index, name in enumerate(names or self.nodes):
-            self.start(name, new=index == 0)
+        self.launch(names)
         await self.settle()
         return self
 
@@ -126,7 +124,7 @@ class Desk(Cluster):
 
     async def check(self):
         await self.sure(self.converged)
-        assert [text for checker in (*SAFETY, *LIVENESS) for text in checker(self)] == []
+        assert broken(self) == []
 
 
 MIXED = Scenario(
