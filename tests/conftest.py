@@ -2,6 +2,7 @@
 
 - Tests marked `slow` run only when `-m` selects them or their file is named on the command line.
 - Tests marked `soak` run only when `-m` names that mark.
+- `--seeds` selects the seeded tests of every tier, and no others: see `seeds.py`.
 - A simulated engine that raises fails the test: a real one would have stopped, whatever the test saw afterwards.
 - The garbage collector runs less often. A simulation makes many objects and few cycles, so a collection every 700
   objects takes a tenth of its time. (Not `gc.freeze`: Hypothesis asks the collector for the referrers of its inputs.)
@@ -15,6 +16,7 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
+from tests import seeds
 
 from actonce.lab.sim.cluster import Cluster
 
@@ -30,8 +32,12 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # in the background job o
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
+    pluginmanager.register(seeds)
+
+
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    if config.option.markexpr:
+    if config.option.markexpr or config.option.seeds:
         return []
     return ["slow tests: only those of files named on the command line; `pytest -m slow` runs them all"]
 
@@ -43,7 +49,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     selected = []
     deselected = []
     for item in items:
-        if item.get_closest_marker("soak") is not None:
+        if config.option.seeds:
+            is_wanted = seeds.takes_seeds(item)
+        elif item.get_closest_marker("soak") is not None:
             is_wanted = "soak" in marks
         elif item.get_closest_marker("slow") is not None:
             is_wanted = bool(marks) or item.path.resolve() in named

@@ -23,3 +23,8 @@ def first_is_quick(values):
     """The values of one parameter, with all but the first marked `slow`."""
     first, *others = values
     return [first, *(pytest.param(value, marks=pytest.mark.slow) for value in others)]
+
+
+def others_soak(values, *, but):
+    """The values of one parameter, marked `soak` except for those in `but`."""
+    return [pytest.param(value, marks=() if value in but else pytest.mark.soak) for value in values]

@@ -1,19 +1,17 @@
 """Fingerprints of chains: equal where the tables are, found where they are not; and differences made from them.
 
 The two laws of compaction hold when replicas learn of each other in this way (`talks`), and each way to be less careful
-about it is found by a few seeds. ACTONCE_COMPACTION_SEEDS=N runs so many seeds instead of a few.
+about it is found by a few seeds.
 """
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Mapping
 from random import Random
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.marks import first_is_quick
 
 from actonce_crdt import EMPTY_UPDATE, CrdtError, Delta, Document, Rules, StateVectorInvalid, Task, encode
 from actonce_crdt.buckets import (
@@ -41,7 +39,6 @@ from . import talks
 from .logs import Replica, compact
 from .talks import Talk, Talks
 
-SEEDS = int(os.environ.get("ACTONCE_COMPACTION_SEEDS", "2"))
 STEPS = 250
 PLANTED_SEEDS = 25
 Patch = pytest.MonkeyPatch
@@ -214,7 +211,7 @@ def test_what_changed_after_the_comparison_is_sent_as_well() -> None:
 # The laws of compaction
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(SEEDS)))
+@pytest.mark.seeds(quick=[0], slow=[1], soak=range(2, 20))
 @pytest.mark.parametrize("away", [True, False])
 def test_the_laws_of_compaction_hold(seed: int, away: bool) -> None:
     history = Talks(seed, replicas=2 + seed % 3, away=away)

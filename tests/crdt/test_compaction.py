@@ -1,9 +1,6 @@
-"""The two laws of compaction, on random histories, and that they can fail: each rule taken out is found by a few seeds.
+"""The two laws of compaction, on random histories, and that they can fail: each rule taken out is found by a
+few seeds."""
 
-ACTONCE_COMPACTION_SEEDS=N runs so many seeds instead of a few.
-"""
-
-import os
 from collections.abc import Callable
 from typing import get_args
 
@@ -11,7 +8,6 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from tests.marks import first_is_quick
 
 from actonce_crdt import (
     Cancel,
@@ -55,7 +51,6 @@ from .logs import Logs, Replica, compact
 from .test_entries import EXAMPLES
 from .truncating import truncate
 
-SEEDS = int(os.environ.get("ACTONCE_COMPACTION_SEEDS", "2"))
 STEPS = 300
 PLANTED_SEEDS = 25
 """Within so many seeds each planted bug is found."""
@@ -64,7 +59,7 @@ KEEP = Rules(lambda task: 100, lambda task: False)
 LATER = pack(("later", "u", 2, "a"))
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(SEEDS)))
+@pytest.mark.seeds(quick=[0], slow=[1], soak=range(2, 20))
 @pytest.mark.parametrize("away", [True, False])
 def test_a_live_value_never_changes_and_nothing_is_runnable_again(seed: int, away: bool) -> None:
     logs = Logs(seed, replicas=2 + seed % 3, away=away)

@@ -1,7 +1,6 @@
 """The decoder against the plain rules, on entries with a value or a byte changed: the same are taken, with the same
-values, and every other one is refused in one sentence. ACTONCE_DECODER_INPUTS=N tries so many."""
+values, and every other one is refused in one sentence."""
 
-import os
 from collections import Counter
 from collections.abc import Iterator
 from random import Random
@@ -17,7 +16,7 @@ from .fuzz import mutate
 from .plain_rules import FIELDS, accepted
 from .test_entries import EXAMPLES
 
-INPUTS = int(os.environ.get("ACTONCE_DECODER_INPUTS", "10000"))
+INPUTS = 10_000
 
 GENUINE = [encode(record) for record, _ in EXAMPLES] + [pack(("later", "k", 7, "a", 1, (2, {"x": 1.5}), None))]
 EDGES = tuple(2**power + more for power in (16, 32, 53, 63) for more in (-1, 0))
@@ -116,11 +115,12 @@ def compare(seed: int, count: int) -> Counter[str]:
     return counts
 
 
-def test_the_decoder_agrees_with_the_plain_rules() -> None:
+@pytest.mark.seeds(quick=[1], soak=range(2, 41))
+def test_the_decoder_agrees_with_the_plain_rules(seed: int) -> None:
     assert FIELDS.keys() == entries._TYPES.keys()
     for genuine in GENUINE:
         assert accepted(genuine) is not None
-    counts = compare(1, INPUTS)
+    counts = compare(seed, INPUTS)
     # The inputs reach every code, and refusals, or they test nothing.
     assert counts.keys() == {*FIELDS, "later", "refused"}
     assert INPUTS // 3 < counts["refused"] < INPUTS

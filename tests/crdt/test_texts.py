@@ -1,6 +1,5 @@
 """Texts: they converge, drafts land where they were meant, hostile bytes do no harm."""
 
-import os
 import random
 from itertools import pairwise
 
@@ -19,8 +18,6 @@ from .editors import NAMES, Editors
 from .raw import chain, deletes, text, update
 from .test_fuzz import counted
 from .text_fuzz import check, rebuild
-
-SEED, INPUTS = 1, int(os.environ.get("TEXT_FUZZ_INPUTS", "800"))
 
 
 def put(document: TextDocument, at: int, new: str, name: str = "n") -> bytes:
@@ -313,6 +310,6 @@ def test_editing_ends_before_the_document_fits_into_no_update(monkeypatch: pytes
         assert alone.has_room
 
 
-@pytest.mark.slow
-def test_hostile_updates_do_no_harm() -> None:
-    counted("tests.crdt.text_fuzz", SEED, INPUTS, timeout_s=3600)
+@pytest.mark.seeds(slow=[1], soak=range(2, 21))
+def test_hostile_updates_do_no_harm(seed: int) -> None:
+    counted("tests.crdt.text_fuzz", seed, 800, timeout_s=3600)

@@ -393,7 +393,3 @@ def main(fault: str, seeds: Iterable[int]) -> None:
 
 if __name__ == "__main__":
     main(sys.argv[1], [int(seed) for seed in sys.argv[2:]])
-
-
-OTHERS = range(1, 10)
-"""Seeds that are tried where the one that showed a fault does so no longer, as each change means other luck."""

@@ -1,7 +1,6 @@
 """Real replicas at default settings are replaced under fresh names, every second one by SIGKILL."""
 
 import json
-import os
 import random
 import shutil
 from collections import Counter
@@ -12,7 +11,6 @@ from tests.release.rig import Rig, is_free
 
 pytestmark = pytest.mark.slow
 
-REPLACEMENTS = int(os.environ.get("REPLACEMENTS", 2))
 LIMIT = 12
 WINDOW_S = 1.0
 
@@ -27,7 +25,8 @@ def unless_catching_up(rig, *arguments):
         return None
 
 
-def test_tasks_run_once_and_the_quota_is_whole_again(tmp_path):
+@pytest.mark.parametrize("replacements", [2, pytest.param(20, marks=pytest.mark.soak)])
+def test_tasks_run_once_and_the_quota_is_whole_again(replacements, tmp_path):
     shutil.copy(Path(__file__).with_name("fleet_agent.py"), tmp_path / "agent.py")
     folder = tmp_path / "run"
     folder.mkdir()
@@ -48,7 +47,7 @@ def test_tasks_run_once_and_the_quota_is_whole_again(tmp_path):
         start("a", "--new")
         start("b")
         start("c")
-        for number in range(REPLACEMENTS):
+        for number in range(replacements):
             newest = f"n{number:02}"
             start(newest)
             old = rig.processes.pop(next(iter(rig.processes)))
@@ -59,7 +58,7 @@ def test_tasks_run_once_and_the_quota_is_whole_again(tmp_path):
 
         rig.until("the roster to match", lambda: voters(newest) == sorted(rig.processes))
         rig.until("all permits", lambda: sum(rig.get(newest, "/quota")["limits"][0]["holders"].values()) == LIMIT)
-        burst = range(REPLACEMENTS, REPLACEMENTS + 3 * LIMIT)
+        burst = range(replacements, replacements + 3 * LIMIT)
         for number in burst:
             pay(number, at=newest)
         for number in burst:

@@ -3,8 +3,6 @@ that cannot be written; flipped bits, files cut short or gone. What was durable 
 
 strace makes the faults (`apt-get install strace`). Where it is not allowed or not there, its tests are skipped, and the
 run says so in its summary; the damage to files is done in any case.
-
-    JOURNAL_ROUNDS=200 pytest tests/runtime/storage/test_journal_faults.py        # the long run
 """
 
 import contextlib
@@ -28,7 +26,6 @@ from actonce_crdt import Document
 
 pytestmark = pytest.mark.slow
 
-ROUNDS = int(os.environ.get("JOURNAL_ROUNDS", "1"))
 SYNCS_AT_START = 17
 """Up to so many syncs come before the first commit."""
 needs_strace = pytest.mark.skipif(STRACE is None, reason="NOT TESTED: faults at fsync; apt-get install strace")
@@ -118,9 +115,8 @@ def assert_equal_again(updates: tuple[bytes, ...], done: MemoryText, what: str) 
     assert mine.state_vector() == theirs.state_vector(), what
 
 
-@pytest.mark.parametrize("number", range(ROUNDS))
-def test_no_damage_is_silent_and_none_diverges(number: int, tmp_path: Path) -> None:
-    seed = random.randrange(2**32)
+@pytest.mark.seeds(slow=[1], soak=range(2, 101))
+def test_no_damage_is_silent_and_none_diverges(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     folder = tmp_path / "journal"
     done = run_writer(folder, rng.choice([1, 5, 60]), kill=rng.random() < 0.7)
@@ -214,9 +210,8 @@ def test_a_planted_bug_is_found(
 
 
 @needs_strace
-@pytest.mark.parametrize("number", range(ROUNDS))
-def test_no_fault_of_the_disk_is_silent_and_none_diverges(number: int, tmp_path: Path) -> None:
-    seed = random.randrange(2**32)
+@pytest.mark.seeds(slow=[1], soak=range(2, 101))
+def test_no_fault_of_the_disk_is_silent_and_none_diverges(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     folder = tmp_path / "journal"
     inject = fault(rng)

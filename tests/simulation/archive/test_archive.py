@@ -3,15 +3,16 @@
 `test_archive_planted.py` removes the rules one by one and expects these scenarios to fail.
 """
 
-import os
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
-from tests.marks import first_is_quick
 from tests.simulation import planted
 from tests.simulation.archive.archiving import Archiving, keys
 from tests.simulation.archive.scenarios import SCENARIOS
 
 from actonce.core.settings import EAGER_ARCHIVE
+from actonce.lab.sim import batch
 from actonce.lab.sim.archive import SimArchive
 from actonce.lab.sim.archive_checkers import OutcomeWitness
 from actonce.lab.sim.cluster import simulate
@@ -51,7 +52,15 @@ def test_a_start_reads_no_finished_history(monkeypatch):
     assert simulate(scenario) < 20
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 1 + int(os.environ.get("ARCHIVE_SEEDS", "8")))))
+@pytest.mark.seeds(quick=[1], soak=range(2, 9))
 def test_mixed_faults(seed):
     mixed = planted.scenario(8.0, 30, (0.02, 0.3), mix=Mix(between_s=(0.3, 1.5)), settings=EAGER_ARCHIVE, cancels=0.1)
     assert run_seed(seed, mixed, planted.make_agent).violations == []
+
+
+@pytest.mark.seeds(slow=[1], soak=range(2, 41))
+def test_short_runs_with_frequent_faults(seed):
+    target = f"{Path(__file__).with_name('archive_agent.py')}:agent"
+    short, agent, _ = batch.scenario(batch.Order(target, seconds=2.5, tasks=6, eager_archive=True))
+    dense = replace(short, mix=replace(short.mix, between_s=(0.2, 1.0)))
+    assert run_seed(seed, dense, agent).violations == []

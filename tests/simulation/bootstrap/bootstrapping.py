@@ -1,15 +1,11 @@
-"""Replicas that all start with `bootstrap_expect`: a checker for "exactly one mesh", scenarios, and seeded runs.
-
-`python -m tests.simulation.bootstrap.bootstrapping FIRST COUNT` runs a range of seeds.
-"""
+"""Replicas that all start with `bootstrap_expect`: a checker for "exactly one mesh", scenarios, and seeded runs."""
 
 import asyncio
 import random
-import sys
 from collections import Counter
 
 from msgspec import msgpack
-from tests.runtime.harness import Lab, run
+from tests.runtime.harness import Lab
 
 from actonce.core.journal import BOOTSTRAP, VIEW
 from actonce.engine.status.reporting import degraded, may_act
@@ -335,16 +331,3 @@ async def seeded(seed):
         assert await fleet.outcome("pay", "late", name=rng.choice(names)) == (True, None)
         assert fleet.paid.count("late") == 1
     return faults
-
-
-if __name__ == "__main__":
-    first, count = map(int, sys.argv[1:])
-    totals = Counter()
-    for number in range(first, first + count):
-        try:
-            totals += run(seeded, number)
-        except AssertionError as error:
-            totals["failed"] += 1
-            print(f"seed {number}: {error}", flush=True)
-    print(dict(totals))
-    sys.exit(bool(totals["failed"]))

@@ -1,7 +1,6 @@
 """`bootstrap_expect`: replicas with the same options form exactly one mesh."""
 
 import itertools
-import os
 
 import pytest
 from tests.marks import first_is_quick
@@ -11,8 +10,6 @@ from tests.simulation.bootstrap.planted_bootstrap import PLANTED
 
 from actonce.engine.status.reporting import degraded
 from actonce.mesh.bootstrap import SeedList
-
-SEEDS = int(os.environ.get("BOOTSTRAP_SEEDS", "15"))
 
 
 @pytest.mark.parametrize("order", first_is_quick(["".join(order) for order in itertools.permutations("cba")]))
@@ -49,7 +46,7 @@ def test_a_planted_bug_is_caught(bug, scenario, verdict, monkeypatch):
         run(scenario)
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(SEEDS)))
+@pytest.mark.seeds(quick=[0], slow=[1, 2], soak=range(3, 15))
 def test_seeded_starts_and_faults(seed):
     run(seeded, seed)
 

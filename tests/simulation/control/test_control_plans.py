@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Callable
 from dataclasses import replace
@@ -18,10 +17,8 @@ from actonce.lab.sim.run import Work, run_seed
 
 pytestmark = pytest.mark.slow
 
-SEEDS = int(os.environ.get("CONTROL_SEEDS", "1"))
 
-
-@pytest.mark.parametrize("seed", range(1, 1 + SEEDS))
+@pytest.mark.seeds(slow=[1])
 def test_orders_on_bad_days(seed: int) -> None:
     outcome = run_seed(seed, ORDERS, make_agent)
     assert outcome.violations == [], outcome.plan
@@ -33,13 +30,13 @@ GUARDED = replace(ORDERS, work=(Work("pays", payload), Work("talks", payload)), 
 LEAVES = replace(ORDERS, settings=LAN, mix=only((0.2, 0.8), Mix(down_s=(0.0, 1.0)), Order=3, Leave=2))
 
 
-@pytest.mark.parametrize("seed", range(1, 1 + max(1, SEEDS // 3)))
+@pytest.mark.seeds(slow=[1])
 def test_orders_while_replicas_come_and_go(seed: int) -> None:
     outcome = run_seed(seed, LEAVES, make_agent)
     assert outcome.violations == [], outcome.plan
 
 
-@pytest.mark.parametrize("seed", range(1, 1 + max(1, SEEDS // 3)))
+@pytest.mark.seeds(slow=[1])
 def test_orders_for_guarded_tasks_on_bad_days(seed: int) -> None:
     outcome = run_seed(seed, GUARDED, make_agent)
     assert outcome.violations == [], outcome.plan

@@ -23,8 +23,7 @@ from actonce.tasks.control_state import Target
 from actonce_crdt import Json
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(1))
+@pytest.mark.seeds(slow=[0])
 def test_an_emergency_stop_is_acknowledged_by_all_and_nothing_leaves(seed: int) -> None:
     async def scenario() -> None:
         cluster = Office(seed, "abcd")

@@ -1,16 +1,11 @@
 """Short runs of a chat agent with a fault about every 0.5 s, judged by the order checker.
 
-python -m tests.simulation.conversations.conversation_seeds FIRST COUNT
-
 Every seed starts with wrong clocks. Odd seeds archive eagerly. Of every six, two use guard="majority", and two, one of
 them guarded, have partitions that outlast the takeover grace. Every fifth has a single worker slot, so that turns are
 delegated, and a replica that joins late. Some turns fail, sleep or wait for the next message, and are soon unloaded.
 """
 
-import gc
 import random
-import sys
-from collections import Counter
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -73,21 +68,3 @@ def run(seed):
     scenario = Scenario(seconds=SECONDS, tasks=8, settings=settings, work=(Work("chat", message),), cancels=0.05)
     guard = "majority" if seed % 3 == 2 else "available"
     return run_seed(seed, scenario, partial(chat_agent, guard), tuple(plan))
-
-
-def main(first, count):
-    gc.set_threshold(50_000, 20, 20)
-    branches = Counter()
-    failing = 0
-    for seed in range(first, first + count):
-        outcome = run(seed)
-        branches.update(outcome.sometimes)
-        if outcome.violations:
-            failing += 1
-            print(f"seed {seed}: {outcome.violations}", flush=True)
-    print(f"{count} seeds, {failing} with violations; {dict(+branches)}")
-    return failing
-
-
-if __name__ == "__main__":
-    sys.exit(bool(main(int(sys.argv[1]), int(sys.argv[2]))))

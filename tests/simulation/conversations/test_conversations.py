@@ -1,6 +1,5 @@
 """The order of turns under faults: scenarios, planted bugs and seeds."""
 
-import os
 from contextlib import suppress
 
 import pytest
@@ -60,12 +59,11 @@ def test_the_order_checker_catches_a_planted_bug(plant, scenario, monkeypatch):
     assert run(violations)
 
 
-SEEDS = range(1, 1 + int(os.environ.get("CONVERSATION_SEEDS", "18")))
 OWNER_WITH_A_SLOW_CLOCK = (330, 346)
 """A turn's deadline has passed by the first replica's clock, and is an hour away by its owner's."""
 
 
-@pytest.mark.parametrize("seed", first_is_quick(sorted({*SEEDS, *OWNER_WITH_A_SLOW_CLOCK})))
+@pytest.mark.seeds(quick=[1], slow=[2, 5, *OWNER_WITH_A_SLOW_CLOCK], soak=[3, 4, *range(6, 19)])
 def test_seeds(seed):
     outcome = conversation_seeds.run(seed)
     assert outcome.violations == []

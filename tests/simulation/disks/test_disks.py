@@ -1,13 +1,10 @@
 """Disks that lose what was on them: nothing is lost in silence, no two replicas differ after, nothing is done again
 that anybody remembers.
-
-    DISK_FAULTS=10000 DISK_SEEDS=300 pytest tests/simulation/disks/test_disks.py        # the long runs
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
 import random
 import re
 from collections import Counter
@@ -32,9 +29,6 @@ from actonce.storage.recovery import StoredRow, name_rows, verify_rows
 from actonce_crdt import Change, Document, Entry, EntryInvalid
 from actonce_crdt.ranges import Ranges
 
-FAULTS = int(os.environ.get("DISK_FAULTS", "100"))
-SEEDS = int(os.environ.get("DISK_SEEDS", "1"))
-FIRST_SEED = int(os.environ.get("DISK_FIRST_SEED", "1"))
 SCENARIO = scenario(
     12.0,
     20,
@@ -51,17 +45,17 @@ def found_in(seed: int) -> tuple[list[str], Counter[str]]:
     return [f"{text} (seed {seed}, plan {to_json(outcome.plan)})" for text in outcome.violations], outcome.sometimes
 
 
-@pytest.mark.slow
-def test_meshes_whose_disks_are_damaged_again_and_again() -> None:
+@pytest.mark.seeds(slow=range(1, 2))
+def test_meshes_whose_disks_are_damaged_again_and_again(seeds: range) -> None:
     sometimes: Counter[str] = Counter()
     violations: list[str] = []
-    for seed in range(FIRST_SEED, FIRST_SEED + SEEDS):
+    for seed in seeds:
         found, counted = found_in(seed)
         violations += found
         sometimes += counted
     assert violations == []
     print(sorted(sometimes.items()))
-    assert sometimes["damages lossy"] >= SEEDS
+    assert sometimes["damages lossy"] >= len(seeds)
     assert sometimes["settled with a peer"]
 
 
@@ -105,11 +99,12 @@ class Writer:
         self.disk.synced = self.disk.mark = self.told = len(self.disk.rows)
 
 
-def test_one_disk_damaged_again_and_again() -> None:
+@pytest.mark.seeds(quick=[1], soak=range(2, 101))
+def test_one_disk_damaged_again_and_again(seed: int) -> None:
     """Every loss of a durable row is said, and no other; the id changes with it; the peer's copy makes it whole."""
-    rng, ways = random.Random(FIRST_SEED), Counter[tuple[str, bool]]()
+    rng, ways = random.Random(seed), Counter[tuple[str, bool]]()
     writer = Writer(rng)
-    for number in range(FAULTS):
+    for number in range(100):
         if number % 30 == 0:
             writer = Writer(rng)
         writer.work()
@@ -314,17 +309,16 @@ def test_a_bug_spoils_its_story(bug: Callable[[Patch], None], story: Story, monk
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_bug_is_found_in_a_few_seeds(bug: Callable[[Patch], None], says: str) -> None:
-    for seed in range(1, 4):
-        with pytest.MonkeyPatch.context() as patch:
-            bug(patch)
-            try:
-                violations = found_in(seed)[0]
-            except (EntryInvalid, MessageInvalid) as error:  # it stops a start, or the checker
-                violations = [str(error)]
-        if any(re.search(says, text) for text in violations):
-            return
-    pytest.fail("not found")
+def test_a_bug_is_found(bug, says, catch, monkeypatch):
+    def shows_bug(seed):
+        try:
+            violations = found_in(seed)[0]
+        except (EntryInvalid, MessageInvalid) as error:  # it stops a start, or the checker
+            violations = [str(error)]
+        return any(re.search(says, text) for text in violations)
+
+    bug(monkeypatch)
+    catch(1, shows_bug)
 
 
 def named(*rows: int) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -98,12 +97,10 @@ def played(seed: int, ill_at: str, drain_s: float = 2 * BACKOFF_S_MAX) -> list[s
 
 
 ILL_AT = ["abc", "a"]
-SEEDS = range(int(os.environ.get("BREAKER_SEEDS", "1")))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ill_at", ILL_AT)
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(slow=[0])
 def test_a_sink_that_is_gone_delays_nobody_elses_effects(seed: int, ill_at: str) -> None:
     assert played(seed, ill_at) == []
 

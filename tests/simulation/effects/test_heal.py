@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections import Counter
 from typing import Any
 
@@ -22,7 +21,6 @@ from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce_crdt import Json, State, decode
 
-SEEDS = int(os.environ.get("HEAL_SEEDS", "1"))
 BOTH_ACT = 2
 """The first seed on which both sides of a cut act. On others the lone replica waits."""
 
@@ -85,7 +83,7 @@ async def two_sides(seed: int) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize("seed", range(BOTH_ACT, BOTH_ACT + SEEDS))
+@pytest.mark.seeds(quick=[BOTH_ACT])
 def test_what_the_report_calls_doubled_is_what_the_sink_saw(seed: int) -> None:
     async def scenario() -> None:
         cluster = await two_sides(seed)
@@ -95,7 +93,7 @@ def test_what_the_report_calls_doubled_is_what_the_sink_saw(seed: int) -> None:
         tasks = {key.rpartition("/")[0] for key in surplus(cluster)}
         assert {row["task"] for row in found["ran_twice"]} == tasks
         # On some seeds the lone replica waits, as it cannot know who acted without it.
-        assert tasks == {f"reply/k{number}" for number in (1, 3, 5, 7, 9)} or (not tasks and seed > BOTH_ACT)
+        assert tasks == {f"reply/k{number}" for number in (1, 3, 5, 7, 9)} or (not tasks and seed != BOTH_ACT)
         for row in found["doubled"]:
             posts = [post for post in cluster.feed.posts if post.key == row["effect"]]
             assert {(post.replica, post.fence) for post in posts} == {(one["by"], one["epoch"]) for one in row["sends"]}
@@ -166,16 +164,14 @@ async def rough(seed: int, scenario: Scenario) -> tuple[Cluster, dict[str, Any]]
     return one.cluster, check(one.cluster)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(1, 1 + SEEDS))
+@pytest.mark.seeds(slow=[1])
 def test_reports_on_bad_days(seed: int) -> None:
     cluster, found = simulate(lambda: rough(seed, ROUGH))
     listed = {row["effect"] for section in ("doubled", "doubts") for row in found[section]}
     assert surplus(cluster).keys() <= listed
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(1, 1 + SEEDS))
+@pytest.mark.seeds(slow=[1])
 def test_no_double_is_reported_where_replicas_only_die(seed: int) -> None:
     cluster, found = simulate(lambda: rough(seed, CONNECTED))
     assert surplus(cluster) == {}

@@ -8,7 +8,6 @@ is waited for.
 from __future__ import annotations
 
 import math
-import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cache
@@ -17,6 +16,7 @@ from typing import Any
 import anyio
 import anyio.lowlevel
 import pytest
+from tests.marks import others_soak
 from tests.runtime.harness import SETTLE_S, Lab
 from tests.simulation.effects.outbox_table import POINTS, RULES, documented
 
@@ -184,7 +184,7 @@ def what_happens(sort: Sort, rule: OnDoubt, point: str, answer: str = "") -> str
     return simulate(scenario)
 
 
-SHOWN = [name for name in SORTS if name != "both" or "OUTBOX_ALL" in os.environ]
+SHOWN = others_soak(SORTS, but=[name for name in SORTS if name != "both"])
 
 
 @pytest.mark.slow

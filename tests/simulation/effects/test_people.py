@@ -1,12 +1,11 @@
 """Sinks that cannot be asked, crashes, and a person who answers for them: everything is posted once, and all is over.
 
-And sinks that refuse repeated keys, as agents of users declare them. PEOPLE_SEEDS in the environment runs more.
+And sinks that refuse repeated keys, as agents of users declare them.
 """
 
 from __future__ import annotations
 
 import math
-import os
 from collections import Counter
 from typing import Any
 
@@ -23,7 +22,6 @@ from actonce.model.agent import Agent, OnDoubt
 
 pytestmark = pytest.mark.slow
 
-SEEDS = int(os.environ.get("PEOPLE_SEEDS", "1"))
 CRASHES = only((0.2, 0.6), Mix(down_s=(0.1, 1.5)), Crash=2, Pause=1)
 
 
@@ -48,9 +46,10 @@ def outcome(seed: int, rule: OnDoubt, *, window_s: float = 0.0) -> Outcome:
     return run_seed(seed, play, make_agent)
 
 
-def test_what_nobody_knows_a_person_looks_up() -> None:
+@pytest.mark.seeds(slow=range(1, 2))
+def test_what_nobody_knows_a_person_looks_up(seeds: range) -> None:
     sometimes: Counter[str] = Counter()
-    for seed in range(1, SEEDS + 1):
+    for seed in seeds:
         found = outcome(seed, "ask")
         assert found.violations == [], f"seed {seed}"
         assert found.doubled == 0, f"seed {seed}"
@@ -58,9 +57,10 @@ def test_what_nobody_knows_a_person_looks_up() -> None:
     assert sometimes["a person said posted"], sometimes
 
 
-def test_what_is_refused_again_is_sent_again() -> None:
+@pytest.mark.seeds(slow=range(1, 2))
+def test_what_is_refused_again_is_sent_again(seeds: range) -> None:
     sometimes: Counter[str] = Counter()
-    for seed in range(1, SEEDS + 1):
+    for seed in seeds:
         found = outcome(seed, "resend", window_s=math.inf)
         assert (found.violations, found.doubled) == ([], 0), f"seed {seed}"
         sometimes.update(found.sometimes)

@@ -7,7 +7,6 @@ from dataclasses import replace
 import anyio
 import pytest
 from msgspec import structs
-from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.mesh import Mesh, Plan
 
@@ -56,7 +55,7 @@ async def stall(seed, stall_s, *, sent=False, on_doubt="resend", settings=LAN):
 
 
 @pytest.mark.parametrize("on_doubt", ["resend", "skip", "ask"])
-@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+@pytest.mark.seeds(quick=[0], soak=[1, 2])
 def test_a_post_that_never_left_is_sent_once(seed, on_doubt):
     posts, doubts = run(lambda: stall(seed, SHORT_S, on_doubt=on_doubt))
     assert posts == 1
@@ -72,7 +71,7 @@ def test_after_a_long_stall_it_is_skipped_and_reported_as_not_sent():
     assert run(stall, 0, LONG_S) == (0, [("successor", "skipped"), ("sender", "refused")])
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+@pytest.mark.seeds(quick=[0], soak=[1, 2])
 def test_a_post_that_left_is_not_sent_again(seed):
     assert run(lambda: stall(seed, SHORT_S, sent=True)) == (1, [("successor", "skipped")])
 

@@ -1,9 +1,4 @@
-"""Partial views and broadcast trees over hundreds of replicas; each mechanism with the bug that takes it out.
-
-FLOCK_REPLICAS=1000 FLOCK_SEEDS=10 for the long run.
-"""
-
-import os
+"""Partial views and broadcast trees over hundreds of replicas; each mechanism with the bug that takes it out."""
 
 import pytest
 from tests.simulation.followers.flock import Flock
@@ -14,9 +9,6 @@ from actonce.mesh.followers.overlay import ACTIVE_HARD_MAX, ACTIVE_MAX, ACTIVE_M
 
 pytestmark = pytest.mark.slow
 
-SEEDS = range(1, 1 + int(os.environ.get("FLOCK_SEEDS", "1")))
-REPLICAS = int(os.environ.get("FLOCK_REPLICAS", "250"))
-
 
 def formed(seed: int, followers: int, loss: float = 0.0, *, digests: bool = True) -> Flock:
     flock = Flock(seed, 3, followers, loss=loss, digests=digests)
@@ -25,11 +17,12 @@ def formed(seed: int, followers: int, loss: float = 0.0, *, digests: bool = True
     return flock
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_all_converge_with_loss_and_a_fifth_of_them_crashing(seed: int) -> None:
-    flock = formed(seed, REPLICAS - 3, loss=0.03)
+@pytest.mark.parametrize("replicas", [250, pytest.param(1000, marks=pytest.mark.soak)])
+@pytest.mark.seeds(slow=[1])
+def test_all_converge_with_loss_and_a_fifth_of_them_crashing(seed: int, replicas: int) -> None:
+    flock = formed(seed, replicas - 3, loss=0.03)
     assert flock.islands() == 0
-    for name in flock.rng.sample(flock.followers, REPLICAS // 5):
+    for name in flock.rng.sample(flock.followers, replicas // 5):
         flock.crash(name, silent=flock.rng.random() < 0.5)
     entries = [flock.write(name) for name in flock.members]
     assert all(flock.until_all_have(entry, 15.0) for entry in entries)

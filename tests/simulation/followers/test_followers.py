@@ -1,7 +1,6 @@
 """Replicas that only follow: the unchanged engine, in virtual time. Nobody waits for them; they miss nothing."""
 
 import asyncio
-import os
 import random
 from dataclasses import replace
 from typing import Any
@@ -35,8 +34,6 @@ from actonce.mesh.wire.overlay_messages import (
 )
 from actonce.storage.ledger import Ledger
 from actonce.tasks.control_state import Target
-
-SEEDS = range(1, 1 + int(os.environ.get("FOLLOWER_SEEDS", "1")))
 
 
 async def troubled(seed: int) -> None:
@@ -74,8 +71,7 @@ async def troubled(seed: int) -> None:
     await flock.check()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(slow=[1])
 def test_after_all_faults_followers_hold_what_members_hold(seed: int) -> None:
     run(troubled, seed)
 

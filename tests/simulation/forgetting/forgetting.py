@@ -1,16 +1,9 @@
-"""Meshes that forget within seconds: the same runs as everywhere, with keys that are submitted again and again.
-
-python -m tests.simulation.forgetting.forgetting FIRST COUNT [near|far|all]...
-
-near: nobody is away for long; far: they are; all: the same with work of every kind (`everything.py`).
-"""
+"""Meshes that forget within seconds: the same runs as everywhere, with keys that are submitted again and again."""
 
 from __future__ import annotations
 
 import asyncio
-import sys
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -102,26 +95,3 @@ def small_steps(pass_min: int = LAN.compact_after_entries) -> Iterator[None]:
         yield
     finally:
         actonce.mesh.compaction.FRONT, Compactor.pass_min = before
-
-
-def main() -> None:
-    from tests.simulation.forgetting.everything import run_everything
-
-    first, count, names = int(sys.argv[1]), int(sys.argv[2]), sys.argv[3:] or ["near", "far", "all"]
-    made: dict[str, Callable[[int], Outcome]] = {
-        "near": lambda seed: run(seed, NEAR),
-        "far": lambda seed: run(seed, FAR),
-        "all": run_everything,
-    }
-    rare: Counter[str] = Counter()
-    for seed in range(first, first + count):
-        for name in names:
-            found = made[name](seed)
-            rare += found.sometimes
-            for text in found.violations:
-                print(f"{name} {seed}: {text}", flush=True)
-    print(dict(sorted(rare.items())))
-
-
-if __name__ == "__main__":
-    main()

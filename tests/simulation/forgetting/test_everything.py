@@ -1,11 +1,7 @@
-"""Compaction under everything at once, beside a shadow that forgets nothing; and compactions that forget too much.
-
-ACTONCE_FORGETTING_SEEDS=N runs so many seeds (see `everything.py`).
-"""
+"""Compaction under everything at once, beside a shadow that forgets nothing; and compactions that forget too much."""
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 from collections.abc import Callable
 from typing import Any
@@ -20,20 +16,21 @@ from actonce_crdt import Cursor, Gift, Record, Rules, State, Tally, is_forgotten
 
 pytestmark = pytest.mark.slow
 
-SEEDS = int(os.environ.get("ACTONCE_FORGETTING_SEEDS", "1"))
 RARE = ("late submits", "late writes: Cell", "late writes: Tally", "late", "passes", "forgotten")
 Patch = pytest.MonkeyPatch
 
 
-def test_what_lives_is_as_if_nothing_had_ever_been_forgotten() -> None:
+@pytest.mark.parametrize("scenario", [SHORT, pytest.param(SCENARIO, marks=pytest.mark.soak)], ids=["short", "long"])
+@pytest.mark.seeds(slow=range(1, 2))
+def test_what_lives_is_as_if_nothing_had_ever_been_forgotten(seeds: range, scenario: sim_run.Scenario) -> None:
     rare: Counter[str] = Counter()
-    for seed in range(1, SEEDS + 1):
-        found = run_everything(seed, SCENARIO if SEEDS > 1 else SHORT)
+    for seed in seeds:
+        found = run_everything(seed, scenario)
         assert not found.violations, (seed, found.violations[:5])
         rare += found.sometimes
-    assert rare["forgotten"] > 20 * SEEDS
-    assert rare["passes"] > 5 * SEEDS
-    if SEEDS >= 20:
+    assert rare["forgotten"] > 20 * len(seeds)
+    assert rare["passes"] > 5 * len(seeds)
+    if len(seeds) >= 20 and scenario is SCENARIO:
         assert [name for name in RARE if not rare[name]] == []
 
 
@@ -60,7 +57,7 @@ def tallies_are_not_archived(patch: Patch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("fault", "seeds", "says"),
+    ("fault", "shows", "says"),
     [
         (forgets(Cursor), 1, "cursor"),
         (tallies_are_not_archived, 1, "counter"),
@@ -68,8 +65,7 @@ def tallies_are_not_archived(patch: Patch) -> None:
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_fault_is_found(fault: Callable[[Patch], None], seeds: int, says: str, monkeypatch: Patch) -> None:
+def test_a_planted_fault_is_found(fault, shows, says, catch, monkeypatch):
     fault(monkeypatch)
     monkeypatch.setattr(sim_run, "LIVENESS_S", 5.0)
-    found = [text for seed in range(1, seeds + 1) for text in run_everything(seed, SHORT).violations]
-    assert any(says in text for text in found), found[:5]
+    catch(shows, lambda seed: any(says in text for text in run_everything(seed, SHORT).violations))

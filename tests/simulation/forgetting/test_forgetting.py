@@ -1,10 +1,6 @@
-"""Outcomes that are forgotten within seconds, and replicas that were away for longer.
-
-ACTONCE_FORGETTING_SEEDS=N runs so many random seeds beside the scenarios (see `forgetting.py`).
-"""
+"""Outcomes that are forgotten within seconds, and replicas that were away for longer."""
 
 import asyncio
-import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -32,20 +28,21 @@ from actonce.tasks.readiness import Terms
 from actonce_crdt import stamp_wall_s
 from actonce_crdt.horizon import state as horizon
 
-SEEDS = int(os.environ.get("ACTONCE_FORGETTING_SEEDS", "1"))
-SCENARIOS = (NEAR, FAR) if SEEDS > 1 else (replace(FAR, seconds=8.0, tasks=12),)
+SCENARIOS = (
+    pytest.param(replace(FAR, seconds=8.0, tasks=12), id="short"),
+    pytest.param(NEAR, id="near", marks=pytest.mark.soak),
+    pytest.param(FAR, id="far", marks=pytest.mark.soak),
+)
 FORGOTTEN_S = RETENTION_S + 3 * FORGET_AFTER_S
 HOUR_S = 3600.0
 Patch = pytest.MonkeyPatch
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("version", [1, 2])
-@pytest.mark.parametrize("seed", range(SEEDS))
-def test_nothing_begins_again_whoever_was_away(seed: int, version: int) -> None:
-    for scenario in SCENARIOS:
-        found = run(seed, replace(scenario, version=version))
-        assert not found.violations, (seed, found.violations[:5])
+@pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.seeds(slow=[0])
+def test_nothing_begins_again_whoever_was_away(seed, scenario, version):
+    assert run(seed, replace(scenario, version=version)).violations == []
 
 
 @contextmanager

@@ -13,6 +13,7 @@ from typing import Any
 
 import anyio
 import pytest
+from tests.marks import others_soak
 from tests.runtime.harness import Lab
 from tests.simulation.forgetting.forgetting import FORGET_AFTER_S, RETENTION_S, SOON
 from tests.simulation.forgetting.memory_checkers import all_forgotten, sizes
@@ -131,8 +132,9 @@ def grown(found: list[dict[str, Counter[str]]]) -> dict[str, int]:
     }
 
 
-def test_nothing_grows_with_the_number_of_tasks_done() -> None:
-    assert grown(simulate(lambda: work(4))) == {}
+@pytest.mark.parametrize("batches", others_soak([2, 4], but=[2]))
+def test_nothing_grows_with_the_number_of_tasks_done(batches: int) -> None:
+    assert grown(simulate(lambda: work(batches))) == {}
 
 
 def census() -> Counter[str]:

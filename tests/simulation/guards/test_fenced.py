@@ -8,11 +8,9 @@ replicas that look at the same moment: `tests/runtime/locks/test_lease_faults.py
 import math
 import re
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import dataclass
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.guards import planted_locks
 from tests.simulation.guards.planted_locks import agent_maker, scenario
@@ -61,13 +59,13 @@ TAKEN_OVER = Hunt(
 AGAIN = "fenced, and posted again"
 BACK = "with fence"
 FAULTS: tuple[tuple[str, int, Hunt, str], ...] = (
-    # name, seeds within which it is found, where, what the checkers say
-    ("gate_ignores_expiry", 8, CUT_OFF, f"{AGAIN}|{BACK}"),
-    ("token_is_the_epoch", 8, TAKEN_OVER, BACK),
-    ("session_ended_unwaited", 3, SIDES, f"{AGAIN}|{BACK}"),
-    ("nothing_is_doubtful", 2, CUT_OFF, AGAIN),
-    ("readers_not_awaited", 2, CUT_OFF_EARLY, AGAIN),
-    ("service_forgets", 2, RESTARTED, f"{AGAIN}|{BACK}"),
+    # name, a seed that shows it, where, what the checkers say
+    ("gate_ignores_expiry", 1, CUT_OFF, f"{AGAIN}|{BACK}"),
+    ("token_is_the_epoch", 2, TAKEN_OVER, BACK),
+    ("session_ended_unwaited", 1, SIDES, f"{AGAIN}|{BACK}"),
+    ("nothing_is_doubtful", 1, CUT_OFF, AGAIN),
+    ("readers_not_awaited", 1, CUT_OFF_EARLY, AGAIN),
+    ("service_forgets", 1, RESTARTED, f"{AGAIN}|{BACK}"),
 )
 
 
@@ -79,25 +77,24 @@ def found(hunt: Hunt, seed: int) -> list[str]:
     return [f"seed {seed}: {text} (plan {plan})" for text in outcome.violations if OUTSIDE not in text]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("hunt", [MIXED, MIXED_UNASKED, SIDES, RESTARTED, CUT_OFF, CUT_OFF_EARLY, TAKEN_OVER])
-def test_once(hunt: Hunt) -> None:
-    for seed in range(1, 4):
-        assert found(hunt, seed) == []
+@pytest.mark.seeds(slow=[1], soak=[2, 3])
+def test_once(seed: int, hunt: Hunt) -> None:
+    assert found(hunt, seed) == []
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("name", "seeds", "hunt", "says"), FAULTS, ids=[name for name, *_ in FAULTS])
-def test_a_fault_is_found(name: str, seeds: int, hunt: Hunt, says: str) -> None:
-    for seed in range(1, seeds + 1):
-        with pytest.MonkeyPatch.context() as patch:
-            fault: Callable[[pytest.MonkeyPatch], None] = getattr(planted_locks, name)
-            fault(patch)
-            violations = found(hunt, seed)
-        if any(re.search(says, violation) for violation in violations):
-            assert found(hunt, seed) == []
-            return
-    pytest.fail(f"{name} was not found in {seeds} seeds")
+@pytest.mark.parametrize(("name", "shows", "hunt", "says"), FAULTS, ids=[name for name, *_ in FAULTS])
+def test_a_fault_is_found(name, shows, hunt, says, catch, monkeypatch):
+    getattr(planted_locks, name)(monkeypatch)
+    catch(shows, lambda seed: any(re.search(says, violation) for violation in found(hunt, seed)))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault[0])
+def test_its_seed_passes_without_the_fault(fault):
+    _, shows, hunt, _ = fault
+    assert found(hunt, shows) == []
 
 
 def spare_s(seed: int) -> float:
@@ -138,8 +135,7 @@ async def sides(seed: int) -> Run:
     return cut
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 4)))
+@pytest.mark.seeds(slow=[1], soak=[2, 3])
 def test_what_one_side_has_done_the_other_waits_for(seed: int) -> None:
     """It is not run again, to be found done at the sink: the service remembers it."""
     assert most_ends(seed) == 1

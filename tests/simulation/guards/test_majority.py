@@ -28,10 +28,9 @@ from dataclasses import dataclass, replace
 from functools import cache
 
 import pytest
-from tests.marks import first_is_quick
 from tests.simulation.guards import planted_majority
 from tests.simulation.guards.planted_majority import ownership_off, scenario
-from tests.simulation.planted import OTHERS, only
+from tests.simulation.planted import only
 
 from actonce.core.settings import LAN
 from actonce.lab.sim import run as sim_run
@@ -138,10 +137,10 @@ FAULTS: tuple[tuple[str, int, Hunt, str], ...] = (
     # name, a seed that shows it, where, what the checkers say
     ("vote_not_durable", 5, SLOW_RESTART, DOUBLE),
     ("voted_twice", 2, RESTLESS, "was decided for|write-once"),
-    ("lease_ignored_by_voters", 3, CUT_AND_CLAIMED, DOUBLE),
+    ("lease_ignored_by_voters", 6, CUT_AND_CLAIMED, DOUBLE),
     ("restart_not_waited", 3, RESTART, DOUBLE),
     ("journal_ignored", 5, WIPED, DOUBLE),
-    ("journal_id_kept", 5, DAMAGED, DOUBLE),
+    ("journal_id_kept", 1, DAMAGED, DOUBLE),
     ("read_taken_for_kept", 2, KEPT, DOUBLE),
     ("adoption_not_waited", 1, TWO_CHANGES, DOUBLE),
     ("lease_ignored_at_gate", 3, CUT, DOUBLE),
@@ -171,15 +170,13 @@ def found_without_a_fault(hunt: Hunt, seed: int) -> tuple[str, ...]:
     return tuple(found(hunt, seed))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 9)))
+@pytest.mark.seeds(slow=[1], soak=range(2, 9))
 @pytest.mark.parametrize("hunt", [SIDES, ANYTHING, ROSTERS], ids=["sides", "anything", "rosters"])
 def test_once_and_all_done(hunt: Hunt, seed: int) -> None:
     assert found_without_a_fault(hunt, seed) == ()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 13)))
+@pytest.mark.seeds(slow=[1], soak=range(2, 13))
 @pytest.mark.parametrize("hunt", [RESTLESS, RESTLESS_ROSTERS], ids=["restless", "rosters"])
 def test_once_whoever_claims(hunt: Hunt, seed: int) -> None:
     assert found_without_a_fault(hunt, seed) == ()
@@ -187,12 +184,15 @@ def test_once_whoever_claims(hunt: Hunt, seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "shows", "hunt", "says"), FAULTS, ids=[name for name, *_ in FAULTS])
-def test_a_fault_is_found(name: str, shows: int, hunt: Hunt, says: str) -> None:
-    for seed in (shows, *OTHERS):
-        if any(re.search(says, violation) for violation in found(hunt, seed, name)):
-            assert found_without_a_fault(hunt, seed) == (), "the faulty code is that of the runtime itself"
-            return
-    pytest.fail(f"{name} was not found")
+def test_a_fault_is_found(name, shows, hunt, says, catch):
+    catch(shows, lambda seed: any(re.search(says, violation) for violation in found(hunt, seed, name)))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault[0])
+def test_its_seed_passes_without_the_fault(fault):
+    _, shows, hunt, _ = fault
+    assert found_without_a_fault(hunt, shows) == ()
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,6 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import broken, run
 from tests.simulation.guards.guarded import Guarded, first_of
 from tests.simulation.planted import only
@@ -164,8 +163,7 @@ async def run_again(seed: int, plan: Plan | None) -> list[str]:
     return found
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 7)))
+@pytest.mark.seeds(slow=[1], soak=range(2, 7))
 def test_under_majority_a_finished_step_is_never_run_again(seed: int) -> None:
     """Also not on the other side of a long partition: what was finished, whoever is granted the task has read."""
     assert run(run_again, seed, None) == []
@@ -178,8 +176,7 @@ def test_steps_that_a_majority_need_not_keep_run_again(monkeypatch: pytest.Monke
     assert any(" again at " in text for text in run(run_again, 1, CUT))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 4)))
+@pytest.mark.seeds(slow=[1], soak=[2, 3])
 def test_steps_of_fenced_tasks(seed: int) -> None:
     async def steps() -> list[str]:
         plan: Plan = (Burst(1.0, 10), Partition(2.0, ("a",), 5.0), Crash(3.0, "b", 1.0), Burst(5.0, 10))

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import SETTLE_S, run
 from tests.simulation.guards import planted_majority as planted
 from tests.simulation.mesh import GIVEN_UP_S
@@ -78,7 +77,7 @@ def only_the_guard(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(MergeHolds, "defers", lambda self, task, claimants, now: False)
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+@pytest.mark.seeds(quick=[0], soak=[1, 2])
 def test_what_the_holder_before_was_about_to_post_is_read_first(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     only_the_guard(monkeypatch)
     posts = run(posts_and_dies, seed)

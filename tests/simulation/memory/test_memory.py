@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import anyio
 import pytest
 from msgspec.structs import replace
-from tests.marks import first_is_quick
 from tests.runtime.features.memory.reading import recall
 from tests.runtime.harness import Lab, run
 from tests.simulation.planted import only
@@ -119,8 +118,7 @@ CRASHES = Scenario(
 SPLITS = Scenario(replicas=(5, 5), seconds=15.0, tasks=60, mix=only((0.5, 4.0), Partition=3, Crash=1), work=WORK)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 5)))
+@pytest.mark.seeds(slow=[1], soak=range(2, 5))
 @pytest.mark.parametrize("scenario", [CRASHES, SPLITS], ids=["crashes", "splits"])
 def test_no_write_disappears_and_none_counts_twice(scenario: Scenario, seed: int) -> None:
     outcome = run_seed(seed, scenario, remembering_agent)
@@ -211,18 +209,17 @@ def counted_by_name(patch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("fault", "seeds", "says"),
+    ("fault", "shows", "says"),
     [
         (written_at_once, 1, "counter says"),
-        (outcome_first, 2, "counter says"),
+        (outcome_first, 1, "counter says"),
         (all_is_replaced, 1, "replaced what came later"),
-        (counted_by_name, 2, "counter says"),
+        (counted_by_name, 1, "counter says"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_fault_is_found(
-    fault: Callable[[pytest.MonkeyPatch], None], seeds: int, says: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_planted_fault_is_found(fault, shows, says, catch, monkeypatch):
     fault(monkeypatch)
-    found = (text for seed in range(1, seeds + 1) for text in run_seed(seed, CRASHES, remembering_agent).violations)
-    assert any(re.search(says, text) for text in found), f"{fault.__name__} was not found in {seeds} seeds"
+    catch(
+        shows, lambda seed: any(re.search(says, text) for text in run_seed(seed, CRASHES, remembering_agent).violations)
+    )

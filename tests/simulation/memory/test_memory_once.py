@@ -273,8 +273,7 @@ BUSY = Scenario(
 )
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(1, 7))
+@pytest.mark.seeds(slow=[1], soak=range(2, 7))
 @SETTINGS
 def test_memory_counts_once_under_mixed_faults(settings: Settings, seed: int) -> None:
     outcome = run_seed(seed, replace(BUSY, settings=settings), busy_agent)

@@ -1,12 +1,7 @@
-"""Conflicts that the agent has a function for: merged once, by one replica, and nothing that was written is lost.
-
-MERGES_SEEDS in the environment runs more.
-"""
+"""Conflicts that the agent has a function for: merged once, by one replica, and nothing that was written is lost."""
 
 from __future__ import annotations
 
-import os
-from collections.abc import Callable
 from functools import reduce
 from typing import Any
 
@@ -34,7 +29,6 @@ from actonce.model.writes import Put
 from actonce_crdt import Cell, CellState, Done, State, place, unpack_value
 from actonce_crdt.memory.state import join_cells, lift_cell
 
-SEEDS = int(os.environ.get("MERGES_SEEDS", "2"))
 PLACE = place("r", "tags/x")
 
 
@@ -110,11 +104,11 @@ CRASHES = Scenario(
 )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("scenario", [SPLITS, CRASHES], ids=["splits", "crashes"])
-def test_whatever_is_cut_or_crashes_all_that_was_written_is_merged(scenario: Scenario) -> None:
+@pytest.mark.seeds(slow=range(1, 2), soak=range(2, 11))
+def test_whatever_is_cut_or_crashes_all_that_was_written_is_merged(seeds: range, scenario: Scenario) -> None:
     made = Merging()
-    for seed in range(1, SEEDS + 1):
+    for seed in seeds:
         outcome = run_seed(seed, scenario, made.agent)
         assert outcome.violations == [], f"seed {seed}: {outcome.plan}"
     assert made.shown
@@ -349,10 +343,7 @@ def test_planted_merged_by_all(monkeypatch: pytest.MonkeyPatch) -> None:
     [(replaces_all, "are lost"), (replaces_nothing, "still in conflict"), (read_is_seen, "are lost")],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_planted_faults_are_found_by_seeds(
-    fault: Callable[[pytest.MonkeyPatch], None], says: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_planted_faults_are_found_by_seeds(fault, says, catch, monkeypatch):
     fault(monkeypatch)
     monkeypatch.setattr(sim_run, "LIVENESS_S", 5.0)
-    found = (text for seed in (1, 2, 3) for text in run_seed(seed, SPLITS, Merging(0.5).agent).violations)
-    assert any(says in text for text in found)
+    catch(1, lambda seed: any(says in text for text in run_seed(seed, SPLITS, Merging(0.5).agent).violations))

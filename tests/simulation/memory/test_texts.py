@@ -1,14 +1,10 @@
-"""Texts that are edited together: what was put in is there once, on all replicas, whatever is cut, crashes, or fails.
-
-TEXTS_SEEDS in the environment runs more.
-"""
+"""Texts that are edited together: what was put in is there once, on all replicas, whatever is cut, crashes,
+or fails."""
 
 from __future__ import annotations
 
-import os
 import re
 from collections import Counter
-from collections.abc import Callable
 from typing import Any
 
 import anyio
@@ -33,7 +29,6 @@ from actonce_crdt import Done, State
 from actonce_crdt.drafts import Track
 
 Patch = pytest.MonkeyPatch
-SEEDS = int(os.environ.get("TEXTS_SEEDS", "1"))
 PART = re.compile(r"\[[^]]*\]|.", re.DOTALL)
 
 
@@ -113,12 +108,11 @@ CRASHES = Scenario(
 )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("scenario", [SPLITS, CRASHES], ids=["splits", "crashes"])
-def test_every_run_is_there_once_on_all_replicas(scenario: Scenario) -> None:
-    for seed in range(1, SEEDS + 1):
-        outcome = run_seed(seed, scenario, editing_agent)
-        assert outcome.violations == [], f"seed {seed}: {outcome.plan}"
+@pytest.mark.seeds(slow=[1])
+def test_every_run_is_there_once_on_all_replicas(seed: int, scenario: Scenario) -> None:
+    outcome = run_seed(seed, scenario, editing_agent)
+    assert outcome.violations == [], f"seed {seed}: {outcome.plan}"
 
 
 def test_a_seed_repeats() -> None:
@@ -181,10 +175,7 @@ def positions_as_they_were(patch: Patch) -> None:
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_fault_is_found(
-    fault: Callable[[Patch], None], scenario: Scenario, says: str, monkeypatch: Patch
-) -> None:
+def test_a_planted_fault_is_found(fault, scenario, says, catch, monkeypatch):
     fault(monkeypatch)
     monkeypatch.setattr(sim_run, "LIVENESS_S", 5.0)
-    found = (text for seed in range(1, 4) for text in run_seed(seed, scenario, editing_agent).violations)
-    assert any(says in text for text in found)
+    catch(1, lambda seed: any(says in text for text in run_seed(seed, scenario, editing_agent).violations))

@@ -4,19 +4,12 @@ No link is ever cut or slowed down, so "once" has no exception: nothing is lost,
 seeds post to a feed that can be asked; odd ones to one that cannot, where an effect may be missing, if it is listed as
 a doubt. Two to seven replicas, rather few than many; few slots or many; on one host, whose process table proves a
 death, or each on its own.
-
-    python -m tests.simulation.ownership.connected [--first 1] [--seeds 100]      # prints totals as one line of JSON
 """
 
 from __future__ import annotations
 
-import argparse
-import json
 import random
-import sys
-import time
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -26,7 +19,6 @@ from tests.simulation.planted import TRAVEL_S, ConnectingSink, only
 from actonce.core.settings import LAN
 from actonce.engine.context import Context
 from actonce.lab.sim.archive_checkers import whole_state
-from actonce.lab.sim.cluster import simulate
 from actonce.lab.sim.feed import Feed
 from actonce.lab.sim.plan import Mix, Plan, to_json
 from actonce.lab.sim.run import MakeAgent, Outcome, Run, Scenario, Work
@@ -123,47 +115,3 @@ def violations(outcome: Outcome, counts: Counter[str]) -> list[str]:
     if outcome.seed % 2 == 0 and counts["skipped"]:
         found.append(f"{counts['skipped']} skipped, though the feed can be asked")
     return [f"seed {outcome.seed}: {text} (plan {to_json(outcome.plan)})" for text in found]
-
-
-def run_days(seeds: range, told: Callable[[str], None]) -> dict[str, Any]:
-    """Totals of these seeds. `told` gets each violation as it is found."""
-    began_s = time.process_time()
-    totals: dict[str, Counter[str]] = {"asked": Counter(), "unasked": Counter()}
-    sometimes: Counter[str] = Counter()
-    faults: Counter[str] = Counter()
-    wrong = 0
-    for seed in seeds:
-        outcome, counts = simulate(lambda seed=seed: one_day(seed))  # type: ignore[misc]
-        found = violations(outcome, counts)
-        wrong += bool(found)
-        for text in found:
-            told(text)
-        total = totals["asked" if seed % 2 == 0 else "unasked"]
-        total.update(seeds=1, acknowledged=outcome.acknowledged, posts=outcome.posts, doubts=outcome.doubts)
-        total.update(lost=counts["lost"], doubled=counts["doubled"], skipped=counts["skipped"])
-        total.update(quarantine=counts["set_aside"])
-        sometimes.update(outcome.sometimes)
-        faults.update(type(fault).__name__ for fault in outcome.plan)
-    return {
-        "first": seeds.start,
-        "seeds": len(seeds),
-        "wrong": wrong,
-        **{name: dict(total) for name, total in totals.items()},
-        "faults": dict(sorted(faults.items())),
-        "sometimes": {name: sometimes[name] for name in sorted(sometimes) if sometimes[name]},
-        "cpu_s": round(time.process_time() - began_s, 1),
-    }
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.simulation.ownership.connected", description=__doc__)
-    parser.add_argument("--first", type=int, default=1)
-    parser.add_argument("--seeds", type=int, default=100)
-    options = parser.parse_args()
-    found = run_days(range(options.first, options.first + options.seeds), lambda text: print(text, file=sys.stderr))
-    print(json.dumps(found))
-    return 1 if found["wrong"] else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

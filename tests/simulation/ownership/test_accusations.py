@@ -13,7 +13,6 @@ import re
 from pathlib import Path
 
 import pytest
-from tests.marks import first_is_quick
 
 from actonce.engine.engine import Engine
 from actonce.lab.sim import batch
@@ -21,7 +20,8 @@ from actonce.lab.sim.plan import CutLink, Fault, Partition, Pause, SlowLink, Slo
 from actonce.lab.sim.run import run_seed
 
 REPLY = Path(__file__).resolve().parents[3] / "runtime" / "examples" / "reply_agent.py"
-SEEDS = (29, 44, 52, 59, 64, 72, 101)
+SHOWS = 59
+"""The seed that catches the planted bug."""
 FOUND = """[
     ["Burst", {"at": 8.166, "count": 27}],
     ["SlowPeer", {"at": 39.196, "replica": "a", "delay_s": 0.163, "for_s": 4.31}],
@@ -58,8 +58,7 @@ def violations(seed: int, faults: tuple[Fault, ...], seconds: float, tasks: int)
     return [text for text in found if set(re.findall(r"\b([abc])\b", text.partition(": ")[2])) not in apart]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(SEEDS))
+@pytest.mark.seeds(slow=[SHOWS], soak=[29, 44, 52, 64, 72, 101])
 def test_two_that_accuse_each_other_leave_each_others_work_alone(seed: int) -> None:
     assert violations(seed, plan(seed), 12.0, 80) == []
 
@@ -69,8 +68,8 @@ def test_the_plan_that_found_it() -> None:
 
 
 @pytest.mark.slow
-def test_who_takes_its_accuser_in_again_gives_up_first(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_who_takes_its_accuser_in_again_gives_up_first(catch, monkeypatch: pytest.MonkeyPatch) -> None:
     """As it was: it gave up when it heard, began again, and answered later."""
 
     monkeypatch.setattr(Engine, "_stand_down_for_view", lambda self, view: None)
-    assert any(violations(seed, plan(seed), 12.0, 80) for seed in SEEDS)
+    catch(SHOWS, lambda seed: violations(seed, plan(seed), 12.0, 80))

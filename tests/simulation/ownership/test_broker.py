@@ -3,7 +3,6 @@
 import asyncio
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
@@ -60,7 +59,7 @@ async def check_undisturbed(mesh):
 
 
 @pytest.mark.parametrize("how", ["disconnect", "hang"])
-@pytest.mark.parametrize("seed", first_is_quick(range(2)))
+@pytest.mark.seeds(quick=[0], soak=[1])
 def test_an_outage_duplicates_nothing(how, seed):
     run(outage, seed, how, 2 * GIVEN_UP_S, 2 * GIVEN_UP_S)
 
@@ -97,7 +96,7 @@ async def one_loses_it(seed):
     assert await mesh.formed(), mesh.story()
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(2)))
+@pytest.mark.seeds(quick=[0], soak=[1])
 def test_the_others_take_over_from_one_that_loses_the_broker(seed):
     run(one_loses_it, seed)
 
@@ -143,7 +142,7 @@ async def a_linked_pair_loses_it(seed, how):
 
 
 @pytest.mark.parametrize("how", ["disconnect", "hang"])
-@pytest.mark.parametrize("seed", first_is_quick(range(2)))
+@pytest.mark.seeds(quick=[0], soak=[1])
 def test_a_direct_link_does_not_make_a_second_side(how, seed):
     run(a_linked_pair_loses_it, seed, how)
 

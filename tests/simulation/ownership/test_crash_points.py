@@ -92,7 +92,13 @@ def test_the_script_has_points_of_every_sort() -> None:
 
 
 @pytest.mark.parametrize(
-    ("seed", "disk"), [(1, None), (2, lose_all), (3, lose_nothing)], ids=["lose-some", "lose-all", "lose-nothing"]
+    ("seed", "disk"),
+    [
+        pytest.param(1, None, marks=pytest.mark.soak),
+        (2, lose_all),
+        pytest.param(3, lose_nothing, marks=pytest.mark.soak),
+    ],
+    ids=["lose-some", "lose-all", "lose-nothing"],
 )
 def test_a_crash_at_any_point_loses_and_doubles_nothing(
     seed: int, disk: Callable[[Disk], None] | None, monkeypatch: pytest.MonkeyPatch

@@ -5,7 +5,6 @@ from dataclasses import replace
 from itertools import permutations
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import dice, run
 from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 
@@ -17,7 +16,7 @@ NEW_VIEW_S = 0.05
 """Until all have heard, and stored, that somebody leaves."""
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(12)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 12))
 @pytest.mark.parametrize("names", ["a", "ab", "abc", "abcde"])
 def test_every_message_is_answered_once(names: str, seed: int) -> None:
     async def scenario() -> None:
@@ -31,7 +30,7 @@ def test_every_message_is_answered_once(names: str, seed: int) -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(5)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 5))
 def test_a_message_that_reached_all_is_answered_by_its_owner_without_a_word_between_them(seed: int) -> None:
     async def scenario() -> None:
         mesh = Mesh(seed, "abc")
@@ -81,7 +80,7 @@ def test_on_another_host_an_end_and_two_refusals_are_proof() -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(5)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 5))
 def test_a_death_that_nobody_sees_is_taken_over_after_suspicion_and_grace(seed: int) -> None:
     async def scenario() -> None:
         mesh = Mesh(seed, "abc", Plan(work_s=(0.2, 0.2)))
@@ -100,8 +99,7 @@ def test_a_death_that_nobody_sees_is_taken_over_after_suspicion_and_grace(seed: 
     run(scenario)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(6)))
+@pytest.mark.seeds(slow=[0], soak=range(1, 6))
 def test_rolling_restarts_under_load(seed: int) -> None:
     async def scenario() -> None:
         mesh, keys = Mesh(seed, "abc"), []
@@ -121,8 +119,7 @@ def test_rolling_restarts_under_load(seed: int) -> None:
     run(scenario)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(5)))
+@pytest.mark.seeds(slow=[0], soak=range(1, 5))
 def test_who_leaves_in_good_order_is_not_waited_for(seed: int) -> None:
     """A rolling restart under load: each message is begun as soon as without it, give or take a new view."""
 
@@ -173,8 +170,7 @@ def test_after_a_cold_start_nobody_acts_before_all_of_the_last_view_are_back(ord
     run(scenario)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(10)))
+@pytest.mark.seeds(slow=[0], soak=range(1, 10))
 @pytest.mark.parametrize("gap_s", [0.0, 0.001, 0.01, 0.3])
 def test_after_a_cold_start_every_open_task_is_taken_up_once(gap_s: float, seed: int) -> None:
     async def scenario() -> None:
@@ -212,7 +208,7 @@ async def _older_journal(seed: int) -> Mesh:
     return mesh
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(10)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 10))
 def test_a_restart_on_an_older_journal_does_nothing_again(seed: int) -> None:
     async def scenario() -> None:
         mesh = await _older_journal(seed)

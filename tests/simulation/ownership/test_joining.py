@@ -3,7 +3,6 @@
 import asyncio
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.mesh import Mesh, Plan
 
@@ -34,7 +33,7 @@ async def joining_on_one_side(seed: int) -> Mesh:
     return mesh
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(6)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 6))
 def test_a_joiner_does_not_act_beside_a_member_that_it_never_met(seed: int) -> None:
     run(joining_on_one_side, seed)
 
@@ -61,7 +60,7 @@ async def introduced_by_one_that_dies(seed: int) -> Mesh:
     return mesh
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(6)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 6))
 def test_a_joiner_waits_for_a_member_that_it_knows_from_a_dead_one(seed: int) -> None:
     run(introduced_by_one_that_dies, seed)
 

@@ -3,7 +3,6 @@
 import asyncio
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.mesh import Mesh, Plan
 
@@ -42,8 +41,7 @@ async def breaking(seed: int) -> None:
     assert set(mesh.lost()) <= {f"reply/{key}" for key in aside}, mesh.story()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(10)))
+@pytest.mark.seeds(slow=[0], soak=range(1, 10))
 def test_links_that_break(seed: int) -> None:
     run(breaking, seed)
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from functools import cache
 from typing import Any
 
+import hypothesis
 import pytest
-from hypothesis import HealthCheck, Phase, find, given, settings
+from hypothesis import Phase, find, given, settings
 from hypothesis import strategies as st
 from tests.simulation import planted
 from tests.simulation.planted import scenario
@@ -89,20 +89,18 @@ def test_there_is_a_strategy_for_every_fault() -> None:
     assert set(STRATEGIES) == set(KINDS) - NOT_HERE
 
 
-@pytest.mark.slow
-@given(plan=plans, seed=st.integers(min_value=1, max_value=10_000))
-@settings(
-    max_examples=int(os.environ.get("PLANS", "40")),
-    derandomize=True,
-    database=None,
-    deadline=None,
-    suppress_health_check=[HealthCheck.too_slow],
-    phases=[Phase.generate, Phase.shrink],
-    print_blob=True,
-)
-def test_no_plan_breaks_a_rule(plan: Plan, seed: int) -> None:
-    outcome = run_seed(seed, SCENARIO, planted.make_agent, plan)
-    assert outcome.violations == [], f"seed {seed}; repeat it with: {command(plan, seed)}"
+@pytest.mark.seeds(slow=[1], soak=range(2, 5))
+def test_no_plan_breaks_a_rule(seed: int) -> None:
+    """Each seed of Hypothesis gives ten plans."""
+
+    @hypothesis.seed(seed)
+    @given(plan=plans, world=st.integers(min_value=1, max_value=10_000))
+    @settings(max_examples=10, database=None, phases=[Phase.generate, Phase.shrink])
+    def check(plan: Plan, world: int) -> None:
+        outcome = run_seed(world, SCENARIO, planted.make_agent, plan)
+        assert outcome.violations == [], f"repeat it with: {command(plan, world)}"
+
+    check()
 
 
 @pytest.mark.slow

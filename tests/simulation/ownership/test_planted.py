@@ -194,7 +194,7 @@ def gossip_before_journal(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SimJournal, "append", impatient)
 
 
-def faults(scenario: Scenario, trials: range) -> list[str]:
+def faults(scenario: Scenario, trials: Sequence[int]) -> list[str]:
     """What went wrong in all these trials."""
     found: list[str] = []
     for trial in trials:
@@ -203,24 +203,22 @@ def faults(scenario: Scenario, trials: range) -> list[str]:
     return found
 
 
-PLANTED: list[tuple[Patch, Scenario, range]] = [
-    (no_promise, paused_at_the_gate, range(3, 5)),
-    (no_settling, older_journal, range(3)),
-    (a_first_view_of_oneself, cold_start, range(3, 6)),
-    (settled_on_any_word, hearsay, range(3)),
-    (intent_not_adopted, heard_by_one, range(3)),
-    (no_flush, killed_while_one_peer_lags, POINTS),
-    (no_acknowledgement_of_intents, killed_far_away, POINTS),
-    (gossip_before_journal, killed_at, range(1, 5)),
+PLANTED: list[tuple[Patch, Scenario, int]] = [
+    (no_promise, paused_at_the_gate, 3),
+    (no_settling, older_journal, 0),
+    (a_first_view_of_oneself, cold_start, 3),
+    (settled_on_any_word, hearsay, 0),
+    (intent_not_adopted, heard_by_one, 0),
+    (no_flush, killed_while_one_peer_lags, 34),
+    (no_acknowledgement_of_intents, killed_far_away, 9),
+    (gossip_before_journal, killed_at, 1),
 ]
 
 
-@pytest.mark.parametrize(("patch", "scenario", "trials"), PLANTED, ids=[patch.__name__ for patch, _, _ in PLANTED])
-def test_a_rule_taken_out_is_missed(
-    patch: Patch, scenario: Scenario, trials: range, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize(("patch", "scenario", "shows"), PLANTED, ids=[patch.__name__ for patch, _, _ in PLANTED])
+def test_a_rule_taken_out_is_missed(patch, scenario, shows, catch, monkeypatch):
     patch(monkeypatch)
-    assert faults(scenario, trials) != []
+    catch(shows, lambda trial: faults(scenario, [trial]))
 
 
 CLEAN: list[Scenario] = [paused_at_the_gate, older_journal, cold_start, hearsay, heard_by_one]

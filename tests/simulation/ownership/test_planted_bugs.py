@@ -12,16 +12,14 @@ waits to be read and a dropped member must have admitted us; `test_explore` and 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation import planted
 from tests.simulation.mesh import Mesh
-from tests.simulation.planted import OTHERS, only, scenario
+from tests.simulation.planted import only, scenario
 from tests.simulation.simulator.trace import printed
 
 from actonce.core.settings import LAN, Settings
@@ -96,12 +94,12 @@ FAULTS: tuple[tuple[str, int, Hunt, str], ...] = (
     ("client_id_reused", 1, CRASHES, "entries of our own client"),
     ("client_id_reused_knowingly", 5, SLOW_DISKS, "not the fold|acknowledged, and|not converged"),
     ("hole_accepted", 2, DROPS, "not the fold|not converged"),
-    ("leaving_told_before_claims", 3, LEAVES, ANY_DOUBLE),
-    ("submit_not_on_disk", 3, SLOW_DISKS, "acknowledged, and lost"),
+    ("leaving_told_before_claims", 2, LEAVES, ANY_DOUBLE),
+    ("submit_not_on_disk", 9, SLOW_DISKS, "acknowledged, and lost"),
     ("contact_by_arrival", 2, SHORT_CONTACT, "out of contact"),
-    ("grace_too_short", 3, MIXED, ANY_DOUBLE),
+    ("grace_too_short", 1, MIXED, ANY_DOUBLE),
     ("grace_off", 1, MIXED, ANY_DOUBLE),
-    ("promise_not_needed", 3, PAUSES, "had taken it over"),
+    ("promise_not_needed", 6, PAUSES, "had taken it over"),
     ("admission_not_needed", 2, PAUSED_IN_TURN, "had taken it over"),
     ("closure_off", 2, BRIDGE, ANY_DOUBLE),
     ("epoch_not_raised", 3, UNSENT, r"epoch \d+ ran on"),
@@ -109,7 +107,7 @@ FAULTS: tuple[tuple[str, int, Hunt, str], ...] = (
     ("settled_at_once", 3, CRASHES, ANY_DOUBLE),
     ("reunion_adopts_itself", 3, POWER_CUTS, ANY_DOUBLE),
     ("sleep_not_noticed", 3, SLEEPER, ANY_DOUBLE),
-    ("gate_open", 2, PAUSES, "had taken it over"),
+    ("gate_open", 1, PAUSES, "had taken it over"),
     ("intent_not_acknowledged", 5, FAR_CRASHES, "posted by"),
     ("absent_counts_at_once", 9, QUICK_CRASHES, "posted by"),
     ("doubt_not_asked", 2, CRASHES, "posted by"),
@@ -133,16 +131,16 @@ def found_without_a_fault(hunt: Hunt, seed: int) -> tuple[str, ...]:
 
 
 @pytest.mark.parametrize(("name", "shows", "hunt", "says"), FAULTS, ids=[name for name, *_ in FAULTS])
-def test_a_fault_is_found(name: str, shows: int, hunt: Hunt, says: str) -> None:
-    for seed in (shows, *OTHERS):
-        with pytest.MonkeyPatch.context() as patch:
-            fault: Callable[[pytest.MonkeyPatch], None] = getattr(planted, name)
-            fault(patch)
-            violations = found(hunt, seed)
-        if any(re.search(says, violation) for violation in violations):
-            assert found_without_a_fault(hunt, seed) == (), "the faulty code is that of the runtime itself"
-            return
-    pytest.fail(f"{name} was not found")
+def test_a_fault_is_found(name, shows, hunt, says, catch, monkeypatch):
+    getattr(planted, name)(monkeypatch)
+    catch(shows, lambda seed: any(re.search(says, violation) for violation in found(hunt, seed)))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault[0])
+def test_its_seed_passes_without_the_fault(fault):
+    _, shows, hunt, _ = fault
+    assert found_without_a_fault(hunt, shows) == ()
 
 
 def test_who_dies_before_a_newcomer_knows_what_it_knew() -> None:
@@ -170,7 +168,7 @@ async def first_begin_s(seed: int) -> float:
     return mesh.started[0].at - asked
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(5)))
+@pytest.mark.seeds(slow=[0], soak=range(1, 5))
 def test_a_lost_wake_up_costs_a_tick(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     assert run(first_begin_s, seed) == 0.0, f"seed {seed}"
     planted.wake_does_nothing(monkeypatch)

@@ -4,7 +4,6 @@ import asyncio
 from collections import Counter
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.mesh import GIVEN_UP_S, Mesh, Plan
 from tests.simulation.ownership.gate import StoppedAtTheGate, paused_at_the_gate
@@ -15,7 +14,7 @@ SHORT_S = GIVEN_UP_S - LAN.heartbeat_s - LAN.tick_s - 0.05
 """A silence that nobody takes for a death, whenever in the rhythm of heartbeats it begins."""
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(8)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 8))
 def test_a_pause_at_the_gate_longer_than_the_grace(seed: int) -> None:
     mesh = run(paused_at_the_gate, seed)
     assert StoppedAtTheGate.refused >= 1, mesh.story()
@@ -24,7 +23,7 @@ def test_a_pause_at_the_gate_longer_than_the_grace(seed: int) -> None:
     assert len(mesh.started) == 2, mesh.story()
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(8)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 8))
 def test_a_pause_of_a_replica_that_works_leads_to_a_takeover(seed: int) -> None:
     async def scenario() -> None:
         mesh = Mesh(seed, "abc", Plan(work_s=(0.5, 0.5)))
@@ -42,7 +41,7 @@ def test_a_pause_of_a_replica_that_works_leads_to_a_takeover(seed: int) -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(8)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 8))
 def test_a_pause_shorter_than_the_grace_changes_nothing(seed: int) -> None:
     async def scenario() -> None:
         mesh = Mesh(seed, "abc", Plan(work_s=(0.5, 0.5)))
@@ -60,8 +59,7 @@ def test_a_pause_shorter_than_the_grace_changes_nothing(seed: int) -> None:
     run(scenario)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(12)))
+@pytest.mark.seeds(slow=[0], soak=range(1, 12))
 @pytest.mark.parametrize("sides", [("a", "bc"), ("ab", "cd"), ("a", "b")], ids=str)
 def test_a_cut_shorter_than_the_grace_doubles_nothing(sides: tuple[str, str], seed: int) -> None:
     async def scenario() -> None:
@@ -81,8 +79,7 @@ def test_a_cut_shorter_than_the_grace_doubles_nothing(sides: tuple[str, str], se
     run(scenario)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(6)))
+@pytest.mark.seeds(slow=[0], soak=range(1, 6))
 @pytest.mark.parametrize("sides", [("a", "bc"), ("a", "b"), ("ab", "cd")], ids=str)
 def test_a_longer_partition_acts_once_per_side_and_converges(sides: tuple[str, str], seed: int) -> None:
     async def scenario() -> None:
@@ -110,7 +107,7 @@ def test_a_longer_partition_acts_once_per_side_and_converges(sides: tuple[str, s
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(4)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 4))
 def test_one_direction_cut_shorter_than_the_grace(seed: int) -> None:
     async def scenario() -> None:
         mesh, keys = Mesh(seed, "abc"), [f"m{index}" for index in range(20)]

@@ -12,7 +12,6 @@ import random
 from collections.abc import Iterator
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import dice, run
 from tests.simulation.mesh import Mesh
 
@@ -93,7 +92,7 @@ def lose(mesh: Losing, names: str, gone: set[str], *, silent: bool) -> None:
         mesh.happen("start" if silent or name not in gone else "kill", name, "")
 
 
-@pytest.mark.parametrize("seed", first_is_quick([*FOUND, *range(100, 150)]))
+@pytest.mark.seeds(slow=FOUND, soak=range(100, 150))
 def test_whoever_is_left_goes_on(seed: int) -> None:
     async def scenario() -> None:
         rng = dice(seed, "losses")

@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import Callable
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.mesh import Mesh, Plan
 
@@ -56,7 +55,7 @@ async def takeover(
     return found, [(one.author, one.epoch) for one in sorted(claims, key=lambda one: one.stamp)]
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+@pytest.mark.seeds(quick=[0], soak=[1, 2])
 def test_a_successor_has_a_higher_epoch_than_an_unsent_claim(seed: int) -> None:
     found, claims = run(takeover, seed)
     assert found == []

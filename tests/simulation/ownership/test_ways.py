@@ -5,6 +5,7 @@ learns of that; here 1.1 s. Work itself takes 0.1 s at most. Where a link is cut
 """
 
 import pytest
+from tests.marks import others_soak
 from tests.simulation.planted import make_agent, scenario
 
 from actonce.lab.sim.plan import CutLink, DropLink, OneWay, Partition, Pause, Plan, SlowLink, SlowPeer
@@ -15,7 +16,6 @@ pytestmark = pytest.mark.slow
 WAIT_S = 3.0
 FOR_S = 10.0
 REPLICAS = (3, 4, 5)
-SEEDS = (1,)
 
 
 def course(replicas: int) -> Scenario:
@@ -53,17 +53,16 @@ TROUBLES: dict[str, Plan] = {
 }
 
 
-@pytest.mark.parametrize("replicas", REPLICAS)
+@pytest.mark.parametrize("replicas", others_soak(REPLICAS, but=[3]))
 @pytest.mark.parametrize("trouble", TROUBLES)
-def test_nothing_waits_long_and_nothing_doubles(trouble: str, replicas: int) -> None:
-    for seed in SEEDS:
-        found = outcome(seed, replicas, TROUBLES[trouble])
-        assert found.wait_s <= WAIT_S, f"seed {seed}: a task waited for {found.wait_s:.2f} s"
+@pytest.mark.seeds(slow=[1])
+def test_nothing_waits_long_and_nothing_doubles(seed: int, trouble: str, replicas: int) -> None:
+    found = outcome(seed, replicas, TROUBLES[trouble])
+    assert found.wait_s <= WAIT_S, f"seed {seed}: a task waited for {found.wait_s:.2f} s"
 
 
-@pytest.mark.slow
-def test_sides_come_and_go_and_each_acts_once() -> None:
+@pytest.mark.seeds(slow=[1])
+def test_sides_come_and_go_and_each_acts_once(seed: int) -> None:
     """Partitions longer than the grace, one after the other: what waits, waits for the others' side only."""
-    for seed in SEEDS:
-        found = run_seed(seed, course(3), make_agent, LONG_FLAPS)
-        assert not found.violations, found.violations[:3]
+    found = run_seed(seed, course(3), make_agent, LONG_FLAPS)
+    assert not found.violations, found.violations[:3]

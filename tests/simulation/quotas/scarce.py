@@ -5,29 +5,17 @@ churn, slow disks, long cuts, wrong clocks), two to four replicas, and faults on
 all faults end and everything must be done. The provider's log is checked by a sliding window and by a token bucket,
 rights are counted every 20 ms and at each arrival, as in the long form (`test_limits.py`). Ten times as cheap, so that
 10,000 seeds take less than an hour of one processor; what is rare in a long day is common here.
-
-    python -m tests.simulation.quotas.scarce [--first 1] [--seeds 100] [--jobs 1] [--json]
-    python -m tests.simulation.quotas.scarce --plant given_twice
 """
 
 from __future__ import annotations
 
-import argparse
-import gc
-import json
 import random
-import sys
-import time
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, field, replace
-from itertools import islice
 from typing import Any
 
 from tests.simulation.planted import only
-from tests.simulation.quotas import limited, planted_leases
-from tests.simulation.quotas.limited import SETTINGS, Patch, about_limits
+from tests.simulation.quotas.limited import SETTINGS, about_limits
 
 from actonce.engine.context import Context
 from actonce.lab.sim.cluster import simulate
@@ -205,86 +193,3 @@ def violations(outcome: Outcome, day: Day) -> list[str]:
     excused = WIPED if any(isinstance(fault, Wipe) for fault in outcome.plan) else ()
     found = [text for text in about_limits(outcome) if not any(words in text for words in excused)]
     return [f"{text} ({day.limits}, {day.kind}, plan {to_json(outcome.plan)})" for text in found]
-
-
-def totals_of(seeds: Iterable[int], limits: str = "") -> tuple[Counter[str], list[str]]:
-    """What these seeds went through, and everything wrong with them."""
-    totals: Counter[str] = Counter()
-    wrong: list[str] = []
-    with Patch.context() as patch:
-        limited.short_days(patch, DAY_S, SKEW_S)
-        for count, seed in enumerate(seeds):
-            began_s = time.process_time()
-            outcome, day = run_day(seed, limits=limits)
-            if count % 10 == 9 and not gc.isenabled():
-                gc.collect()
-            found = violations(outcome, day)
-            wrong += found
-            totals.update(day.counts)
-            totals.update({name: outcome.sometimes[name] for name in ("quota waits", "transfers", "takeovers")})
-            totals.update({"seeds": 1, "wrong": bool(found), f"limits {day.limits}": 1, f"day {day.kind}": 1})
-            totals["cpu_ms"] += round(1000 * (time.process_time() - began_s))
-            totals["simulated_s"] += round(outcome.simulated_s)
-    return totals, wrong
-
-
-def first_found(name: str, seeds: Iterable[int], limits: str = "") -> tuple[int, list[str]] | None:
-    """The first seed that finds a deliberate fault, and what it says."""
-    fault = getattr(limited, name, None) or getattr(planted_leases, name)
-    with Patch.context() as patch:
-        fault(patch)
-        for seed in seeds:
-            _, wrong = totals_of([seed], limits)
-            if any("llm/" in text for text in wrong):
-                return seed, wrong
-    return None
-
-
-def run_days(seeds: range, jobs: int) -> tuple[Counter[str], list[str]]:
-    """The same over several processes."""
-    totals: Counter[str] = Counter()
-    wrong: list[str] = []
-    with ProcessPoolExecutor(jobs, initializer=begin) as workers:
-        for some, texts in workers.map(totals_of, pieces(seeds, 20)):
-            totals.update(some)
-            wrong += texts
-            for text in texts:
-                print(text, file=sys.stderr, flush=True)
-    return totals, wrong
-
-
-def begin() -> None:
-    """A worker: garbage is collected between some seeds, which is enough."""
-    gc.freeze()
-    gc.disable()
-
-
-def pieces(seeds: range, size: int) -> Iterator[list[int]]:
-    left = iter(seeds)
-    while piece := list(islice(left, size)):
-        yield piece
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.simulation.quotas.scarce", description=__doc__)
-    parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    parser.add_argument("--first", type=int, default=1, help="the first seed")
-    parser.add_argument("--seeds", type=int, default=100, help="how many")
-    parser.add_argument("--jobs", type=int, default=1, help="worker processes")
-    parser.add_argument("--plant", metavar="FAULT", help="a function of limited.py or planted_leases.py")
-    parser.add_argument("--limits", default="", choices=["", *LIMITS], help="with --plant: only these")
-    parser.add_argument("--json", action="store_true", help="totals as one line of JSON")
-    options = parser.parse_args()
-    seeds = range(options.first, options.first + options.seeds)
-    if options.plant:
-        found = first_found(options.plant, seeds, options.limits)
-        print(f"{options.plant}: seed {found[0]}: {found[1][0]}" if found else f"{options.plant}: not found")
-        return 0 if found else 1
-    totals, wrong = run_days(seeds, options.jobs)
-    facts = {"first": seeds.start, "seeds": len(seeds), "wrong": len(wrong), "totals": dict(sorted(totals.items()))}
-    print(json.dumps(facts) if options.json else "\n".join(f"{name}: {totals[name]}" for name in sorted(totals)))
-    return 1 if wrong else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -7,7 +7,6 @@ import random
 
 import anyio
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 from tests.simulation.disks.planted_disks import lose_all
 from tests.simulation.quotas import limited
@@ -229,7 +228,7 @@ def test_a_dead_replicas_rights_are_named_and_come_back_with_it() -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+@pytest.mark.seeds(quick=[0], soak=[1, 2])
 def test_who_leaves_gives_everything_back(seed: int) -> None:
     async def scenario() -> None:
         lab, resource = await lab_of(30, 2.0, seed=seed)

@@ -1,19 +1,16 @@
 """Quotas hold in every split, crash, join and leave; and each deliberate fault is found in a seed that shows it.
 
 The provider's own log is checked by a sliding window and a token bucket that know nothing of rights; rights are counted
-every 20 ms of virtual time and at each arrival. `LIMITS_SEEDS=400 pytest tests/simulation/quotas/test_limits.py` runs
-12,000 seeds; `LIMITS_FIRST=40 LIMITS_SEEDS=20` the part of them that begins with the 41st of each kind.
+every 20 ms of virtual time and at each arrival.
 """
 
 from __future__ import annotations
 
-import os
-from collections.abc import Callable
-from itertools import cycle, product
+from itertools import product
 from typing import Any
 
 import pytest
-from tests.simulation.planted import OTHERS
+from tests.marks import others_soak
 from tests.simulation.quotas import limited
 from tests.simulation.quotas.limited import about_limits, scenario
 
@@ -22,10 +19,6 @@ from actonce.lab.sim.run import MakeAgent, Scenario, run_seed
 
 pytestmark = pytest.mark.slow
 
-FEW_SEEDS = 1
-SEEDS = int(os.environ.get("LIMITS_SEEDS", FEW_SEEDS))
-FIRST = int(os.environ.get("LIMITS_FIRST", 0))
-"""Above the default: so many for each of all pairs of an agent and a scenario, together about thirty times as many."""
 
 AGENTS = {
     "one": limited.ONE_LIMIT,
@@ -45,24 +38,23 @@ SCENARIOS: dict[str, tuple[Scenario, Plan | None]] = {
 
 
 ALL = list(product(AGENTS, SCENARIOS))
-FEW = list(zip(AGENTS, cycle(SCENARIOS), strict=False))
+FEW = [("one", "everything"), ("two", "churn")]
 
 
-@pytest.mark.parametrize(("agent", "bad_days"), FEW if SEEDS == FEW_SEEDS else ALL)
-def test_the_provider_never_sees_more_than_the_limit(
-    agent: str, bad_days: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize("pair", others_soak(ALL, but=FEW), ids="-".join)
+@pytest.mark.seeds(slow=[1])
+def test_the_provider_never_sees_more_than_the_limit(seed, pair, monkeypatch):
     limited.short_days(monkeypatch)
+    agent, bad_days = pair
     made, plan = SCENARIOS[bad_days]
-    first = 1 + FIRST + list(AGENTS).index(agent) * 1_000_000
-    for seed in range(first, first + SEEDS):
-        assert about_limits(run_seed(seed, made, AGENTS[agent], plan)) == []
+    offset = list(AGENTS).index(agent) * 1_000_000  # other faults for each agent
+    assert about_limits(run_seed(seed + offset, made, AGENTS[agent], plan)) == []
 
 
-def test_a_wall_clock_that_jumps_renews_no_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.seeds(slow=[1])
+def test_a_wall_clock_that_jumps_renews_no_budget(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     limited.short_days(monkeypatch)
-    for seed in range(1 + FIRST, 1 + FIRST + SEEDS):
-        assert about_limits(run_seed(seed, scenario(mix=limited.SKEWS), limited.BUDGET)) == []
+    assert about_limits(run_seed(seed, scenario(mix=limited.SKEWS), limited.BUDGET)) == []
 
 
 FAULTS: tuple[tuple[str, int, MakeAgent, Mix, dict[str, Any]], ...] = (
@@ -80,19 +72,20 @@ FAULTS: tuple[tuple[str, int, MakeAgent, Mix, dict[str, Any]], ...] = (
 )
 
 
+def over_limits(seed, agent, mix, rest):
+    return [text for text in run_seed(seed, scenario(mix=mix, **rest), agent).violations if "llm/" in text]
+
+
 @pytest.mark.parametrize(("name", "shows", "agent", "mix", "rest"), FAULTS, ids=[name for name, *_ in FAULTS])
-def test_a_fault_is_found(
-    name: str, shows: int, agent: MakeAgent, mix: Mix, rest: dict[str, Any], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_fault_is_found(name, shows, agent, mix, rest, catch, monkeypatch):
     limited.short_days(monkeypatch)
-    for seed in (shows, *OTHERS):
-        made = scenario(mix=mix, **rest)
-        with pytest.MonkeyPatch.context() as patch:
-            fault: Callable[[pytest.MonkeyPatch], None] = getattr(limited, name)
-            fault(patch)
-            found = run_seed(seed, made, agent).violations
-        if any("llm/" in text for text in found):
-            without = [text for text in run_seed(seed, made, agent).violations if "llm/" in text]
-            assert without == [], "the faulty code is that of the runtime itself"
-            return
-    pytest.fail(f"{name} was not found")
+    getattr(limited, name)(monkeypatch)
+    catch(shows, lambda seed: over_limits(seed, agent, mix, rest))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault[0])
+def test_its_seed_passes_without_the_fault(fault, monkeypatch):
+    _, shows, agent, mix, rest = fault
+    limited.short_days(monkeypatch)
+    assert over_limits(shows, agent, mix, rest) == []

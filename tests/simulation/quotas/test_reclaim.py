@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -31,8 +30,6 @@ from actonce.lab.sim.run import run_seed
 from actonce.model.agent import Agent
 from actonce_crdt import QuotaState
 
-SEEDS = int(os.environ.get("LIMITS_SEEDS", 1))
-FIRST = int(os.environ.get("LIMITS_FIRST", 3))
 LIMIT, RECLAIM_S, FLIGHT_S, WINDOW_S = 30, 7.0, 0.5, 2.0
 DAYS: dict[str, Any] = {"seconds": 30.0, "tasks": 150, "mix": limited.LONG_CUTS}
 
@@ -256,11 +253,11 @@ def test_a_lease_shorter_than_suspicion_is_refused() -> None:
     run(scenario)
 
 
-@pytest.mark.slow
-def test_leases_hold_in_every_split() -> None:
+@pytest.mark.seeds(slow=range(3, 4))
+def test_leases_hold_in_every_split(seeds: range) -> None:
     """Seed 3: a holder that was cut off announced, and gave, after the others had lapsed its session."""
     taken = 0
-    for seed in range(FIRST, FIRST + SEEDS):
+    for seed in seeds:
         outcome = run_seed(seed, scenario(**DAYS, replicas=(3, 5)), limited.LEASED)
         assert about_limits(outcome) == []
         taken += sum(" end " in event and "actonce.reclaim" in event for event in outcome.events)

@@ -1,34 +1,55 @@
-"""Short days with little to share: limits hold, and the evidence can fail.
-
-`python -m tests.simulation.quotas.scarce --first 1 --seeds 10000 --json` is the long run.
-"""
+"""Short days with little to share: limits hold, and the evidence can fail."""
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 from tests.marks import first_is_quick
-from tests.simulation.quotas import limited, scarce
+from tests.simulation.quotas import limited, planted_leases, scarce
 from tests.simulation.quotas.limited import Patch
 
 from actonce.lab.sim.plan import Crash, CutLink, Drift, Leave, OneWay, Partition, Skew, SlowDisk, Suspend
 from actonce.lab.sim.provider import over_periods
 from actonce.model.reclaim import RECLAIM
 
-SEEDS = range(1, 9)
+
+@pytest.mark.seeds(slow=range(1, 9), soak=range(9, 109))
+def test_the_provider_never_sees_more_than_the_limit(seeds: range, monkeypatch: Patch) -> None:
+    limited.short_days(monkeypatch, scarce.DAY_S, scarce.SKEW_S)
+    totals = Counter()
+    for seed in seeds:
+        outcome, day = scarce.run_day(seed)
+        assert scarce.violations(outcome, day) == [], f"seed {seed}"
+        totals += day.counts + outcome.sometimes
+    if len(seeds) >= 8:
+        for name in ("Crash", "Leave", "Partition", "transfers", "quota waits", "rights moved late"):
+            assert totals[name], f"no seed had any {name}: this proves nothing"
 
 
-@pytest.mark.slow
-def test_the_provider_never_sees_more_than_the_limit() -> None:
-    totals, wrong = scarce.totals_of(SEEDS)
-    assert wrong == []
-    for name in ("Crash", "Leave", "Partition", "transfers", "quota waits", "rights moved late"):
-        assert totals[name], f"no seed had any {name}: this proves nothing"
+FAULTS = (
+    # the bug, the limits (or those that the seed draws), a seed that shows it
+    (limited.given_twice, "", 1),
+    (limited.window_from_the_start, "", 1),
+    (limited.window_one_tick_short, "", 1),
+    (limited.estimate_given_back, "", 1),
+    (limited.minted_on_join, "", 9),
+    (limited.jumps_believed, "budget", 5),
+    (limited.late_taken_for_fresh, "few", 10),
+    (limited.used_too_early_after_a_crash, "one", 11),
+    (planted_leases.given_unannounced, "leased", 1),
+    (planted_leases.kept_by_who_returns, "leased", 1),
+    (planted_leases.reclaimed_too_early, "leased", 5),
+)
+"""Short runs miss the other planted bugs. `test_reclaim.py` and `test_limits.py` catch those."""
 
 
-def test_a_fault_is_found() -> None:
-    """The others, and the seeds that find them: see tests/README.md."""
-    found = scarce.first_found("given_twice", [1])
-    assert found is not None
+@pytest.mark.parametrize("fault", first_is_quick(FAULTS), ids=lambda fault: fault[0].__name__)
+def test_a_fault_is_found(fault, catch, monkeypatch):
+    plant, limits, shows = fault
+    plant(monkeypatch)
+    limited.short_days(monkeypatch, scarce.DAY_S, scarce.SKEW_S)
+    catch(shows, lambda seed: any("llm/" in text for text in scarce.violations(*scarce.run_day(seed, limits=limits))))
 
 
 MIDNIGHT = (

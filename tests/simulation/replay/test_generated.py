@@ -1,7 +1,6 @@
-"""A sample of the generated handlers, and planted bugs that they must find. `trials.py` runs any number of them."""
+"""A sample of the generated handlers, and planted bugs that they must find."""
 
 import pytest
-from tests.marks import first_is_quick
 from tests.simulation.replay.trials import check
 
 from actonce.features.steps.matching import Matcher
@@ -12,7 +11,7 @@ SEEDS = [1, 2, 3, 5, 8, 12, 15, 47, 80, 81, 92, 101, 137, 253, 562, 591]
 SEEDS += [1160, 1592, 2220, 2668, 2826, 2886, 2947, 3321, 3470, 3550, 4219]
 
 
-@pytest.mark.parametrize("seed", first_is_quick(SEEDS))
+@pytest.mark.seeds(quick=SEEDS[:1], slow=SEEDS[1:], soak=range(5001, 5051))
 def test_a_rerun_equals_an_uninterrupted_run_or_stops(seed):
     assert list(check(seed)) == []
 

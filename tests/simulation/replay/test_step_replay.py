@@ -5,7 +5,6 @@ import re
 
 import anyio
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 from tests.simulation.planted import only
 
@@ -73,8 +72,7 @@ def problems(seed, scenario):
     return [*outcome.violations, *(error for error in outcome.errors.values() if "set aside" not in error)]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(1, 5))
+@pytest.mark.seeds(slow=[1], soak=range(2, 5))
 @pytest.mark.parametrize("scenario", [CRASHES, MIXED], ids=["crashes", "mixed"])
 def test_turns_on_bad_days(scenario, seed):
     assert problems(seed, scenario) == []
@@ -102,9 +100,9 @@ def doubts_resent(patch):
     [(errors_forgotten, "StepsChanged"), (numbered_by_arrival, "another call's result"), (doubts_resent, "called by")],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_bug_is_found(plant, says, monkeypatch):
+def test_a_planted_bug_is_found(plant, says, catch, monkeypatch):
     plant(monkeypatch)
-    assert any(re.search(says, text) for seed in range(1, 9) for text in problems(seed, CRASHES))
+    catch(2, lambda seed: any(re.search(says, text) for text in problems(seed, CRASHES)))
 
 
 async def lost_claim(seed):
@@ -161,7 +159,7 @@ async def lost_claim(seed):
     return lost, successor, list(steps_once(team))
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+@pytest.mark.seeds(quick=[0], soak=[1, 2])
 def test_a_lost_claim_does_not_displace_finished_steps(seed):
     lost, successor, violations = run(lost_claim, seed)
     assert lost >= successor, "the scenario must reuse the view number"

@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter
-from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 import anyio
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, broken, run
 from tests.simulation.planted import only
 
@@ -94,7 +92,7 @@ async def killed_after_each_step(seed: int, names: str) -> Writers:
 
 
 @pytest.mark.parametrize("names", ["ab", "abc", "abcde"])
-@pytest.mark.parametrize("seed", first_is_quick(range(5)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 5))
 def test_killed_after_each_step_no_finished_step_runs_again(seed: int, names: str) -> None:
     cluster = run(killed_after_each_step, seed, names)
     assert broken(cluster) == []
@@ -116,8 +114,7 @@ CRASHES = Scenario(
 MIXED = Scenario(replicas=(3, 5), seconds=15.0, tasks=40, work=CRASHES.work)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 7)))
+@pytest.mark.seeds(slow=[1], soak=range(2, 7))
 @pytest.mark.parametrize("scenario", [CRASHES, MIXED], ids=["crashes", "mixed"])
 def test_steps_on_bad_days(scenario: Scenario, seed: int) -> None:
     outcome = run_seed(seed, scenario, stepwise_agent)
@@ -149,17 +146,14 @@ def on_own_disk_only(patch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("fault", "seeds", "says"),
+    ("fault", "shows", "says"),
     [
-        (recorded_before_it_ran, 2, "where it never ran"),
-        (not_acknowledged, 9, "step '.*' began on"),
-        (on_own_disk_only, 9, "step '.*' began on"),
+        (recorded_before_it_ran, 1, "where it never ran"),
+        (not_acknowledged, 2, "step '.*' began on"),
+        (on_own_disk_only, 1, "step '.*' began on"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_fault_is_found(
-    fault: Callable[[pytest.MonkeyPatch], None], seeds: int, says: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_planted_fault_is_found(fault, shows, says, catch, monkeypatch):
     fault(monkeypatch)
-    found = (text for seed in range(1, seeds + 1) for text in run_seed(seed, CRASHES, stepwise_agent).violations)
-    assert any(re.search(says, text) for text in found), f"{fault.__name__} was not found in {seeds} seeds"
+    catch(shows, lambda seed: any(re.search(says, text) for text in run_seed(seed, CRASHES, stepwise_agent).violations))

@@ -1,13 +1,8 @@
-"""Interrupts a generated handler at every point, reruns it with the same or with edited code, and judges what it did.
-
-python -m tests.simulation.replay.trials FIRST COUNT     # totals as a line of JSON
-"""
+"""Interrupts a generated handler at every point, reruns it with the same or with edited code, and judges what
+it did."""
 
 import asyncio
 import itertools
-import json
-import logging
-import sys
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
@@ -211,19 +206,3 @@ def check(seed, totals=None):
             after = judge(retried, old=old, new=new, edit="retry")
             findings += [f"after a retry, {one}" for one in after if not one.endswith("drawn again")]
         yield from (f"seed {seed}, {edit} at {point!r}: {one}" for one in findings)
-
-
-def main(first, count):
-    logging.disable(logging.CRITICAL)
-    totals = Counter()
-    for seed in range(first, first + count):
-        findings = list(check(seed, totals))
-        totals.update(programs=1, findings=len(findings))
-        for finding in findings[:3]:
-            print(finding, flush=True)
-    print(json.dumps(totals))
-    return bool(totals["findings"])
-
-
-if __name__ == "__main__":
-    sys.exit(main(int(sys.argv[1]), int(sys.argv[2])))

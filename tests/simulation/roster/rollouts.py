@@ -1,16 +1,12 @@
-"""Rollouts that replace every replica over slow links and destroy each old disk, while replicas crash.
-
-python -m tests.simulation.roster.rollouts FIRST COUNT      prints the failures of these seeds, and totals
-"""
+"""Rollouts that replace every replica over slow links and destroy each old disk, while replicas crash."""
 
 import asyncio
 import random
-import sys
 from collections import Counter
 
 from tests.simulation.roster.replacing import LIMIT, WINDOW_S, Fleet
 
-from actonce.core.errors import ActonceError, raise_if_error
+from actonce.core.errors import raise_if_error
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.features.tokens.service import NewToken
@@ -220,21 +216,3 @@ def run_rollout(seed):
         return violations, rollout.seen
 
     return simulate(scenario)
-
-
-def main(first, count):
-    totals = Counter()
-    for seed in range(first, first + count):
-        try:
-            violations, seen = run_rollout(seed)
-        except (AssertionError, ActonceError) as error:
-            violations, seen = [f"stuck: {error}"], Counter()
-        totals.update(seen, seeds=1, failed=int(bool(violations)))
-        if violations:
-            print(f"seed {seed}: {violations[:3]}", flush=True)
-    print(dict(totals))
-    return int(totals["failed"] > 0)
-
-
-if __name__ == "__main__":
-    sys.exit(main(*map(int, sys.argv[1:])))

@@ -289,8 +289,7 @@ def test_a_recovery_needs_a_lost_majority_and_the_names_of_the_lost():
     run(scenario)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(1, 3))
+@pytest.mark.seeds(slow=[1], soak=[2])
 def test_tasks_run_once_while_it_steers_through_faults(seed):
     mix = only(
         (0.2, 1.0), Mix(partition_s=(1.0, 4.0), down_s=(0.5, 4.0)), Partition=2, Crash=2, Leave=2, Join=1, Vote=1

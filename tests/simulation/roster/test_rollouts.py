@@ -1,7 +1,6 @@
 """Replacing machines loses nothing: readiness, leaving, `retire` and the autopilot wait for a complete copy."""
 
 import asyncio
-import os
 from functools import partial
 
 import pytest
@@ -9,7 +8,7 @@ from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.roster import planted_copies
 from tests.simulation.roster.replacing import LIMIT
-from tests.simulation.roster.rollouts import COPY_S_MAX, VALUE_BYTES, Rollout, Studio, run_rollout
+from tests.simulation.roster.rollouts import COPY_S_MAX, VALUE_BYTES, Studio, run_rollout
 
 from actonce.core.errors import WrongState
 from actonce.engine.commands import Commands
@@ -19,13 +18,12 @@ from actonce.engine.status.steps import finish
 from actonce.mesh.blobs import repair
 from actonce.server.http.metrics import metrics
 
-SEEDS = int(os.environ.get("ROLLOUT_SEEDS", "12"))
 SLOW_BYTES_PER_S = 20_000
 SCENES = 4
 BLOBS = 4 * SCENES
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(1, SEEDS + 1)))
+@pytest.mark.seeds(quick=[1], slow=[2], soak=range(3, 13))
 def test_a_rollout_with_crashes_over_slow_links_loses_nothing(seed):
     violations, seen = run_rollout(seed)
     assert not violations
@@ -34,17 +32,13 @@ def test_a_rollout_with_crashes_over_slow_links_loses_nothing(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("plant", "is_hasty"), [(planted_copies.ready_without_blobs, False), (planted_copies.leaver_does_not_wait, True)]
+    ("plant", "shows"), [(planted_copies.ready_without_blobs, 2), (planted_copies.leaver_does_not_wait, 10)]
 )
-def test_the_seeds_find_a_planted_loss(plant, is_hasty, monkeypatch):
-    async def has_that_operator(seed):
-        return Rollout(seed).is_hasty == is_hasty
-
-    seeds = (seed for seed in range(1, 60) if run(has_that_operator, seed))
+def test_the_seeds_find_a_planted_loss(plant, shows, catch, monkeypatch):
     with monkeypatch.context() as patch:
         plant(patch)
-        seed = next(seed for seed in seeds if any("is lost" in one for one in run_rollout(seed)[0]))
-    assert not run_rollout(seed)[0]
+        catch(shows, lambda seed: any("is lost" in one for one in run_rollout(seed)[0]))
+    assert not run_rollout(shows)[0]
 
 
 async def copying(names="a", **options):

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
 import pytest
-from tests.marks import first_is_quick
+from tests.marks import others_soak
 from tests.runtime.harness import broken, dice, run
 from tests.simulation.schedules.clockwork import Clockwork
 
@@ -55,7 +54,7 @@ def expected(upto: int = SECONDS) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("names", ["ab", "abc", "abcde"])
+@pytest.mark.parametrize("names", others_soak(["ab", "abc", "abcde"], but=["abc"]))
 @pytest.mark.parametrize(("seed", "skew_s"), [(1, 0.0), (2, 3600.0), (3, -3600.0)])
 def test_each_slot_once_over_a_crash_and_a_rolling_restart(seed: int, skew_s: float, names: str) -> None:
     cluster = run(each_second, seed, names, skew_s)
@@ -90,8 +89,7 @@ async def keeper_falls_silent(seed: int) -> Clockwork:
     return cluster
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+@pytest.mark.seeds(slow=[0], soak=[1, 2])
 def test_no_slot_is_lost_while_nobody_knows_that_its_keeper_is_dead(seed: int) -> None:
     cluster = run(keeper_falls_silent, seed)
     assert [slot for slot in expected(40) if cluster.slots()[slot] != 1] == []
@@ -333,14 +331,12 @@ def test_the_mark_is_never_ahead_of_what_is_settled(monkeypatch: pytest.MonkeyPa
     [(slot_by_own_clock, 0.0), (own_clock_only, 3600.0)],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_fault_is_found(
-    fault: Callable[[pytest.MonkeyPatch], None], skew_s: float, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    fault(monkeypatch)
-    found: list[Any] = []
-    for seed in range(1, 3):
+def test_a_planted_fault_is_found(fault, skew_s, catch, monkeypatch):
+    def shows_bug(seed):
         cluster = run(each_second, seed, "abc", skew_s)
         slots = cluster.slots()
-        found += [slot for slot in expected() if slots[slot] != 1]
-        found += [late for late in cluster.lateness() if not 0.0 <= late <= LATE_S]
-    assert found
+        is_punctual = all(0.0 <= late <= LATE_S for late in cluster.lateness())
+        return not is_punctual or any(slots[slot] != 1 for slot in expected())
+
+    fault(monkeypatch)
+    catch(1, shows_bug)

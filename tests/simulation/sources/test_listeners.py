@@ -10,7 +10,6 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, broken, dice, run
 
 from actonce import Agent, Context, SourceContext
@@ -97,7 +96,7 @@ async def _each_once(seed: int) -> Listening:
     return cluster
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+@pytest.mark.seeds(quick=[0], soak=[1, 2])
 def test_what_all_replicas_hear_is_answered_once(seed: int) -> None:
     cluster = run(_each_once, seed)
     assert Counter(post.body for post in cluster.feed.posts) == Counter(range(MESSAGES))

@@ -1,12 +1,8 @@
-"""Polled sources: one poller, the others stand by; no item lost, none handled twice, and the cursor never goes back.
-
-POLLS_SEEDS=50 runs that many seeds of each scenario.
-"""
+"""Polled sources: one poller, the others stand by; no item lost, none handled twice, and the cursor never goes back."""
 
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -23,11 +19,8 @@ from actonce.engine.status.reporting import status
 from actonce.tasks.control_state import Target
 from actonce_crdt import Cursor
 
-SEEDS = int(os.environ.get("POLLS_SEEDS", "1"))
 
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.seeds(slow=[0])
 def test_a_killed_poller_loses_no_item_and_doubles_none(seed: int) -> None:
     cluster = run(killed, seed, 6)
     assert cluster.wrong == []
@@ -36,16 +29,14 @@ def test_a_killed_poller_loses_no_item_and_doubles_none(seed: int) -> None:
     assert all(not engine.ledger.state.tasks["poll:feed_of"].deaths for engine in cluster.live())
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.seeds(slow=[0])
 def test_a_poller_that_slept_changes_nothing(seed: int) -> None:
     cluster = run(away, seed, "pause")
     assert cluster.wrong == []
     assert len({call.replica for call in cluster.calls}) > 1
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.seeds(slow=[0])
 def test_after_a_partition_one_cursor_counts_and_no_item_is_lost(seed: int) -> None:
     """Each side polls, and handles what it reads: an item is handled once a side, and never lost."""
     cluster = run(away, seed, "cut")

@@ -1,12 +1,8 @@
-"""Drawn faults of every kind while a source is polled: what was there is handled, and cursors only go forward.
-
-POLLS_SEEDS=200 draws that many plans.
-"""
+"""Drawn faults of every kind while a source is polled: what was there is handled, and cursors only go forward."""
 
 from __future__ import annotations
 
 import itertools
-import os
 from collections.abc import Iterable
 from typing import Any
 
@@ -22,7 +18,6 @@ from actonce.lab.sim.world import SimWorld
 
 pytestmark = pytest.mark.slow
 
-SEEDS = int(os.environ.get("POLLS_SEEDS", "1"))
 SECONDS = 30.0
 SCENARIO = Scenario(replicas=(2, 4), seconds=SECONDS, tasks=10)
 BATCH = 3
@@ -101,7 +96,7 @@ class PollRun(Run):
         return super()._outcome(violations, heal_s)
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.seeds(slow=[0])
 def test_drawn_faults(seed: int) -> None:
     runs: list[PollRun] = []
 

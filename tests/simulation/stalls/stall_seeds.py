@@ -1,14 +1,10 @@
 """Runs of a chat agent in which replicas are up but make no progress.
 
-python -m tests.simulation.stalls.stall_seeds FIRST COUNT
-
 On odd seeds one replica stalls, for most of the run, and no task may wait longer than 10 s. Some of them restart
 another replica meanwhile. On even seeds several replicas stall or are slow, among crashes, pauses and partitions.
 """
 
 import random
-import sys
-from collections import Counter
 from functools import partial
 
 import anyio
@@ -85,20 +81,3 @@ def run_mixed(seed):
 
 def run_any(seed):
     return run_one_stall(seed) if seed % 2 else run_mixed(seed)
-
-
-def main(first, count):
-    branches = Counter()
-    failing = 0
-    for seed in range(first, first + count):
-        outcome = run_any(seed)
-        branches.update(outcome.sometimes)
-        if outcome.violations:
-            failing += 1
-            print(f"seed {seed}: {outcome.violations[:3]} in {outcome.plan}", flush=True)
-    print(f"{count} seeds, {failing} with violations; {dict(+branches)}")
-    return failing
-
-
-if __name__ == "__main__":
-    sys.exit(bool(main(int(sys.argv[1]), int(sys.argv[2]))))

@@ -320,17 +320,16 @@ def test_other_guards_refuse_a_turn_only_where_it_cannot_run(guard, is_apart, ha
 # Seeds and planted bugs
 
 
-@slow
-@pytest.mark.parametrize("seed", [2, 3, 4, 5, 7])
+@pytest.mark.seeds(slow=[2, 3], soak=[4, 5, 7])
 def test_seeds(seed):
     assert stall_seeds.run_any(seed).violations == []
 
 
 @slow
-@pytest.mark.parametrize(("plant", "seed"), planted_stalls.LONG_WAITS)
-def test_the_checker_of_the_longest_wait_catches_a_planted_bug(plant, seed, monkeypatch):
+@pytest.mark.parametrize(("plant", "shows"), planted_stalls.LONG_WAITS)
+def test_the_checker_of_the_longest_wait_catches_a_planted_bug(plant, shows, catch, monkeypatch):
     plant(monkeypatch)
-    assert any("the limit is 10 s" in text for text in stall_seeds.run_any(seed).violations)
+    catch(shows, lambda seed: any("the limit is 10 s" in text for text in stall_seeds.run_any(seed).violations))
 
 
 @slow

@@ -1,12 +1,7 @@
-"""Readers of streams in the simulator, a workload under random faults, and its checker.
-
-python -m tests.simulation.streams.streaming FIRST COUNT
-"""
+"""Readers of streams in the simulator, a workload under random faults, and its checker."""
 
 import asyncio
-import logging
 import random
-import sys
 from collections import Counter, defaultdict
 from functools import partial
 
@@ -175,16 +170,3 @@ def run_streams(seed):
         return await StreamRun(seed).violations()
 
     return simulate(run)
-
-
-if __name__ == "__main__":
-    logging.getLogger("actonce.handlers").setLevel(logging.CRITICAL)
-    first, count = map(int, sys.argv[1:])
-    totals = Counter()
-    for seed in range(first, first + count):
-        violations, counts = run_streams(seed)
-        totals += counts + Counter(seeds=1, failed=bool(violations))
-        for violation in violations:
-            print(f"seed {seed}: {violation}")
-    print(dict(totals))
-    sys.exit(bool(totals["failed"]))

@@ -1,11 +1,9 @@
 """Streams in virtual time: what a reader holds after its last reset is a prefix of one generation."""
 
-import os
 from functools import partial
 
 import anyio
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 from tests.simulation.streams.streaming import Reader, run_streams
 
@@ -18,7 +16,6 @@ from actonce.mesh.wire.stream_messages import StreamFlush, StreamPage
 from actonce_crdt import pack_value, unpack_value
 
 TASK = "talk/k"
-SEEDS = range(1, 1 + int(os.environ.get("STREAM_SEEDS", "8")))
 
 
 async def start(handler, names="abc", *, followers="", **options):
@@ -61,7 +58,7 @@ async def emit_nothing(ctx, payload):
     await anyio.sleep(0.1)
 
 
-@pytest.mark.parametrize("seed", first_is_quick(SEEDS))
+@pytest.mark.seeds(quick=[1], slow=[2], soak=range(3, 9))
 def test_readers_hold_one_generation_under_faults(seed):
     violations, counts = run_streams(seed)
     assert violations == []
@@ -97,9 +94,9 @@ def ended_with_the_outcome(monkeypatch):
         (ended_with_the_outcome, "without the whole generation"),
     ],
 )
-def test_a_planted_bug_is_caught(plant, expected, monkeypatch):
+def test_a_planted_bug_is_caught(plant, expected, catch, monkeypatch):
     plant(monkeypatch)
-    assert any(expected in violation for seed in SEEDS for violation in run_streams(seed)[0])
+    catch(1, lambda seed: any(expected in violation for violation in run_streams(seed)[0]))
 
 
 def test_readers_before_during_and_after_the_run_get_everything_on_any_replica():

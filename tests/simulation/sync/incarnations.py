@@ -2,14 +2,10 @@
 
 Beside the checkers of every run two watch what replicas believe of each other, at every heartbeat that comes in:
 nobody is thought to have read what it has not, and nobody is counted on who had read more than oneself.
-
-python -m tests.simulation.sync.incarnations FIRST COUNT
 """
 
 from __future__ import annotations
 
-import sys
-import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -200,20 +196,3 @@ def removals_left_out(patch: Patch) -> None:
         return clock, max(clock, removed)
 
     patch.setattr(Standing, "row", careless)
-
-
-def main(first: int, count: int) -> None:
-    rare: Counter[str] = Counter()
-    for name, bad in SCENARIOS.items():
-        began = time.process_time()
-        for seed in range(first, first + count):
-            found = run(seed, bad)
-            rare.update(found.sometimes)
-            for text in found.violations[:3]:
-                print(f"{name} {seed}: {text}", flush=True)
-        print(f"{name}: {count} seeds, {time.process_time() - began:.0f} s of CPU", flush=True)
-    print(dict(sorted(rare.items())))
-
-
-if __name__ == "__main__":
-    main(*map(int, sys.argv[1:]))

@@ -1,14 +1,12 @@
-"""State transfer under the ordinary faults: with bounds so low that nearly every answer is offered, and taken in parts.
-
-ACTONCE_TRANSFER_SEEDS=N runs so many seeds of each scenario instead of one.
-"""
+"""State transfer under the ordinary faults: with bounds so low that nearly every answer is offered, and taken
+in parts."""
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 
 import pytest
+from tests.marks import others_soak
 from tests.simulation.sync.incarnations import FAR_DROPS, FEW, NEWS, SCENARIOS, run
 
 import actonce.mesh.state_transfer
@@ -16,7 +14,6 @@ from actonce.lab.sim.run import Outcome, Scenario
 from actonce.mesh.anti_entropy import CLIENTS_FEW, NEWS_MAX
 from actonce.mesh.state_transfer import StateTransfer
 
-SEEDS = int(os.environ.get("ACTONCE_TRANSFER_SEEDS", "1"))
 Patch = pytest.MonkeyPatch
 
 
@@ -29,16 +26,17 @@ def transferred(patch: Patch, seed: int, scenario: Scenario, *, by_digest: bool 
     return run(seed, scenario, few=few, news=news)
 
 
-@pytest.mark.parametrize("bad", SCENARIOS if SEEDS > 1 else ["far drops"])
+@pytest.mark.parametrize("bad", others_soak(SCENARIOS, but=["far drops"]))
 @pytest.mark.parametrize("by_digest", [False, True])
-def test_what_comes_in_parts_is_all_there(bad: str, by_digest: bool, monkeypatch: Patch) -> None:
+@pytest.mark.seeds(quick=range(1, 2))
+def test_what_comes_in_parts_is_all_there(seeds: range, bad: str, by_digest: bool, monkeypatch: Patch) -> None:
     rare: Counter[str] = Counter()
-    for seed in range(1, SEEDS + 1):
+    for seed in seeds:
         found = transferred(monkeypatch, seed, SCENARIOS[bad], by_digest=by_digest)
         assert not found.violations, (seed, found.violations[:5])
         rare.update(found.sometimes)
     assert min(rare[f"said {word}"] for word in ("Offer", "Take", "Part")) > 10
-    if SEEDS >= 20:
+    if len(seeds) >= 20:
         assert rare["state_transfers_resumed"] > 0
 
 
@@ -49,7 +47,7 @@ def nobody_else_is_asked(patch: Patch) -> None:
 
 
 @pytest.mark.slow
-def test_a_transfer_that_nobody_else_may_take_over_is_found(monkeypatch: Patch) -> None:
+def test_a_transfer_that_nobody_else_may_take_over_is_found(catch, monkeypatch):
     nobody_else_is_asked(monkeypatch)
-    found = (transferred(monkeypatch, seed, FAR_DROPS) for seed in range(1, 4))
-    assert any("without an outcome" in text for outcome in found for text in outcome.violations)
+    says = "without an outcome"
+    catch(1, lambda seed: any(says in text for text in transferred(monkeypatch, seed, FAR_DROPS).violations))

@@ -6,7 +6,6 @@ from datetime import datetime
 
 import anyio
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, broken, run
 from tests.simulation.mesh import Mesh, Plan
 from tests.simulation.schedules.clockwork import Clockwork
@@ -79,7 +78,7 @@ async def flood(seed):
     return most
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(5)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 5))
 def test_a_flood_is_bounded_and_every_task_is_done_once(seed):
     assert OPEN_MAX <= run(flood, seed) <= 3 * OPEN_MAX
 
@@ -246,7 +245,7 @@ async def held_poll(seed):
     return sorted(post.body for post in cluster.feed.posts)
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+@pytest.mark.seeds(quick=[0], soak=[1, 2])
 def test_a_poll_waits_and_loses_no_item(seed):
     assert run(held_poll, seed) == list(range(20))
 

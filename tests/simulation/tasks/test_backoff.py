@@ -7,7 +7,6 @@ from functools import partial
 
 import anyio
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 
 from actonce.core.settings import LAN
@@ -43,7 +42,7 @@ async def killed_with_a_retry_ahead(seed: int, began: list[float]) -> tuple[Lab,
     return lab, state.claim.author, due
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 5)))
+@pytest.mark.seeds(quick=[1], soak=range(2, 5))
 def test_a_survivor_waits_for_the_time_of_the_next_attempt(seed: int) -> None:
     async def scenario() -> None:
         began = list[float]()

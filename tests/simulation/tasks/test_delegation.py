@@ -4,7 +4,6 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import run
 from tests.simulation.planted import make_agent, only, scenario
 
@@ -16,7 +15,7 @@ from actonce.lab.sim.run import Run, run_seed
 SETTINGS = replace(LAN, slots=2)
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+@pytest.mark.seeds(quick=[0], soak=[1, 2])
 def test_others_help_a_saturated_owner(seed: int) -> None:
     """One replica owns 99 % of the tasks and has two slots: six slots work."""
 
@@ -33,8 +32,7 @@ def test_others_help_a_saturated_owner(seed: int) -> None:
     run(busy)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 9)))
+@pytest.mark.seeds(slow=[1], soak=range(2, 9))
 def test_nothing_doubles_while_tasks_are_delegated_and_replicas_die_or_sleep(seed: int) -> None:
     mix = only((0.4, 1.5), Mix(down_s=(0.0, 1.0), pause_s=(0.3, 2.4)), **{Crash.__name__: 2, Pause.__name__: 2})
     found = run_seed(seed, scenario(10.0, 250, (0.1, 0.4), settings=SETTINGS, mix=mix, replicas=(3, 4)), make_agent)

@@ -9,7 +9,7 @@ from typing import Any
 
 import anyio
 import pytest
-from tests.marks import first_is_quick
+from tests.marks import others_soak
 from tests.runtime.harness import Lab, broken, dice, run
 from tests.simulation.planted import only
 
@@ -113,10 +113,9 @@ async def poisoned(seed: int, names: str, after_s: float, innocents: int) -> Off
     return cluster
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("names", ["a", "ab", "abc", "abcde"])
+@pytest.mark.parametrize("names", others_soak(["a", "ab", "abc", "abcde"], but=["a", "abc"]))
 @pytest.mark.parametrize("after_s", [0.0, 0.0005, 0.5])
-@pytest.mark.parametrize("seed", first_is_quick(range(3)))
+@pytest.mark.seeds(slow=[0], soak=[1, 2])
 def test_a_task_that_kills_its_process_is_set_aside(seed: int, after_s: float, names: str) -> None:
     cluster = run(poisoned, seed, names, after_s, 6)
     assert cluster.outcome("kills/k") == ("aside", f"set aside: it ended its process {DEATHS_MAX} times")
@@ -206,7 +205,7 @@ async def cancelled(seed: int) -> Office:
     return cluster
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(10)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 10))
 def test_a_cancelled_task_ends_and_posts_no_more(seed: int) -> None:
     cluster = run(cancelled, seed)
     assert broken(cluster) == []
@@ -230,8 +229,7 @@ def make_agent(world: SimWorld, feed: Feed) -> Agent:
     return Office._agent(Office.__new__(Office), world, feed)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 9)))
+@pytest.mark.seeds(slow=[1], soak=range(2, 9))
 def test_cancellations_and_children_on_bad_days(seed: int) -> None:
     outcome = run_seed(seed, MIXED, make_agent)
     assert outcome.violations == [], outcome.plan
@@ -310,7 +308,7 @@ def test_parents_that_wait_leave_their_slots_to_their_children(names: str, slots
     run(scenario)
 
 
-@pytest.mark.parametrize("seed", first_is_quick(range(5)))
+@pytest.mark.seeds(quick=[0], soak=range(1, 5))
 def test_a_parent_that_runs_again_has_the_same_children(seed: int) -> None:
     async def scenario() -> None:
         cluster = Office(seed, "abc")
@@ -386,17 +384,16 @@ def cancelled_effects_leave(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-def test_a_cancelled_effect_that_leaves_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_cancelled_effect_that_leaves_is_found(catch, monkeypatch):
     cancelled_effects_leave(monkeypatch)
-    found = (text for seed in range(2) for text in broken(run(cancelled, seed)))
-    assert any(re.search("left .* after .* had read that it was cancelled", text) for text in found)
+    says = "left .* after .* had read that it was cancelled"
+    catch(0, lambda seed: any(re.search(says, text) for text in broken(run(cancelled, seed))))
 
 
 CRASHES = Scenario(seconds=6.0, tasks=10, mix=only((0.1, 0.4), Mix(down_s=(0.0, 0.3)), Crash=1), work=MIXED.work)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(1, 5)))
+@pytest.mark.seeds(slow=[1], soak=range(2, 5))
 def test_crashes_of_others_do_not_set_tasks_aside_for_ever(seed: int) -> None:
     """Many crashes may give up a long task; whatever happens, every task has an outcome."""
     assert run_seed(seed, CRASHES, make_agent).violations == []

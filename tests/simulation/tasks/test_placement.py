@@ -6,7 +6,6 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 
 from actonce.core.placement import Traits
@@ -60,7 +59,7 @@ def go(scenario: Callable[[int], Coroutine[Any, Any, None]], seed: int) -> None:
     run(scenario, seed)
 
 
-SEEDS = pytest.mark.parametrize("seed", first_is_quick(range(3)))
+SEEDS = pytest.mark.seeds(quick=[0], soak=[1, 2])
 
 
 @SEEDS

@@ -1,11 +1,7 @@
-"""Open tasks that are not looked at when something about the replicas has changed: a look would have done nothing.
-
-LOOKED_SEEDS in the environment runs more.
-"""
+"""Open tasks that are not looked at when something about the replicas has changed: a look would have done nothing."""
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 from collections.abc import Mapping
 from types import SimpleNamespace
@@ -24,7 +20,6 @@ from actonce.model.agent import Agent
 from actonce.tasks.claims import Claims
 from actonce.tasks.rescan import RescanTracker
 
-SEEDS = int(os.environ.get("LOOKED_SEEDS", "2"))
 WORK = (Work("post", lambda number: {"n": number}),)
 SCENARIO = Scenario(replicas=(3, 5), seconds=8.0, tasks=30, mix=Mix(between_s=(0.2, 1.0)), work=WORK, cancels=0.1)
 
@@ -86,10 +81,10 @@ def facts(claims: Claims) -> tuple[Any, ...]:
     return [dict(one) for one in own], runs, runs_not, waiting, claims._ledger.next_clock
 
 
-@pytest.mark.slow
-def test_a_look_would_have_done_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.seeds(slow=range(1, 3))
+def test_a_look_would_have_done_nothing(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
     audit = Audit(monkeypatch)
-    for seed in range(1, SEEDS + 1):
+    for seed in seeds:
         run_seed(seed, SCENARIO, agent)
         assert audit.wrong == [], f"seed {seed}"
     assert min(audit.counts["skipped"], audit.counts["looked at"]) > 100

@@ -103,8 +103,7 @@ def test_totals_equal_a_recount_while_tasks_sleep_under_faults(monkeypatch):
     assert audit.seen >= {"ENDED", "ASLEEP", "OTHER"}
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 5])
+@pytest.mark.seeds(slow=[1, 5])
 def test_totals_equal_a_recount_while_turns_queue_under_faults(monkeypatch, seed):
     audit = Audit(monkeypatch)
     assert conversation_seeds.run(seed).violations == []

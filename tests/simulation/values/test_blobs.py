@@ -6,7 +6,6 @@ from functools import cache
 
 import anyio
 import pytest
-from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 from tests.simulation.values import planted_blobs
 
@@ -482,8 +481,7 @@ def blob_agent(world, feed):
     return agent
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", first_is_quick(range(30)))
+@pytest.mark.seeds(slow=[0], soak=range(1, 30))
 def test_mixed_faults_with_every_value_in_a_blob(seed):
     work = tuple(Work(kind, lambda number: f"task {number}, " * (1 + number * 97)) for kind in ("reply", "guarded"))
     scenario = Scenario(replicas=(3, 4), seconds=20.0, tasks=20, settings=replace(LAN, inline_bytes_max=0), work=work)

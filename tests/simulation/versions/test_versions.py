@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from tests.marks import first_is_quick
 from tests.runtime.harness import SETTLE_S, run
 from tests.simulation.forgetting.forgetting import NEAR, WORK
 from tests.simulation.planted import make_agent
@@ -21,9 +22,8 @@ def named(function):
     return function.__name__
 
 
-@pytest.mark.parametrize(
-    ("old", "seed"), [(1, 1), *(pytest.param(*one, marks=pytest.mark.slow) for one in ((1, 2), (1, 3), (2, 1)))]
-)
+@pytest.mark.parametrize("old", first_is_quick([1, 2]))
+@pytest.mark.seeds(quick=[1], soak=[2, 3])
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=named)
 def test_scenario(scenario, old, seed, monkeypatch):
     monkeypatch.setattr(upgrading, "OLD", old)
@@ -88,8 +88,7 @@ class Upgrading(Run):
                 self.cluster.start(name)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.seeds(slow=[0], soak=range(1, 10))
 def test_an_upgrade_under_mixed_faults(seed):
     async def scenario():
         faulty = Upgrading(seed, Scenario(seconds=20.0, work=WORK, version=1), make_agent, None)
@@ -100,7 +99,6 @@ def test_an_upgrade_under_mixed_faults(seed):
     simulate(scenario)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.seeds(slow=[0], soak=range(1, 5))
 def test_a_mesh_at_version_1_compacts_under_mixed_faults(seed):
     assert run_seed(seed, replace(NEAR, version=1), make_agent).violations == []

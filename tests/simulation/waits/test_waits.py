@@ -667,8 +667,7 @@ test_long_waits_outlast_retention_and_do_not_hold_the_floor = in_simulation(long
 # Drawn faults
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.seeds(slow=[1], soak=[2])
 @pytest.mark.parametrize("guard", ["available", "majority"])
 def test_under_drawn_faults(guard, seed):
     outcome = run_seed(seed, MIXED, agent_maker(guard=guard))

@@ -1,7 +1,7 @@
 """SIGKILL on a real process, with an effect stopped at each point of its way to each sink that ships: what happens is
 what runtime/docs/howto/effects.md says. All effects of a case stop, one process is killed, another takes over.
 
-The simulator does every cell (`simulation/effects/`); with KILLS_ALL in the environment, this does so, too.
+The simulator does every cell (`simulation/effects/`); the soak cases here do so, too.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ SAMPLE: list[tuple[str, OnDoubt]] = [
     *(("file", "ask"), ("callable", "resend"), ("callable", "ask")),
 ]
 EVERY: list[tuple[str, OnDoubt]] = [(sink, rule) for sink in SORTS for rule in ("resend", "skip", "ask")]
-CASES = [SAMPLE] if "KILLS_ALL" not in os.environ else [EVERY[at : at + 6] for at in range(0, len(EVERY), 6)]
+CASES = [SAMPLE, *(pytest.param(EVERY[at : at + 6], marks=pytest.mark.soak) for at in range(0, len(EVERY), 6))]
 Cell = tuple[str, OnDoubt, str]
 
 

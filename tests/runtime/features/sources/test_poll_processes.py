@@ -1,14 +1,10 @@
-"""A polled source on real processes, and whoever polls is killed with SIGKILL, again and again.
-
-POLL_KILLS=20 kills that many pollers.
-"""
+"""A polled source on real processes, and whoever polls is killed with SIGKILL, again and again."""
 
 from __future__ import annotations
 
 import contextlib
 import itertools
 import json
-import os
 from collections import Counter
 from pathlib import Path
 from typing import Any
@@ -19,9 +15,7 @@ from tests.processes import Process, replica_of
 
 pytestmark = pytest.mark.slow
 
-KILLS = int(os.environ.get("POLL_KILLS", "2"))
 ITEMS_A_KILL = 12
-NAMES = "ab" if KILLS < 4 else "abc"
 
 AGENT = """
 import asyncio, json, os
@@ -57,7 +51,8 @@ def lines(file: Path) -> list[Any]:
     return [json.loads(line) for line in text.splitlines(keepends=True) if line.endswith("\n")]
 
 
-def test_a_killed_poller_loses_no_item_and_doubles_none(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("names", "kills"), [("ab", 2), pytest.param("abc", 20, marks=pytest.mark.soak)])
+def test_a_killed_poller_loses_no_item_and_doubles_none(names: str, kills: int, tmp_path: Path) -> None:
     (tmp_path / "bot.py").write_text(AGENT)
     outside = tmp_path / "outside"
     outside.write_text("")
@@ -87,9 +82,9 @@ def test_a_killed_poller_loses_no_item_and_doubles_none(tmp_path: Path) -> None:
                 for _, at in running.values():
                     done = client.get(f"http://{at}/result/entry/item-{item}?wait=20").status_code == 200
 
-        for name in NAMES:
+        for name in names:
             start(name)
-        for kill in range(KILLS):
+        for kill in range(kills):
             with outside.open("a") as file:
                 file.write("." * ITEMS_A_KILL)
             until_done(kill * ITEMS_A_KILL + 3 * (kill % 4))  # at another moment each time
@@ -98,11 +93,11 @@ def test_a_killed_poller_loses_no_item_and_doubles_none(tmp_path: Path) -> None:
             killed.append(process.pid)
             process.kill()
             start(name)
-        for item in range(KILLS * ITEMS_A_KILL):
+        for item in range(kills * ITEMS_A_KILL):
             until_done(item)
 
     posts = Counter(post["body"] for post in lines(tmp_path / "posts.jsonl"))
-    assert posts == Counter(range(KILLS * ITEMS_A_KILL))
+    assert posts == Counter(range(kills * ITEMS_A_KILL))
     begun: dict[int, list[int]] = {}
     for pid, number in lines(tmp_path / "begun"):
         begun.setdefault(number, []).append(pid)
@@ -111,4 +106,4 @@ def test_a_killed_poller_loses_no_item_and_doubles_none(tmp_path: Path) -> None:
     cursors = [cursor for _, cursor in lines(tmp_path / "calls")]
     assert all(earlier <= later for earlier, later in itertools.pairwise(cursors)), cursors
     pollers = {pid for pid, _ in lines(tmp_path / "calls")}
-    assert len(pollers) > KILLS / 2
+    assert len(pollers) > kills / 2
