@@ -19,15 +19,20 @@ POLL_INTERVAL_S = 0.2
 async def reclaim_permits(ctx: Any, payload: Any) -> Any:
     """Return the transfers made, as rows of [resource, giver, receiver, total, late]; none if the holder came back."""
     rows = await ctx.step("decide", _decide, ctx)
-    services = ctx._services
+    services = _services(ctx)
     await services.wait(lambda reply: services.quotas.leases.take(rows, reply))
     return rows
 
 
 async def _decide(ctx: Any) -> Any:
-    services = ctx._services
+    services = _services(ctx)
     while True:
         rows = await services.ask(lambda reply: reply(services.quotas.leases.decide(ctx.task)))
         if rows is not None:
             return rows
         await anyio.sleep(POLL_INTERVAL_S)
+
+
+def _services(ctx: Any) -> Any:
+    """Those of the replica, in whose process this task always runs."""
+    return ctx._backend.calls.services
