@@ -53,7 +53,8 @@ async def http(address: str, path: str, body: Any = None) -> tuple[int, Any]:
             with urllib.request.urlopen(request, timeout=WAIT_S) as answer:
                 return answer.status, json.load(answer)
         except urllib.error.HTTPError as error:
-            return error.code, json.load(error)
+            with error:
+                return error.code, json.load(error)
 
     return await anyio.to_thread.run_sync(ask)
 
