@@ -40,7 +40,6 @@ from .logs import Replica, compact
 from .talks import Talk, Talks
 
 STEPS = 250
-PLANTED_SEEDS = 25
 Patch = pytest.MonkeyPatch
 
 clients = st.integers(1, CLIENT_MAX) | st.integers(1, 40)
@@ -271,29 +270,29 @@ def compacted_in_between() -> None:
     assert b.document.digest == a.document.digest
 
 
-def a_few_histories() -> None:
-    for seed in range(PLANTED_SEEDS):
-        history = Talks(seed, away=True)
-        history.run(STEPS)
-        history.settle()
-
-
 def test_a_removal_in_between_comes_with_what_it_rests_on() -> None:
     compacted_in_between()
 
 
-@pytest.mark.parametrize(
-    ("plant", "found_by"),
-    [
-        (only_the_buckets_that_differed, compacted_in_between),
-        (as_of_now, compacted_in_between),
-        (removals_only_with_entries, a_few_histories),
-    ],
-)
-def test_each_care_is_needed(plant: Callable[[Patch], None], found_by: Callable[[], None], monkeypatch: Patch) -> None:
+@pytest.mark.parametrize("plant", [only_the_buckets_that_differed, as_of_now])
+def test_each_care_is_needed(plant: Callable[[Patch], None], monkeypatch: Patch) -> None:
     plant(monkeypatch)
     with pytest.raises((AssertionError, CrdtError)):
-        found_by()
+        compacted_in_between()
+
+
+def test_removals_must_also_come_without_entries(catch, monkeypatch):
+    def shows_bug(seed):
+        history = Talks(seed, away=True)
+        try:
+            history.run(STEPS)
+            history.settle()
+        except (AssertionError, CrdtError):
+            return True
+        return False
+
+    removals_only_with_entries(monkeypatch)
+    catch(0, shows_bug)
 
 
 def test_a_table_stays_as_it_was() -> None:

@@ -52,8 +52,6 @@ from .test_entries import EXAMPLES
 from .truncating import truncate
 
 STEPS = 300
-PLANTED_SEEDS = 25
-"""Within so many seeds each planted bug is found."""
 
 KEEP = Rules(lambda task: 100, lambda task: False)
 LATER = pack(("later", "u", 2, "a"))
@@ -174,30 +172,32 @@ def plant_compact(patch: Patch, planted: Callable[[Replica, str, int, Rules, int
     patch.setattr(Logs, "__init__", made)
 
 
-def try_seeds(*, away: bool) -> None:
-    for seed in range(PLANTED_SEEDS):
-        logs = Logs(seed, away=away)
+def breaks_a_law(seed: int, *, away: bool) -> bool:
+    logs = Logs(seed, away=away)
+    try:
         logs.run(STEPS)
         logs.settle()
+    except AssertionError:
+        return True
+    return False
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "plant",
+    ("plant", "shows"),
     [
-        own_words_only,
-        delete_before_its_cause,
-        no_floor,
-        tombstone_forgotten,
-        nothing_is_kept,
-        open_doubts_are_forgotten,
-        late_is_not_late,
+        (own_words_only, 0),
+        (delete_before_its_cause, 1),
+        (no_floor, 0),
+        (tombstone_forgotten, 0),
+        (nothing_is_kept, 0),
+        (open_doubts_are_forgotten, 7),
+        (late_is_not_late, 5),
     ],
 )
-def test_each_rule_is_needed(plant: Callable[[Patch], None], monkeypatch: Patch) -> None:
+def test_each_rule_is_needed(plant, shows, catch, monkeypatch):
     plant(monkeypatch)
-    with pytest.raises(AssertionError):
-        try_seeds(away=plant is not nothing_is_kept)
+    catch(shows, lambda seed: breaks_a_law(seed, away=plant is not nothing_is_kept))
 
 
 # One by one

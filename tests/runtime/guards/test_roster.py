@@ -113,11 +113,10 @@ def bound_ignored(patch: pytest.MonkeyPatch) -> None:
     patch.setitem(globals(), "as_acceptor", careless)
 
 
-@pytest.mark.parametrize("fault", [one_is_enough, promise_broken, bound_ignored], ids=lambda fault: fault.__name__)
-def test_a_fault_is_found(fault: object, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert callable(fault)
+@pytest.mark.parametrize(("fault", "shows"), [(one_is_enough, 10), (promise_broken, 1), (bound_ignored, 10)])
+def test_a_fault_is_found(fault, shows, catch, monkeypatch):
     fault(monkeypatch)
-    assert any(len(decisions(seed)) > 1 for seed in SEEDS)
+    catch(shows, lambda seed: len(decisions(seed)) > 1)
 
 
 def test_only_one_voter_at_a_time() -> None:
