@@ -105,7 +105,7 @@ CRASHES = Scenario(
 
 
 @pytest.mark.parametrize("scenario", [SPLITS, CRASHES], ids=["splits", "crashes"])
-@pytest.mark.seeds(slow=range(1, 2), soak=range(2, 11))
+@pytest.mark.seeds(slow=range(1, 3), soak=range(3, 11))
 def test_whatever_is_cut_or_crashes_all_that_was_written_is_merged(seeds: range, scenario: Scenario) -> None:
     made = Merging()
     for seed in seeds:

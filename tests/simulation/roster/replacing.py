@@ -69,6 +69,9 @@ class Fleet(Lab):
     def monitor_permits(self):
         self._monitor = self.loop.create_task(PermitMonitor(self).run())
 
+    def story(self):
+        return str([(name, self.warnings(name)) for name in self.running()])
+
     def running(self):
         return [engine.me.name for engine in self.live()]
 

@@ -114,7 +114,10 @@ def test_a_replica_that_was_away_begins_no_slot_again() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("missed", "made_up"), [("skip", 0), ("once", 1), ("all", 4)])
+@pytest.mark.parametrize(
+    ("missed", "made_up"),
+    [pytest.param("skip", 0, marks=pytest.mark.soak), ("once", 1), pytest.param("all", 4, marks=pytest.mark.soak)],
+)
 def test_missed_slots(missed: Missed, made_up: int) -> None:
     """The mesh is down from 10:05 to 10:47, or so, of a schedule every ten minutes."""
 
@@ -245,7 +248,11 @@ def test_a_slot_that_runs_on_costs_no_more_with_each_that_is_skipped(monkeypatch
     ("start", "expected_utc"),
     [
         (datetime(2026, 10, 24, 23, 0, tzinfo=UTC), ["2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"]),
-        (datetime(2026, 3, 28, 23, 0, tzinfo=UTC), ["2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"]),
+        pytest.param(
+            datetime(2026, 3, 28, 23, 0, tzinfo=UTC),
+            ["2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"],
+            marks=pytest.mark.soak,
+        ),
     ],
     ids=["fall back", "spring forward"],
 )
