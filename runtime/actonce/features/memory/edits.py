@@ -31,16 +31,16 @@ def plan_edit(memory: Memory, name: str, edit: MemoryEdit, *, wall: float, packe
         NeedsUpgrade: it deletes a collection or counter, and the mesh is below version 2.
     """
     field = edit.get("field", "")
-    if "remove" in edit and field == "" and edit.get("text") is not True:
+    if edit.get("remove") and field == "" and edit.get("text") is not True:
         return _plan_deletion(memory, name)
     current_shape = memory.shape(name)
     if edit.get("text") is True or current_shape == "t":
         return [_plan_text_edit(memory, name, edit)]
     if field != "":
         field = check_text("the field", field, MEMBER_BYTES_MAX)
-    shape = "s" if current_shape == "s" and "remove" in edit and field else "m" if field else "r"
+    shape = "s" if current_shape == "s" and edit.get("remove") and field else "m" if field else "r"
     cell = memory.store.cell(place(shape, name, field))
-    if "remove" in edit:
+    if edit.get("remove"):
         check_shape(name, current_shape, shape)
         if not cell.values(int(wall * 1000)):
             raise MemoryInvalid(f"nothing is remembered under {name!r}, field {field!r}")
@@ -74,7 +74,7 @@ def _plan_text_edit(memory: Memory, name: str, edit: MemoryEdit) -> Revision:
     new = edit.get("value", "")
     if not isinstance(new, str) or "field" in edit or "ttl" in edit:
         raise MemoryInvalid(f"{name!r} is a text: its value is a string, and it has neither fields nor a ttl")
-    if "remove" in edit and not base.text:
+    if edit.get("remove") and not base.text:
         raise MemoryInvalid(f"nothing is remembered under {name!r}")
     draft = Draft(base.text)
     draft.splice(*difference(base.text, new))

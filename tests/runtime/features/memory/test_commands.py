@@ -36,6 +36,21 @@ def test_orders_over_http() -> None:
     run(scenario)
 
 
+@pytest.mark.parametrize("terms", [{}, {"field": "ada"}, {"text": True}])
+@pytest.mark.parametrize("remove", [False, None])
+def test_a_write_that_declines_removal_stores_its_value(terms, remove):
+    async def scenario():
+        lab = Lab(agent_of(), "a")
+        await lab.form()
+        api = Api(lab)
+        for value in ("first", "second"):
+            body = {"value": value, "remove": remove, **terms}
+            assert await api.ask("POST", "/memory/x", body, headers=JSON) == (200, {"name": "x", "state": "remembered"})
+        assert (await api.ask("GET", "/memory/x"))[1]["value"] == ({"ada": "second"} if "field" in terms else "second")
+
+    run(scenario)
+
+
 def test_an_order_about_a_place_that_too_many_replicas_have_written(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("actonce.features.memory.service.AUTHORS_MAX", 0)
 
@@ -57,6 +72,8 @@ def test_an_order_about_a_place_that_too_many_replicas_have_written(monkeypatch:
         ([], "the body is"),
         ({}, "the body is"),
         ({"value": 1, "remove": True}, "the body is"),
+        ({"value": 1, "remove": "true"}, "the body is"),
+        ({"remove": False}, "the body is"),
         ({"value": json.loads("[" * 40 + "]" * 40)}, "cannot be remembered"),
         ({"value": 1, "ttl": "soon"}, "ttl: "),
         ({"value": 1, "field": 7.5}, "the field is 7.5"),

@@ -105,7 +105,9 @@ class MemoryWritten(TypedDict):
 )
 async def write_memory(call: Call, name: NamePath, body: MemoryWrite) -> MemoryWritten:
     """Write or remove a value."""
-    if ("value" in body) == (body.get("remove") is True):
+    is_write = "value" in body and not body.get("remove")
+    is_removal = "value" not in body and body.get("remove") is True
+    if not is_write and not is_removal:
         raise MemoryInvalid(
             'the body is {"value": any JSON, "ttl": seconds or absent}, {"value": "...", "text": true} or '
             '{"remove": true}; "field" names a field of a map'
