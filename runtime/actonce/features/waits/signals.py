@@ -115,9 +115,12 @@ class Signals:
 
         Raises:
             PayloadInvalid: the name or the key is invalid.
+            NoSuchTask: no task can have this id.
             NotAMember: this replica is a follower.
         """
         self._ledger.check_writes()
+        if not is_key_text(task):
+            raise NoSuchTask(f"{task!r} is no task id: a task is named KIND/KEY")
         request = _Request(
             task=task,
             name=check_label("the name of a signal", name),

@@ -71,6 +71,9 @@ async def test_http(replica, unloaded):
         assert (await client.get("/tasks?waiting_for=godot")).status_code == 400
         assert [await send(name=""), await send(name=3), await send(key=[]), await send(valu=1)] == [400] * 4
         assert await send(task="approve/2") == 404
+        surrogate = b'{"task": "approve/\\ud800", "name": "approval"}'
+        response = await client.post("/signal", content=surrogate, headers={"Content-Type": "application/json"})
+        assert (response.status_code, "is no task id" in response.text) == (404, True)  # the archive is not asked
         assert [await send(value=1, key="k"), await send(value=1, key="k")] == [202, 200]
         assert await send(value=2, key="k") == 422
         assert await handle.result(WAIT_S) == 1
