@@ -70,7 +70,7 @@ VIRTUAL_TIME = ("tests/simulation", "tests/runtime/testing")
 REAL_FAULTS = ("tests/lab", "tests/matrix")
 
 # Files that can only poll: they see replicas of any version from outside, through HTTP.
-BLACK_BOX = ("tests/release/rig.py", "tests/release/record.py")
+BLACK_BOX = ("tests/release/rig.py", "tests/release/record.py", "tests/integrations/boundaries.py")
 
 Rule = Callable[[Path], Iterator[str]]
 
