@@ -18,6 +18,7 @@ import pytest
 ROOT = Path(__file__).resolve().parent.parent
 SOURCE_ROOTS = ("crdt", "transports", "runtime")
 SKIPPED_FOLDERS = {"__pycache__", "build", "dist"}
+HIDDEN_SOURCE = {".ci", ".github"}
 TEXT_SUFFIXES = {".py", ".md", ".toml", ".txt", ".cfg", ".ini", ".json", ".yml", ".yaml", ".sh", ""}
 
 # Which of our packages each package may import, beside itself.
@@ -78,7 +79,9 @@ Rule = Callable[[Path], Iterator[str]]
 def files(root: Path) -> Iterator[Path]:
     for folder, below, names in os.walk(root):
         # Not even looked into: other tests make and delete files there.
-        below[:] = sorted(name for name in below if name not in SKIPPED_FOLDERS and (name[0] != "." or name == ".ci"))
+        below[:] = sorted(
+            name for name in below if name not in SKIPPED_FOLDERS and (name[0] != "." or name in HIDDEN_SOURCE)
+        )
         for name in sorted(names):
             path = Path(folder, name)
             if path.suffix in TEXT_SUFFIXES and (path.suffix or path.parent.name == ".ci") and path.is_file():
