@@ -6,15 +6,15 @@ import os
 import re
 import shlex
 import signal
-import socket
 import sys
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import httpx
 import pytest
 from tests.docs.pages import DOCS, blocks, commands
+
+from actonce.lab.processes import free_port
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -22,16 +22,6 @@ TUTORIAL = DOCS / "tutorial.md"
 SOURCE_ROOTS = [str(DOCS.parents[1] / name) for name in ("crdt", "transports", "runtime")]
 FIRST_PORT = 7420
 WAIT_S = 60
-
-
-def free_ports() -> int:
-    """The first of three in a row."""
-    while True:
-        with suppress(OSError, OverflowError), ExitStack() as stack:
-            first = stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
-            for port in (first + 1, first + 2):
-                stack.enter_context(socket.create_server(("127.0.0.1", port)))
-            return first
 
 
 class Terminals:
@@ -42,7 +32,7 @@ class Terminals:
         self._dev: asyncio.subprocess.Process | None = None
         self.lines: list[str] = []
         """Output of all terminals, in order of arrival."""
-        self._port = free_ports()
+        self._port = free_port(3)
         self._printed = asyncio.Event()
         self._processes: list[asyncio.subprocess.Process] = []
         self._readers: list[asyncio.Task[None]] = []
