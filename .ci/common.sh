@@ -21,8 +21,10 @@ python3() { command "${PYTHON:-python3}" "$@"; } # also where the README says it
 export -f python3
 
 clean_up() {
-    local status=$?
-    jobs -p | xargs -r kill || true
+    local status=$? group
+    for group in $(jobs -p); do
+        kill -- "-$group" || true
+    done
     rm -rf "$scratch"
     ((status == 0)) || printf '\n!! FAILED in: %s (status %d)\n' "$current" "$status"
 }
@@ -36,6 +38,23 @@ step() {
     printf '\n== %s\n' "$name"
     "$@"
     printf -- '-- %s: ok, %d s\n' "$name" "$((SECONDS - started))"
+}
+
+# begin JOB: runs the function in the background, in a process group of its own, so that it can be killed whole.
+declare -A job_pids
+begin() {
+    set -m
+    "$1" >"$scratch/$1.log" 2>&1 &
+    job_pids[$1]=$!
+    set +m
+}
+
+# finish JOB: waits for it, shows its output, and returns its status.
+finish() {
+    local status=0
+    wait "${job_pids[$1]}" || status=$?
+    cat "$scratch/$1.log"
+    return "$status"
 }
 
 # What git tracks or would track; all of it where there is no git, as in an unpacked sdist.

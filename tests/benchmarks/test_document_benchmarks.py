@@ -7,6 +7,7 @@ import pytest
 from benchmarks import document, document_size
 
 
+@pytest.mark.slow
 def test_each_number_of_old_ids_gets_a_column():
     lines = document.describe(runs=1, ids=(3, 400))
     assert "| Old client ids | 3 | 400 |" in lines

@@ -79,7 +79,7 @@ def is_whole(status):
     return status["acting"] and len(status["view"]["members"]) == len(NAMES)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_one_node_is_killed_and_then_all(tmp_path):
     (tmp_path / "fixtures").mkdir()
     (tmp_path / "fixtures" / "agent.py").write_text(AGENT)

@@ -104,7 +104,7 @@ async def until(replica, condition):
             pass
 
 
-@pytest.mark.parametrize("tasks", [60, pytest.param(5000, marks=pytest.mark.slow, id="real_size")])
+@pytest.mark.parametrize("tasks", [60, pytest.param(5000, marks=pytest.mark.soak, id="real_size")])
 def test_a_document_too_large_for_a_snapshot_drains_into_the_archive(tmp_path, monkeypatch, tasks):
     payload = b"\xc5" + (60_000).to_bytes(2) + bytes(60_000)
     limits = Limits()
