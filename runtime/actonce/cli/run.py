@@ -239,6 +239,12 @@ THREADS_S = 5.0
 )
 @service_tls_options("lock", "the lock service")
 @click.option(
+    "--record-inputs",
+    is_flag=True,
+    help="Record the input, duration and token usage of each step, for the dashboard. Inputs may hold secrets, and "
+    "are stored on every replica.",
+)
+@click.option(
     "--keep-colors",
     is_flag=True,
     help="Keep the colours in what the agent prints, even in text that it quotes. Other controls stay escaped.",
@@ -280,6 +286,7 @@ def run(
     lock_tls_ca: Path | None,
     lock_tls_cert: Path | None,
     lock_tls_key: Path | None,
+    record_inputs: bool,
     keep_colors: bool,
     as_json: bool,
     log_format: str | None,
@@ -330,6 +337,7 @@ def run(
             waiting_bytes_max=max_waiting * MIB,
             pending_submissions_max=max_pending,
             autopilot=not no_autopilot,
+            record_inputs=record_inputs,
         ),
         traits=Traits(weight=weight, priority=priority, region=region),
         roster=[voter.strip() for voter in roster.split(",")] if roster else [],

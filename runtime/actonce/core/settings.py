@@ -168,6 +168,11 @@ class Settings:
     of a schedule that it makes.
     """
 
+    record_inputs: bool = False
+    """Whether each step that runs here records its input, duration and token usage, for the dashboard. Inputs may hold
+    secrets, and are stored on every replica.
+    """
+
     def __post_init__(self) -> None:
         for one in fields(self):
             self._check(one.name, one.type)
