@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from actonce.core.auth.conversation_tokens import Grant
 from actonce.core.errors import NotAMember
 from actonce.engine.engine import Engine
 from actonce.engine.status import (
@@ -54,6 +55,7 @@ from actonce.features.memory.scopes import AFTER_SCOPES
 from actonce.features.schedules.definitions import Arguments, Definition, define, read_conversation
 from actonce.features.schedules.listing import ListedSchedule, page
 from actonce.features.telemetry.meters import Meters
+from actonce.features.tokens.grants import make_grant
 from actonce.model.webhooks import Webhook
 from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
@@ -347,6 +349,10 @@ class Queries:
         known = self._engine.ledger.state.tokens.values()
         return [self.token_row(token) for token in sorted(known, key=lambda token: (-token.created_ms, token.key))]
 
+    def grant(self, kind: str, key: object, expires_in: object, issuer: Token | None = None) -> Grant:
+        """See `actonce.features.tokens.grants.make_grant`. Any thread."""
+        return make_grant(self._engine.agent, kind, key, expires_in, issuer, self.wall())
+
     def has_caught_up(self) -> bool:
         """Whether a member has read what was written before it started, or a follower is in contact with a member."""
         engine = self._engine
@@ -371,6 +377,13 @@ class Queries:
     def with_conversation(self, terms: Terms, kind: object, payload: bytes, key: object) -> Terms:
         """See `actonce.tasks.turn_terms.with_conversation`. Any thread."""
         return with_conversation(terms, self._engine.agent, kind, payload, key)
+
+    def conversation_of_turn(self, task: str) -> str | None:
+        """None for an unknown task, one that is no turn, and a hook or reminder of another kind."""
+        state = self._engine.ledger.task(task)
+        if state.task is None or state.turn is None or not state.turn.conversation.startswith(f"{state.task.kind}/"):
+            return None
+        return state.turn.conversation
 
     def conversations(
         self, *, kind: str | None, after: str, limit: int, search: str = ""

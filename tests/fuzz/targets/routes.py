@@ -96,6 +96,7 @@ REQUESTS = [
     request("POST /tokens", {"scopes": ["read", "hook:events"], "name": "web", "expires_in": "30d"}),
     request("POST /tokens", {"scopes": ["admin"], "expires_at": "2030-01-01T00:00:00Z"}),
     request("DELETE /tokens/unknown"),
+    request("POST /conversation-tokens", {"kind": "chat", "conversation": "c", "expires_in": "5m"}),
     request("DELETE /conversations/chat/other"),
     request("GET /exports/chat/c"),
     request("GET /tasks?conversation=chat/c"),

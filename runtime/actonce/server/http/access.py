@@ -4,6 +4,9 @@ With a secret, a request needs a bearer token: a scoped one, or one derived from
 everything, `hook_token` for one webhook). Without a secret, only programs on this host get in, and they need no token.
 A scoped token is held to its scopes either way.
 
+A conversation token opens only the routes that declare their `reach`, which `HttpApi` checks once the body is there. It
+is the only credential that a page of another origin can use, and only if that origin is allowed.
+
 A signed webhook needs a fresh signature instead, which `HttpApi` verifies once the body is there.
 """
 
@@ -13,11 +16,13 @@ import hmac
 import math
 import re
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import aclosing
-from dataclasses import dataclass, replace
+from contextlib import ExitStack, aclosing
+from dataclasses import dataclass, field, replace
 
 import anyio
 
+from actonce.core.auth import conversation_tokens
+from actonce.core.auth.conversation_tokens import LIFETIME_S_MAX, Grant
 from actonce.core.auth.signatures import SignatureInvalid
 from actonce.core.auth.tokens import HOOK_SCOPE, Scope, allows, token_digest, token_id
 from actonce.core.errors import NotSettled
@@ -25,8 +30,8 @@ from actonce.core.http_protocol import ERROR_HEADER, http_token
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.status.tokens import iso_time
-from actonce.features.tokens.service import TokenState, token_state
 from actonce.model.webhooks import Webhook
+from actonce.server.http.origins import Origins, is_cross_origin
 from actonce.server.http.responses import error_response
 from actonce.server.http.route import RouteTable
 from actonce.server.http.webhooks import hook_token
@@ -36,6 +41,8 @@ from actonce_transports.address import Address
 
 HOOK = "/hook/"
 SAFE_METHODS = ("GET", "OPTIONS")
+CLOCK_SKEW_S = 300
+"""How far the clock of the replica that minted a token with the longest lifetime may be ahead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +51,17 @@ class Caller:
 
     scopes: tuple[str, ...] = ()
     token: Token | None = None
-    """The scoped token, if the request came with one."""
+    """The scoped token, if the request came with one, or with a conversation token that it minted."""
+    grant: Grant | None = None
+    """The claims of a conversation token. Its holder is an end user, who has no scopes and sees no operator data."""
+    secret: bytes | None = field(default=None, repr=False)
+    """The secret from which its admin token is derived, if it is."""
+
+    @property
+    def expires_ms(self) -> int:
+        """0 for never."""
+        limited = self.grant or self.token
+        return limited.expires_ms if limited is not None else 0
 
 
 ANYBODY = Caller()
@@ -60,22 +77,21 @@ class Access:
         self._commands = commands
         self.secrets: Sequence[bytes] = () if secret is None else (secret,)
         """Those whose derived tokens are valid. There are several during a rotation."""
+        self.origins = Origins()
 
     def refuse_head(self, request: HttpRequest) -> HttpResponse | None:
         """The transport's guard: the refusal of a request whose body is still to come, or None."""
         verdict = self.admit(request)
-        if isinstance(verdict, HttpResponse):
-            return verdict
-        is_large = int(request.headers.get("content-length", "0")) > HTTP_BODY_BYTES_MAX
-        is_unbounded = "transfer-encoding" in request.headers and Scope.ADMIN not in verdict.scopes
-        if request.method in SAFE_METHODS and (is_large or is_unbounded):
-            return _refusal(413, f"{request.method} takes no body")
-        return None
+        refusal = verdict if isinstance(verdict, HttpResponse) else _refuse_size(request, verdict)
+        return None if refusal is None else self.origins.share(request, refusal)
 
     def admit(self, request: HttpRequest) -> Caller | HttpResponse:
         """The caller, or the refusal."""
-        if request.method not in SAFE_METHODS and _is_cross_origin(request):
+        is_allowed_page = self.origins.allows(request)
+        if request.method not in SAFE_METHODS and is_cross_origin(request) and not is_allowed_page:
             return _refusal(403, "a web page of another origin may change nothing here")
+        if is_allowed_page or _bearer(request).startswith(conversation_tokens.PREFIX):
+            return self._admit_end_user(request)
         hook = self.webhook_of(request)
         is_signed = hook is not None and hook.verifier is not None
         if hook is not None and hook.verifier is not None and request.method == "POST":
@@ -86,7 +102,7 @@ class Access:
             return ANYBODY
         asks_consent = hook is not None and request.method == "OPTIONS"  # as a CloudEvents sender does
         if not self.secrets and not _is_local(request) and not (asks_consent and is_signed):
-            return _refusal(403, "a replica without a secret answers programs on its own host only")
+            return _not_local()
         needed = self._scopes_for(request)
         if asks_consent or needed is None:
             return ANYBODY
@@ -100,27 +116,55 @@ class Access:
         """The webhook at the request's path, if there is one."""
         return self._queries.webhooks().get(request.path.removeprefix(HOOK)) if request.path.startswith(HOOK) else None
 
-    async def while_valid(self, token: Token, respond: Callable[[], Awaitable[HttpResponse]]) -> HttpResponse:
-        """Answer a read that may wait or stream, and end it when the token expires or is revoked."""
-        left_s = token.expires_ms / 1000 - self._queries.wall() if token.expires_ms else math.inf
-        with anyio.move_on_after(left_s) as valid:
-            stop = self._commands.watch_token(token.key, valid.cancel)
-            try:
-                response = await respond()
-            finally:
-                stop()
+    async def while_valid(self, caller: Caller, respond: Callable[[], Awaitable[HttpResponse]]) -> HttpResponse:
+        """Answer a request that may wait or stream, and end it when the caller's token expires or is revoked."""
+        if caller.token is None and caller.grant is None:
+            return await respond()
+        left_s = caller.expires_ms / 1000 - self._queries.wall() if caller.expires_ms else math.inf
+        with anyio.move_on_after(left_s) as valid, ExitStack() as watch:
+            if caller.token is not None:
+                watch.callback(self._commands.watch_token(caller.token.key, valid.cancel))
+            response = await respond()
             if response.stream is not None:
-                return replace(response, stream=self._parts_while_valid(token, response.stream))
-            return self._refuse_ended(token) or response
-        return self._refuse_ended(token) or _expired(token)
+                return replace(response, stream=self._parts_while_valid(caller, response.stream))
+            return self._refuse_ended(caller) or response
+        return self._refuse_ended(caller) or _expired(caller)
 
-    async def _parts_while_valid(self, token: Token, parts: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+    async def _parts_while_valid(
+        self, caller: Caller, parts: AsyncGenerator[bytes, None]
+    ) -> AsyncGenerator[bytes, None]:
         """An idle stream ends at its next keep-alive. The client then resumes it, and is told the reason."""
         async with aclosing(parts):
             async for part in parts:
-                if self._refuse_ended(token) is not None:
+                if self._refuse_ended(caller) is not None:
                     return
                 yield part
+
+    def _admit_end_user(self, request: HttpRequest) -> Caller | HttpResponse:
+        if not self.secrets and not _is_local(request):
+            return _not_local()
+        caller = self._identify_end_user(_bearer(request))
+        route = self._table.find(request.method, request.path)
+        if isinstance(caller, HttpResponse) or (route is not None and route.reach is not None):
+            return caller
+        opened = ", ".join(f"{one.method} {one.shown_path}" for one in self._table.routes if one.reach is not None)
+        return _refusal(403, f"a conversation token opens only {opened}", challenge="insufficient_scope")
+
+    def _identify_end_user(self, text: str) -> Caller | HttpResponse:
+        if not text.startswith(conversation_tokens.PREFIX):
+            return _refusal(401, "a web page of another origin needs a conversation token: have your backend mint one")
+        grant = conversation_tokens.verify(text, self.secrets)
+        if grant is None:
+            return _invalid("the conversation token is altered, of another mesh, or signed with a former secret")
+        if grant.expires_ms > (self._queries.wall() + LIFETIME_S_MAX + CLOCK_SKEW_S) * 1000:
+            return _invalid("the conversation token lasts longer than is allowed, by this replica's clock")
+        if not self._queries.has_caught_up():
+            return _catching_up()  # it may lack a revocation, or take the conversation's turns for foreign ones
+        issuer = self._queries.token(grant.issuer) if grant.issuer else None
+        if grant.issuer and issuer is None:
+            return _invalid(f"the token {grant.issuer}, which minted this one, is unknown here")
+        caller = Caller(token=issuer, grant=grant)
+        return self._refuse_ended(caller) or caller
 
     def _scopes_for(self, request: HttpRequest) -> tuple[str, ...] | None:
         """The scopes of which a request needs one; empty if any valid token will do, and None if it needs no token."""
@@ -132,12 +176,11 @@ class Access:
         return (Scope.READ,) if request.method == "GET" else (Scope.ADMIN,)
 
     def _identify(self, request: HttpRequest) -> Caller | HttpResponse:
-        scheme, _, bearer = request.headers.get("authorization", "").partition(" ")
-        bearer = bearer.lstrip(" ") if scheme.lower() == "bearer" else ""
+        bearer = _bearer(request)
         in_url = request.query.get("access_token", "") if request.path.startswith(HOOK) else ""
         for secret in self.secrets:
             if _is_same(bearer, http_token(secret)):
-                return OWNER
+                return Caller(scopes=OWNER.scopes, secret=secret)
             if request.path.startswith(HOOK):
                 own = hook_token(secret, request.path.removeprefix(HOOK))
                 if _is_same(bearer, own) or _is_same(in_url, own):
@@ -163,23 +206,39 @@ class Access:
             if token is None and not self._queries.has_caught_up():
                 return _catching_up()
             return _invalid(f"the token {key} is unknown here: it is mistyped, of another mesh, or expired long ago")
-        if (refusal := self._refuse_ended(token)) is not None:
+        caller = Caller(scopes=token.scopes, token=token)
+        if (refusal := self._refuse_ended(caller)) is not None:
             return refusal
         is_member = self._queries.write_refusal() is None
         if is_member and not self._queries.has_caught_up():
             route = self._table.find(request.method, request.path)
             if route is None or not route.while_catching_up:
                 return _catching_up()  # the token may have been revoked while this replica was down
-        return Caller(scopes=token.scopes, token=token)
+        return caller
 
-    def _refuse_ended(self, token: Token) -> HttpResponse | None:
-        match token_state(self._queries.token(token.key) or token, self._queries.wall()):
-            case TokenState.REVOKED:
-                return _invalid(f"the token {token.key} was revoked")
-            case TokenState.EXPIRED:
-                return _expired(token)
-            case TokenState.ACTIVE:
-                return None
+    def _refuse_ended(self, caller: Caller) -> HttpResponse | None:
+        token = caller.token
+        if token is not None and (self._queries.token(token.key) or token).revoked:
+            role = "" if caller.grant is None else ", which minted this one,"
+            return _invalid(f"the token {token.key}{role} was revoked")
+        return _expired(caller) if 0 < caller.expires_ms <= self._queries.wall() * 1000 else None
+
+
+def _bearer(request: HttpRequest) -> str:
+    scheme, _, token = request.headers.get("authorization", "").partition(" ")
+    return token.lstrip(" ") if scheme.lower() == "bearer" else ""
+
+
+def _refuse_size(request: HttpRequest, caller: Caller) -> HttpResponse | None:
+    is_large = int(request.headers.get("content-length", "0")) > HTTP_BODY_BYTES_MAX
+    is_unbounded = "transfer-encoding" in request.headers and Scope.ADMIN not in caller.scopes
+    if not is_large and not is_unbounded:
+        return None
+    if request.method in SAFE_METHODS:
+        return _refusal(413, f"{request.method} takes no body")
+    if caller.grant is not None:
+        return _refusal(413, f"with a conversation token, send a Content-Length of at most {HTTP_BODY_BYTES_MAX:,}")
+    return None
 
 
 def _hook_scopes(request: HttpRequest) -> tuple[str, ...]:
@@ -196,27 +255,17 @@ def _is_local(request: HttpRequest) -> bool:
     return request.loopback and not for_others and Address(host, 0).loopback
 
 
-def _is_cross_origin(request: HttpRequest) -> bool:
-    """Whether a browser sends this for a page of another origin. No page can set or remove these headers.
-
-    Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback, and `Origin` with every write. A CloudEvents sender
-    may send `Origin` too, but with a bare DNS name.
-    """
-    headers = request.headers
-    if "sec-fetch-site" in headers:
-        return headers["sec-fetch-site"] not in ("same-origin", "none")
-    origin = headers.get("origin", "").lower()
-    _, is_url, host = origin.partition("://")
-    ours = [headers[name].lower() for name in ("host", "x-forwarded-host") if name in headers]
-    return origin == "null" or (bool(is_url) and host not in ours)
-
-
 def _is_same(given: str, expected: str) -> bool:
     return hmac.compare_digest(given.encode("utf-8", "replace"), expected.encode())
 
 
-def _expired(token: Token) -> HttpResponse:
-    return _invalid(f"the token {token.key} expired at {iso_time(token.expires_ms)}")
+def _not_local() -> HttpResponse:
+    return _refusal(403, "a replica without a secret answers programs on its own host only")
+
+
+def _expired(caller: Caller) -> HttpResponse:
+    name = f"token {caller.token.key}" if caller.grant is None and caller.token is not None else "conversation token"
+    return _invalid(f"the {name} expired at {iso_time(caller.expires_ms)}")
 
 
 def _invalid(reason: str) -> HttpResponse:

@@ -16,6 +16,7 @@ from actonce.server.http.access import ANYBODY, SAFE_METHODS, Access, Caller
 from actonce.server.http.bodies import read_body
 from actonce.server.http.call import Call, wait_for_reply
 from actonce.server.http.msgpack_body import sends_msgpack
+from actonce.server.http.reach import check_reach
 from actonce.server.http.responses import Refused, error_response, json_response, response_to
 from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.routes import load_table
@@ -42,6 +43,10 @@ class HttpApi:
         self.access = Access(self._queries, self._commands, secret, table)
 
     async def __call__(self, request: HttpRequest) -> HttpResponse:
+        origins = self.access.origins
+        return origins.share(request, origins.preflight(request) or await self._answer(request))
+
+    async def _answer(self, request: HttpRequest) -> HttpResponse:
         route = self._table.find("GET" if request.path in HEALTH_PATHS else request.method, request.path)
         caller = ANYBODY if route is not None and route.is_open else await self._authorize(request)
         if isinstance(caller, HttpResponse):
@@ -52,8 +57,8 @@ class HttpApi:
         if route is None:
             return error_response(404, self._table.no_such_page())
         try:
-            if caller.token is not None and request.method == "GET":
-                return await self.access.while_valid(caller.token, partial(self._handle, request, route, caller))
+            if request.method == "GET" or route.reach is not None:
+                return await self.access.while_valid(caller, partial(self._handle, request, route, caller))
             return await self._handle(request, route, caller)
         except ActonceError as error:
             return response_to(error)
@@ -104,6 +109,7 @@ class HttpApi:
         elif route.body is not None:
             arguments["body"] = await call.work_on_body(partial(read_body, request, route))
         try:
+            check_reach(call, arguments)
             answer = await route.handler(call, **arguments)
         except Refused as error:
             return error_response(error.status, str(error))

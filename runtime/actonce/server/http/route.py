@@ -56,6 +56,11 @@ class Route:
     answer: str | Mapping[int, Answer]
     """The meaning of the handler's return type, or the answers by status. With none, OpenAPI omits the route."""
     parameters: Sequence[Parameter] = ()
+    reach: Callable[..., str | None] | None = None
+    """Opens the route to conversation tokens. It takes the handler's arguments, and returns the id of the conversation
+    that the request reads or changes. The handler runs only if that is the token's. `reach.py` has the usual ones.
+
+    If `call.caller.grant` is set, the handler must leave out operator data, such as the error of a failed turn."""
     on_timeout: str = "repeat the command"
     """The advice in the 503 for a `Call.command` that is not confirmed in time."""
     timed_out: str = "not stored and replicated"

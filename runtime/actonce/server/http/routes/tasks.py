@@ -25,6 +25,7 @@ from actonce.server.http.bodies import Duration, TaskId, Time, one_of, shown_as
 from actonce.server.http.call import Call, wait_for_reply
 from actonce.server.http.msgpack_body import accepts_msgpack, result_body, with_notes
 from actonce.server.http.pages import FILTERS, SEARCH, answer_page, filters, page_of, read_limit, read_selection
+from actonce.server.http.reach import turn_in_path
 from actonce.server.http.responses import Error, LimitReached, Refused, json_response
 from actonce.server.http.route import WITH_MSGPACK, Answer, Parameter, Route
 from actonce.tasks.readiness import make_terms
@@ -137,6 +138,7 @@ class Signalled(Submitted):
 @Route(
     "POST /signal",
     scope=Scope.SUBMIT,
+    reach=lambda call, body: turn_in_path(call, body.task),
     answer=ACCEPTED | {200: Answer("The signal is a repeat.", Signalled), 202: Answer("The signal is new.", Signalled)},
     parameters=(IDEMPOTENCY_KEY,),
     on_timeout="send it again",
@@ -271,7 +273,7 @@ class TaskChanged(TypedDict):
     state: str
 
 
-@Route("POST /cancel/{task}", scope=Scope.ADMIN, answer="The command is stored.")
+@Route("POST /cancel/{task}", scope=Scope.ADMIN, reach=turn_in_path, answer="The command is stored.")
 async def cancel(call: Call, task: TaskPath) -> TaskChanged:
     """Cancel a task."""
     return TaskChanged(task=task, state=await call.command(partial(call.commands.cancel, task)))

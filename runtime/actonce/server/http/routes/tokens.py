@@ -1,4 +1,4 @@
-"""Routes for scoped tokens, and the proof of this replica's certificate to the holder of a token."""
+"""Routes for scoped and conversation tokens, and the proof of this replica's certificate to the holder of a token."""
 
 import math
 from functools import partial
@@ -7,12 +7,13 @@ from typing import Annotated, TypedDict
 from msgspec import Meta, Struct
 
 from actonce.core.auth.certificate_proof import PROOF_PATH, SWAPPED_STATUS, Challenge
+from actonce.core.auth.conversation_tokens import LIFETIME, sign
 from actonce.core.auth.tokens import Scope, new_token, token_digest, token_id
 from actonce.core.durations import advice_for, read_seconds
 from actonce.core.errors import PayloadInvalid
 from actonce.core.http_protocol import http_token
 from actonce.core.times import LATEST_S, read_time_s
-from actonce.engine.status.tokens import TokenRow
+from actonce.engine.status.tokens import TokenRow, iso_time
 from actonce.features.tokens.service import NewToken
 from actonce.server.http.bodies import Duration, Time
 from actonce.server.http.call import Call
@@ -154,6 +155,33 @@ async def revoke_token(call: Call, id: Annotated[str, Meta(description="The id o
         await call.command(call.commands.when_caught_up)
     await call.command(partial(call.commands.revoke_token, id))
     return _row(call, id)
+
+
+class ConversationTokenRequest(Struct, forbid_unknown_fields=True):
+    """A chat's kind, and the key of one of its conversations. The token lasts an hour by default, and at most a day."""
+
+    kind: Annotated[str, Meta(examples=["reply"])]
+    conversation: Annotated[str | int, Meta(examples=["ada"])]
+    expires_in: Duration = None
+
+
+class ConversationToken(TypedDict):
+    """A token for an end user."""
+
+    token: str
+    expires: str
+
+
+@Route("POST /conversation-tokens", scope=Scope.SUBMIT, answer={200: Answer("The token.", ConversationToken)})
+async def mint_conversation_token(call: Call, body: ConversationTokenRequest) -> HttpResponse:
+    """Mint a token for one conversation."""
+    caller = call.caller
+    expires_in = LIFETIME if body.expires_in is None else body.expires_in
+    grant = call.queries.grant(body.kind, body.conversation, expires_in, caller.token)
+    # Whoever has only the secret that is being replaced must not get a token that outlasts it.
+    secrets = call.access.secrets if caller.secret is None else [caller.secret]
+    minted = ConversationToken(token=sign(grant, secrets), expires=iso_time(grant.expires_ms))
+    return json_response(200, minted, {"cache-control": "no-store"})
 
 
 def _row(call: Call, key: str) -> dict[str, object]:

@@ -1,0 +1,59 @@
+"""Tokens for one conversation: `actonce.CLAIMS.MAC`. They are signed and not stored, so minting one writes nothing.
+
+While the secret is rotated, a token may have a MAC for each secret, of which a replica must know one.
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+from collections.abc import Sequence
+
+import msgspec
+
+PREFIX = "actonce."
+LIFETIME = "1h"
+LIFETIME_S_MAX = 24 * 3600
+
+
+class Grant(msgspec.Struct, frozen=True, forbid_unknown_fields=True):  # a later release may add a restriction
+    """The claims of a conversation token."""
+
+    kind: str
+    key: str
+    expires_ms: int
+    issuer: str
+    """The id of the scoped token that minted it; empty if a holder of the secret did."""
+
+    @property
+    def conversation(self) -> str:
+        """The conversation's id."""
+        return f"{self.kind}/{self.key}"
+
+
+def sign(grant: Grant, secrets: Sequence[bytes]) -> str:
+    """The token. Without secrets, anybody could compute it, and only a mesh without a secret accepts it."""
+    claims = _encode(msgspec.json.encode(grant))
+    return PREFIX + ".".join([claims, *_macs(claims, secrets)])
+
+
+def verify(token: str, secrets: Sequence[bytes]) -> Grant | None:
+    """The claims, expired or not; None unless one of the secrets has signed them."""
+    if not token.isascii() or not token.startswith(PREFIX):
+        return None
+    claims, *given = token.removeprefix(PREFIX).split(".")
+    if not any(hmac.compare_digest(mac, one) for mac in _macs(claims, secrets) for one in given):
+        return None
+    try:
+        return msgspec.json.decode(base64.urlsafe_b64decode(claims + "=="), type=Grant)
+    except (ValueError, msgspec.DecodeError):
+        return None
+
+
+def _macs(claims: str, secrets: Sequence[bytes]) -> list[str]:
+    message = f"actonce conversation {claims}".encode()
+    return [_encode(hmac.digest(secret, message, "sha256")) for secret in secrets or [b""]]
+
+
+def _encode(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")

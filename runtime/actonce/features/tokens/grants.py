@@ -1,0 +1,32 @@
+"""The terms on which a conversation token is minted."""
+
+from __future__ import annotations
+
+import math
+
+from actonce.core.auth.conversation_tokens import LIFETIME_S_MAX, Grant
+from actonce.core.durations import advice_for, read_seconds
+from actonce.core.errors import PayloadInvalid
+from actonce.core.naming import key_text
+from actonce.model.agent import Agent
+from actonce.tasks.inbox import check_kind
+from actonce_crdt import Token
+
+
+def make_grant(agent: Agent, kind: str, key: object, expires_in: object, issuer: Token | None, wall_s: float) -> Grant:
+    """The claims of a new token, which does not outlast its issuer.
+
+    Raises:
+        UnknownKind: the kind is not served as a chat.
+        PayloadInvalid: the key or the lifetime is invalid.
+    """
+    check_kind(agent, kind)
+    seconds = read_seconds(expires_in)
+    if not seconds:
+        raise PayloadInvalid(f"expires_in is not a duration above zero: {advice_for(expires_in)}")
+    if seconds > LIFETIME_S_MAX:
+        raise PayloadInvalid(f"a conversation token lasts at most {LIFETIME_S_MAX // 3600}h: mint another when it ends")
+    expires_ms = math.ceil((wall_s + seconds) * 1000)
+    if issuer is not None and issuer.expires_ms:
+        expires_ms = min(expires_ms, issuer.expires_ms)
+    return Grant(kind=kind, key=key_text(key), expires_ms=expires_ms, issuer=issuer.key if issuer is not None else "")
