@@ -94,6 +94,13 @@ THREADS_S = 5.0
 @secret_option
 @replica_tls_options
 @click.option(
+    "--allow-origin",
+    multiple=True,
+    metavar="ORIGIN",
+    help="Let pages of this origin, such as https://app.example.org, call the replica with conversation tokens; may be "
+    "repeated, or a list with commas. * allows all, and needs a secret.",
+)
+@click.option(
     "--bootstrap-expect",
     type=click.IntRange(1, VOTERS_MAX),
     metavar="N",
@@ -262,6 +269,7 @@ def run(
     nats_tls_key: Path | None,
     advertise: str | None,
     secret_file: Path | None,
+    allow_origin: tuple[str, ...],
     bootstrap_expect: int | None,
     new: bool,
     slots: int,
@@ -322,6 +330,7 @@ def run(
         secret=secret,
         secret_file=secret_file,
         tls=given_tls(),
+        allow_origins=" ".join(allow_origin).replace(",", " ").split(),
         new=new,
         bootstrap_expect=bootstrap_expect,
         settings=replace(

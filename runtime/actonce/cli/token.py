@@ -1,4 +1,4 @@
-"""`actonce token`: scoped tokens for the HTTP API."""
+"""`actonce token`: scoped and conversation tokens for the HTTP API."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from actonce.cli.client import Client, part
 from actonce.cli.credentials import warn
 from actonce.cli.options import client_options
 from actonce.cli.show import cell, print_json, print_lines, print_rows
+from actonce.core.auth.conversation_tokens import LIFETIME, PREFIX
 from actonce.core.auth.tokens import token_id
 from actonce.core.durations import read_seconds
 from actonce.core.times import read_time_s
@@ -19,10 +20,10 @@ COLUMNS = ("id", "name", "scopes", "state", "created", "expires")
 
 @click.group(epilog="Example: actonce token create --scope read --name prometheus --expires 90d")
 def token() -> None:
-    """Create, list and revoke access tokens.
+    """Create, mint, list and revoke access tokens.
 
     A token gives a program a part of the HTTP API, on every replica, without the secret. These commands need the
-    secret or an admin token.
+    secret or an admin token; for `mint`, a submit token is enough.
     """
 
 
@@ -46,7 +47,8 @@ def _read_expiry(context: click.Context, option: click.Parameter, text: str) -> 
     required=True,
     metavar="SCOPE",
     help="read: see everything, change nothing. submit: submit and signal tasks, and get results and streams by task "
-    "id. hook:PATH: send to that webhook. admin: everything. May be repeated, or a list with commas.",
+    "id; use chats and mint their tokens. hook:PATH: send to that webhook. admin: everything. May be repeated, or a "
+    "list with commas.",
 )
 @click.option("--name", default="", metavar="TEXT", help="Who or what the token is for.")
 @click.option(
@@ -79,6 +81,28 @@ def create(
         warn("the mesh has no secret, so local programs get full access without a token")
 
 
+@token.command(epilog="Example: actonce token mint reply ada --expires 15m")
+@click.argument("kind")
+@click.argument("conversation")
+@click.option(
+    "--expires", default=LIFETIME, show_default=True, metavar="DURATION", help="How long it works; at most 24h."
+)
+@client_options
+def mint(kind: str, conversation: str, expires: str, at: str, secret_file: Path | None, as_json: bool) -> None:
+    """Print a token for the end user of one conversation.
+
+    It can send to, read, stream, stop and approve in that conversation of the chat KIND, and do nothing else. It is not
+    stored or listed, and ends with the token or secret that minted it.
+    """
+    asked = {"kind": kind, "conversation": conversation, "expires_in": expires}
+    minted = Client(at, secret_file).post("/conversation-tokens", asked)
+    if as_json:
+        print_json(minted)
+    else:
+        print_lines([minted["token"]])
+        click.echo(f"valid until {cell(minted['expires'])}", err=True)
+
+
 @token.command("list", epilog="Example: actonce token list")
 @client_options
 def list_tokens(at: str, secret_file: Path | None, as_json: bool) -> None:
@@ -98,9 +122,11 @@ def list_tokens(at: str, secret_file: Path | None, as_json: bool) -> None:
 def revoke(key: str, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Revoke a token, given its ID or the token itself.
 
-    It returns once every live member refuses the token. Open streams and waits with it end. A replica that is cut
-    off accepts the token until it is back in contact.
+    It returns once every live member refuses the token. Open streams and waits with it end, and so do the conversation
+    tokens that it minted. A replica that is cut off accepts the token until it is back in contact.
     """
+    if key.strip().startswith(PREFIX):
+        raise click.UsageError("a conversation token is not stored: let it expire, or revoke the token that minted it")
     revoked = Client(at, secret_file).delete(f"/tokens/{part(token_id(key.strip()) or key)}")
     if as_json:
         print_json(revoked)

@@ -15,6 +15,7 @@ from actonce.client.erasure import WAIT_S
 from actonce.client.network import AsyncNetwork
 from actonce.client.session import TIMEOUT_S, Session, check_task
 from actonce.client.streaming import StreamEnd
+from actonce.core.auth.conversation_tokens import LIFETIME
 from actonce.core.auth.tls_options import Tls
 from actonce.core.durations import Duration
 from actonce.core.naming import Key
@@ -155,6 +156,13 @@ class Client:
     ) -> dict[str, Any] | None:
         """A conversation with its memory, as `Replica.conversation`; None if the replica that answers has none."""
         return await self._session.conversation(kind, key, name=name, after=after)
+
+    async def conversation_token(self, kind: str, key: Key, *, expires_in: Duration = LIFETIME) -> str:
+        """A token for the end user of one conversation, as `Replica.conversation_token`.
+
+        It needs the scope "submit", and ends with this client's token or secret at the latest.
+        """
+        return await self._session.conversation_token(kind, key, expires_in)
 
     async def erase_conversation(self, kind: str, key: Key, *, wait: Duration = WAIT_S) -> dict[str, Any]:
         """Remove a conversation from the disks of all replicas, as `Replica.erase_conversation`."""

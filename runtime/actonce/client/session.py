@@ -197,6 +197,14 @@ class Session:
         request = Request(path=path, query=query, accept=ACCEPT, expect=("memory",))
         return await self._find(request, absent="no conversation")
 
+    async def conversation_token(self, kind: str, key: object, expires_in: Duration) -> str:
+        lifetime = expires_in.total_seconds() if isinstance(expires_in, timedelta) else expires_in
+        body, _ = _pack_bodies({"kind": kind, "conversation": key_text(key)}, "expires_in", lifetime)
+        request = Request(
+            method="POST", path="/conversation-tokens", body=body, content_type=MSGPACK, expect=("token",)
+        )
+        return str((await self._call(request))["token"])
+
     async def erase_conversation(self, kind: str, key: object, wait: Duration) -> dict[str, Any]:
         wait_s = as_seconds(wait, name="wait") or 0.0
         path = f"/erasures/{part(kind)}/{part(key_text(key))}"

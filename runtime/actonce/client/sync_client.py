@@ -10,6 +10,7 @@ from actonce.client.erasure import WAIT_S
 from actonce.client.network import BlockingNetwork, run_blocking
 from actonce.client.session import TIMEOUT_S, Session, check_task
 from actonce.client.streaming import StreamEnd
+from actonce.core.auth.conversation_tokens import LIFETIME
 from actonce.core.auth.tls_options import Tls
 from actonce.core.durations import Duration
 from actonce.core.naming import Key
@@ -117,6 +118,10 @@ class SyncClient:
     def conversation(self, kind: str, key: Key, *, name: str | None = None, after: str = "") -> dict[str, Any] | None:
         """See `Client.conversation`."""
         return run_blocking(self._session.conversation(kind, key, name=name, after=after))
+
+    def conversation_token(self, kind: str, key: Key, *, expires_in: Duration = LIFETIME) -> str:
+        """See `Client.conversation_token`."""
+        return run_blocking(self._session.conversation_token(kind, key, expires_in))
 
     def erase_conversation(self, kind: str, key: Key, *, wait: Duration = WAIT_S) -> dict[str, Any]:
         """See `Client.erase_conversation`."""

@@ -24,6 +24,7 @@ import anyio
 import anyio.to_thread
 
 from actonce.client.erasure import WAIT_S, await_erasure
+from actonce.core.auth.conversation_tokens import LIFETIME, sign
 from actonce.core.auth.secret_checks import short_secret_warning
 from actonce.core.auth.tls_options import Tls, checked_tls
 from actonce.core.controls import guard_loggers
@@ -60,6 +61,7 @@ from actonce.server.gil_watch import GilStall, GilWatch
 from actonce.server.handle import Handle, TaskCommand
 from actonce.server.http.api import HttpApi
 from actonce.server.http.encryption import TlsFront
+from actonce.server.http.origins import Origins
 from actonce.server.identity import default_name
 from actonce.server.large_values import LargeValues
 from actonce.server.process.executor import ProcessExecutor
@@ -118,6 +120,7 @@ class Replica:
         secret_file: str | os.PathLike[str] | None = None,
         tls: Tls | None = None,
         nats_tls: Tls | None = None,
+        allow_origins: Iterable[str] = (),
     ) -> None:
         """Check the options. Nothing is opened until the `async with` block is entered.
 
@@ -149,6 +152,8 @@ class Replica:
                 restart. If `secret` is given too, that stands for the file's content at the start.
             tls: certificates for HTTPS and mutual TLS, and whether to refuse connections in clear.
             nats_tls: the authority of the broker in `join`, and a client certificate for it.
+            allow_origins: such as "https://app.example.org". Their pages may call this replica with a token from
+                `conversation_token`. "*" allows all, and needs a secret.
         """
         require_posix("a replica")
         guard_loggers()
@@ -177,6 +182,7 @@ class Replica:
             follow=follow,
         )
         self._setup.check()
+        self._origins = Origins(several("allow_origins", allow_origins), has_secret=bool(secrets))
         self._failed: ActonceError | None = None
         self._gil_watch = GilWatch(stall_s=stall_s(settings))
         self._values = LargeValues(self._load_blob, threads=True)
@@ -570,6 +576,17 @@ class Replica:
         except TimeoutError:
             raise NotSettled(f"the change was not stored and replicated within {limit_s:g} s: repeat it") from None
 
+    async def conversation_token(self, kind: str, key: Key, *, expires_in: Duration = LIFETIME) -> str:
+        """A token with which an end user can send to, read, stream, stop and approve in one conversation of a chat.
+
+        Every replica accepts it, and nothing is written. The conversation need not exist yet.
+
+        Raises:
+            UnknownKind: the kind is not declared with `Agent.chat`.
+            PayloadInvalid: the key is invalid, or `expires_in` is not a duration of at most 24 hours.
+        """
+        return await self._query(lambda queries: sign(queries.grant(kind, key, expires_in), self._api.access.secrets))
+
     async def erase_conversation(self, kind: str, key: Key, *, wait: Duration = WAIT_S) -> dict[str, Any]:
         """Remove a conversation's turns, descendants, memory and schedules from the disks of all replicas.
 
@@ -702,6 +719,7 @@ class Replica:
 
     def _http(self, engine: Engine) -> TlsFront:
         self._api = HttpApi(engine, self._setup.secret, threads=True)
+        self._api.access.origins = self._origins
         self._use_secrets(self._setup.secrets)
         self._front = TlsFront(handler=self._api, access=self._api.access, tls_required=self._setup.tls.is_required)
         return self._front

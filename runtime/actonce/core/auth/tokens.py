@@ -8,6 +8,7 @@ import secrets
 from collections.abc import Collection
 from enum import StrEnum
 
+from actonce.core.auth import conversation_tokens
 from actonce.core.errors import ConfigError
 
 ID_BYTES = 6
@@ -53,6 +54,8 @@ def checked_token(token: object, *, what: str = "the token") -> str:
     if not isinstance(text, str):
         raise ConfigError(f"{what} is {type(token).__name__}: give its text")
     text = text.strip()
+    if text.startswith(conversation_tokens.PREFIX):
+        raise ConfigError(f"{what} is an end user's, for the chat routes: give one from `actonce token create`")
     if not _BEARER.fullmatch(text):
         fault = "holds more than a token" if text else "is empty"
         raise ConfigError(f"{what} {fault}: give the line that `actonce token create` printed")
