@@ -11,6 +11,7 @@ x-replica: &replica
     ACTONCE_BOOTSTRAP_EXPECT: "3"
     ACTONCE_JOIN: a:7420,b:7420,c:7420
     ACTONCE_SECRET_FILE: /run/secrets/agent
+    ACTONCE_SLOTS: auto
   secrets:
     - source: agent
       uid: "10001"

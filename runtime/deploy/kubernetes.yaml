@@ -87,6 +87,8 @@ spec:
               value: bot-peers:7420
             - name: ACTONCE_SECRET_FILE
               value: /etc/actonce/secret
+            - name: ACTONCE_SLOTS
+              value: auto
           ports:
             - name: actonce
               containerPort: 7420

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import gc
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import Literal
 
 import anyio
 import click
@@ -40,6 +42,17 @@ from actonce_transports.nats_address import split_addresses
 DATA_PARENT = Path("actonce-data")
 THREADS_S = 5.0
 """How long the agent's threads may continue after its replica has ended."""
+
+
+def _parse_slots(_context: click.Context, _option: click.Parameter, text: str | None) -> int | Literal["auto"]:
+    if text is None:
+        return LAN.slots
+    if text.lower() == "auto":
+        return "auto"
+    with suppress(ValueError):
+        if int(text) >= 1:
+            return int(text)
+    raise click.BadParameter(f"{text!r}: use auto, or a whole number of at least 1")
 
 
 @click.command(
@@ -115,11 +128,10 @@ THREADS_S = 5.0
 )
 @click.option(
     "--slots",
-    type=click.IntRange(min=1),
-    default=LAN.slots,
-    show_default=True,
-    metavar="N",
-    help="Number of handlers that run at once on this replica.",
+    callback=_parse_slots,
+    metavar="N|auto",
+    help="Number of handlers that run at once on this replica. With auto, async handlers start while the replica "
+    f"keeps up. The default is {LAN.slots}, and auto for the kinds of agent.chat.",
 )
 @click.option(
     "--process-workers",
@@ -272,7 +284,7 @@ def run(
     allow_origin: tuple[str, ...],
     bootstrap_expect: int | None,
     new: bool,
-    slots: int,
+    slots: int | Literal["auto"],
     process_workers: int,
     preset: str,
     forget_after: str,

@@ -214,6 +214,7 @@ def status_page(facts: dict[str, Any]) -> RenderableType:
         Text.assemble(("effects  ", "bold"), effects),
         *(Text.assemble(("archive  ", "bold"), cell(line)) for line in _archive_lines(facts)),
         *(Text.assemble(("links    ", "bold"), cell(line)) for line in _link_lines(facts)),
+        *(Text.assemble(("slots    ", "bold"), cell(line)) for line in facts.get("slot_shortages", ())),
         *(Text.assemble(("ignored  ", "bold"), line) for line in _ignored_lines(facts)),
     ]
     parts += [Text(cell(f"degraded: {fact}"), style="yellow") for fact in facts["degraded"]]
@@ -230,6 +231,7 @@ def status_lines(facts: dict[str, Any]) -> list[str]:
         f"doubts {facts['doubts']}",
         *(f"archive {line}" for line in _archive_lines(facts)),
         *(f"links {line}" for line in _link_lines(facts)),
+        *(f"slots {line}" for line in facts.get("slot_shortages", ())),  # release 0.2.0 reports none
         *(f"ignored {line}" for line in _ignored_lines(facts)),
         *(f"degraded: {fact}" for fact in facts["degraded"]),
         *(f"note: {note}" for note in facts["notes"][-NOTES:]),

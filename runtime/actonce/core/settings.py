@@ -12,6 +12,7 @@ inequality are measured on two machines, and `clock_rate_error_max` is the slack
 
 import math
 from dataclasses import KW_ONLY, dataclass, fields, replace
+from typing import Literal
 
 from actonce.core.durations import read_seconds
 from actonce.core.errors import ConfigError
@@ -29,6 +30,13 @@ INLINE_BYTES_LIMIT = 131_072
 
 CONTACT_WINDOW_S_MAX = 3600.0
 """The longest contact window. Peers refuse a replica with a longer one, since they could never declare it dead."""
+
+
+class DefaultSlots(int):
+    """Marks a `Settings.slots` that nobody has set. Released programs read the default as a number."""
+
+
+DEFAULT_SLOTS = DefaultSlots(32)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,8 +86,10 @@ class Settings:
     as late. Finished tasks are kept this much longer than their retention, and up to twice that.
     """
 
-    slots: int = 32
-    """Number of handlers that run at once on this replica."""
+    slots: int | Literal["auto"] = DEFAULT_SLOTS
+    """Number of handlers that run at once on this replica. With `"auto"`, async handlers start while the replica keeps
+    up, and sync and process handlers share 32 slots. Unless this is set, the kinds of `Agent.chat` use `"auto"`.
+    """
 
     submit_timeout_s: float = 10.0
     """How long `submit` waits for the disk and one live peer before it reports that the task is not safely stored."""
@@ -209,14 +219,27 @@ class Settings:
         if kind is bool:
             if not isinstance(value, bool):
                 raise ConfigError(f"{name} ({value!r}) must be True or False")
+        elif name == "slots":
+            if value != "auto" and not _is_count(value):
+                hint = ', or "auto"' if isinstance(value, str) and value.isalpha() else ""
+                raise ConfigError(f"{name} ({value!r}) must be a whole number, and not negative{hint}")
         elif kind is int:
-            if not isinstance(value, int) or isinstance(value, bool) or value < 0:
+            if not _is_count(value):
                 raise ConfigError(f"{name} ({value!r}) must be a whole number, and not negative")
         elif not isinstance(value, int | float) or isinstance(value, bool) or not value >= 0:  # nor nan
             expected = "a duration, such as 30 or 5m" if name.endswith("_s") else "a number"
             raise ConfigError(f"{name} ({value!r}) must be {expected}, and not negative")
         else:
             object.__setattr__(self, name, _as_float(value))
+
+
+def fixed_slots(settings: Settings) -> int:
+    """The slots of the handlers that have no automatic ones."""
+    return int(DEFAULT_SLOTS if settings.slots == "auto" else settings.slots)
+
+
+def _is_count(value: object) -> bool:
+    return isinstance(value, int) and not isinstance(value, bool) and value >= 0
 
 
 def _as_float(value: float) -> float:

@@ -196,6 +196,8 @@ class Engine(Parts):
         self.throughput.tick()
         self.census.tick()
         self._pump()
+        self.executor.slots.tick()
+        self.shortage_log.tick()
         if now < self.gate.until:
             self.deletions.tick()
             self.due_schedules.tick()

@@ -198,7 +198,7 @@ class Queries:
             agent=engine.agent.name,
             replica=engine.me.name,
             role="follower" if engine.follow else "member",
-            slots=engine.settings.slots,
+            slots=engine.executor.slots.size,
             document_bytes=ledger.document_bytes,
             journal_pending_entries=ledger.next_clock - ledger.durable_clock,
             blobs=blobs.status(engine),

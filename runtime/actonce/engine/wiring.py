@@ -109,6 +109,7 @@ from actonce.tasks.inbox import Inbox
 from actonce.tasks.intake import Intake
 from actonce.tasks.poison import Poison
 from actonce.tasks.readiness import Terms
+from actonce.tasks.slots import ShortageLog
 from actonce.tasks.stall_holds import StallHolds
 from actonce.tasks.throughput import Throughput
 from actonce.tasks.turn_intake import TurnIntake
@@ -401,6 +402,7 @@ class Parts:
             holds=self.stall_holds,
         )
         self.cancellations = Cancellations(ledger=self.ledger, claims=self.claims, turns=self.turns)
+        self.shortage_log = ShortageLog(world=self.world, slots=self.executor.slots, waiting=self.claims.awaiting_slot)
         self.watchdog = Watchdog(
             world=self.world,
             settings=self.settings,

@@ -27,6 +27,7 @@ from actonce.tasks.poison import Poison
 from actonce.tasks.readiness import Readiness, waits
 from actonce.tasks.rescan import RescanTracker
 from actonce.tasks.sleepers import Sleepers
+from actonce.tasks.slots import Pool
 from actonce.tasks.stall_holds import RECHECK_S, StallHolds
 from actonce.tasks.turn_queues import TurnQueues, placement_key
 from actonce_crdt import COUNT_MAX, Claim, TaskState
@@ -81,6 +82,9 @@ class Claims:
         self.awaited = AwaitedTasks()
         self.groups = ConcurrencyGroups(world=world, ledger=ledger, membership=membership, guards=guards, kinds=kinds)
         self._ready = Readiness(world, self.changed)
+        first, *others = executor.slots.pools
+        self._queues = {first: self._ready} | {pool: Readiness(world, self.changed) for pool in others}
+        """The ready tasks of each pool, so that a backlog in one never holds up the other. Waits are in `_ready`."""
         self._rescan = RescanTracker(membership)
         self._apart: dict[str, None] = {}
         """Ready tasks that saw a process die, kept from running beside another such task (see `poison`).
@@ -140,7 +144,12 @@ class Claims:
         self._poison.over(task)
         self._stall_holds.drop(task)
         self._merge_holds.drop(task)
+        self._unqueue(task)
         self._ready.over(task)
+
+    def _unqueue(self, task: str) -> None:
+        for queue in self._queues.values():
+            queue.discard(task)
 
     def _scan(self, task: str, state: TaskState) -> None:
         if state.turn is not None and state.task is not None:
@@ -182,7 +191,7 @@ class Claims:
         """Take an unloaded task out of all queues and scans until it wakes."""
         for known in (self._apart, self._given_up, self._delegated, self._still_here):
             known.pop(task, None)
-        self._ready.discard(task)
+        self._unqueue(task)
         self._rescan.drop(task)
 
     def _is_behind(self, task: str, state: TaskState, kind: str) -> bool:
@@ -195,7 +204,7 @@ class Claims:
     def _hold_back(self, task: str, state: TaskState, kind: str) -> None:
         """Keep a task from running until it is the head of its queue and has a ticket. Each causes another scan."""
         me = self._membership.me
-        self._ready.discard(task)
+        self._unqueue(task)
         self._delegated.pop(task, None)
         self._rescan.mark_waiting(task, COUNT_MAX)
         if self._granted.pop(task, None) is not None or self._executor.has(task):
@@ -216,7 +225,7 @@ class Claims:
             epoch, _ = self._granted.pop(task)
             self._guards.of(state.task.kind).ended(task, epoch)
         self._delegated.pop(task, None)
-        self._ready.discard(task)
+        self._unqueue(task)
         self._rescan.mark_dirty(task)
         self.open[task] = None
         self.groups.drop(task)
@@ -232,9 +241,9 @@ class Claims:
         wait = waits(state, self._ledger.tasks, self._world.wall() * 1000)
         ours = (wait is None or delegated) and self._is_ours(task, kind, state)
         if ours and wait is None:
-            self._ready.put(task, priority)
+            self._queues[self._executor.slots.pool_of(kind)].put(task, priority)
         else:
-            self._ready.discard(task)
+            self._unqueue(task)
             self._merge_holds.drop(task)
         if wait is not None:
             self._ready.hold(task, wait)
@@ -261,14 +270,22 @@ class Claims:
     @property
     def throttled(self) -> Iterable[str]:
         """The task kinds of which no more start here for now."""
-        return self._executor.throttled
+        full = [pool.kinds for pool in self._queues if self._room(pool) <= 0] if self.free else []
+        return self._executor.throttled.union(*full)
 
     @property
     def free(self) -> int:
-        """How many more tasks could start now."""
+        """How many more tasks could start now, of any kind that is not `throttled`."""
         if not self.enabled or self._controls.on_standby or self._controls.all_held:
             return 0
-        return max(0, self._executor.free - len(self._ready) - len(self._delegated))
+        return min((room for room in map(self._room, self._queues) if room > 0), default=0)
+
+    def _room(self, pool: Pool) -> int:
+        return self._executor.free_in(pool) - len(self._queues[pool]) - len(self._delegated)
+
+    def awaiting_slot(self, pool: Pool) -> int:
+        """How many tasks of ours wait only because this pool is full."""
+        return len(self._queues[pool]) if self.enabled and not pool.free else 0
 
     def _is_ours(self, task: str, kind: str, state: TaskState) -> bool:
         """We own it, and nobody who may be alive has claimed it."""
@@ -346,7 +363,8 @@ class Claims:
     @property
     def waits(self) -> bool:
         """A view has changed, or a task has no room yet: another replica may have some."""
-        tasks = self._ready or self._delegated or self._granted or self._apart or self._barred or self._rescan.remaining
+        is_ready = any(self._queues.values())
+        tasks = is_ready or self._delegated or self._granted or self._apart or self._barred or self._rescan.remaining
         return self._seen_version != self._membership.version or bool(tasks)
 
     def pump(self) -> None:
@@ -385,8 +403,9 @@ class Claims:
         for task in list(self._granted):
             if self._holds(task, self._ledger.state.tasks[task]) and self._may_start(task):
                 self._executor.start(task, *self._granted.pop(task))
-        if self._ready:
-            self._take_ready()
+        for pool, queue in self._queues.items():
+            if queue:
+                self._take_ready(pool, queue)
         if not due:
             self._apart |= {task: None for task in apart if task not in self._apart}
 
@@ -398,20 +417,21 @@ class Claims:
         before = self._apart_from
         self._apart_from = None
         if apart:
-            room = not self._controls.on_standby and self._executor.free - self._guards.asking() > 0
+            asking = self._guards.asking()
+            room = [not self._controls.on_standby and self._executor.free_in(pool) > asking for pool in self._queues]
             members = self._membership.version
             deaths = len(self._membership.proved)
             self._apart_from = (self._executor.running_suspects(), room, members, deaths)
         return self._apart_from is None or before != self._apart_from
 
-    def _take_ready(self) -> None:
+    def _take_ready(self, pool: Pool, queue: Readiness) -> None:
         """By priority and age; what cannot be taken now keeps its place."""
         kept = []
         stuck = set[str]()
         for _ in range(READY_SCAN_MAX):
-            if not len(self._ready):
+            if not len(queue):
                 break
-            place = self._ready.pop()
+            place = queue.pop()
             task = place[2]
             self._rescan.mark_dirty(task)
             kind = self._kind(task)
@@ -429,10 +449,10 @@ class Claims:
             elif not self._delegate(task, kind):
                 kept.append(place)
                 stuck.add(kind)
-                if not is_any_able(self._membership, self._kinds.keys() - stuck):
+                if not is_any_able(self._membership, pool.kinds - stuck):
                     break
         for place in kept:
-            self._ready.restore(place)
+            queue.restore(place)
 
     def _needs_our_grant(self, task: str, kind: str) -> bool:
         """A guarded task is not delegated, unless a blocked loop gave it up: nothing else ends a fenced claim."""

@@ -24,6 +24,7 @@ from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.engine_stalls import EngineStalls
 from actonce.tasks.poison import APART_S, DEATHS_MAX, WAITED_LONG_S, Poison, must_be_apart
 from actonce.tasks.readiness import failed_before
+from actonce.tasks.slots import Pool, Slots
 from actonce.tasks.turn_queues import TurnQueues
 from actonce_crdt import Done, TaskState, Try, pack_value
 
@@ -114,7 +115,10 @@ class Executor:
         self.memory: Port[MemoryWriter] = Port()
         self.is_withdrawn: Port[Callable[[str], bool]] = Port()
         """Whether a task is an occurrence of a schedule that was deleted."""
+        self.slots = Slots(world, settings, agent, on_grown=self._freed)
         self.running: dict[str, Run] = {}
+        self._guarded: dict[str, Run] = {}
+        """Those of `running` whose guard limits until when they may act."""
         self._retries: dict[str, tuple[Run, Cancel]] = {}
         self._due: dict[str, Run] = {}
         """Due retries without a free worker slot, and runs held by a control command."""
@@ -129,7 +133,6 @@ class Executor:
         """Runs in a long wait for a quota or a sink -> number of waiting calls. They hold no worker slot either."""
         self.throttled: set[str] = set()
         """Kinds with so many runs in a long wait that no more start here, since they would only wait too."""
-        self._unparking: list[tuple[Run, Callable[[], None]]] = []
         self.leaving = False
         """Others make all further attempts."""
         self._left: dict[str, Run] = {}
@@ -141,10 +144,19 @@ class Executor:
     @property
     def free(self) -> int:
         """Slots without a handler."""
-        if self.is_blocked:
-            return 0
-        waiting = sum(run not in self._parked for run in self._long_waits) if self._long_waits else 0
-        return max(0, self._settings.slots - len(self.running) + len(self._parked) + waiting)
+        return sum(map(self.free_in, self.slots.pools))
+
+    def free_in(self, pool: Pool) -> int:
+        """Slots of this pool without a handler."""
+        return 0 if self.is_blocked else pool.free
+
+    def _update_slot(self, run: Run) -> None:
+        """Take or release the run's slot, after it started or ended, or began or ended a wait."""
+        runs = self.slots.pool_of(run.spec.kind).runs
+        if self.running.get(run.task) is run and run not in self._parked and run not in self._long_waits:
+            runs.add(run)
+        else:
+            runs.discard(run)
 
     def set_blocked(self, is_blocked: bool) -> None:
         """The handler loop has stopped running, or runs again."""
@@ -158,7 +170,7 @@ class Executor:
 
         Reclaiming permits needs no worker slot, because the handlers in all slots may be waiting for those permits.
         """
-        return kind == RECLAIM or self.free - awaiting_grant > 0
+        return kind == RECLAIM or self.free_in(self.slots.pool_of(kind)) > awaiting_grant
 
     def may_begin(self, kind: str) -> bool:
         """Whether a task of this kind that is ours, or another attempt of it, may begin here now."""
@@ -194,12 +206,15 @@ class Executor:
         run.policy = state.policy
         run.until = self._guards.of(spec.kind).until(run)
         before = self.running.get(task)
+        self.running[task] = run
         if before is not None:  # it was taken from us, has not ended, and is not heard of any more
             self._parked.pop(before, None)
             self.end_long_wait(before, ended=True)
-        self.running[task] = run
+        if spec.guard != "available":
+            self._guarded[task] = run
         if spec.kind == RECLAIM:
             self._parked[run] = 1
+        self._update_slot(run)
         # A replica that was frozen meanwhile reads old acknowledgements first, so those alone must not start it.
         begin = partial(self._barrier.when_open, run, lambda: self._begin(run))
         if state.turn is not None and self._turns.needs_sync(state):
@@ -266,7 +281,8 @@ class Executor:
     def _deadly(self) -> Iterator[tuple[int, float]]:
         """Of each task that saw processes die and runs here, not only waits: how many, and for how long it has run."""
         now = self._world.now()
-        for task, run in self.running.items():  # some may be forgotten: a handler that was told to end may take days
+        # The newest first, as it usually decides. Some may be forgotten: a handler that was told to end may take days.
+        for task, run in reversed(self.running.items()):
             if run not in self._parked and (deaths := self._ledger.task(task).deaths):
                 yield deaths, now - run.claimed_at
 
@@ -282,6 +298,7 @@ class Executor:
         if self.running.get(run.task) is run:
             self._poison.waiting(run.task)
             self._parked[run] = self._parked.get(run, 0) + 1
+            self._update_slot(run)
             self._freed()
 
     def unpark(self, run: Run, reply: Callable[[], None]) -> None:
@@ -290,7 +307,7 @@ class Executor:
             self._parked[run] -= 1
             reply()
             return
-        self._unparking.append((run, reply))
+        self.slots.pool_of(run.spec.kind).unparking.append((run, reply))
         self._serve_parked()
 
     def idle_waits(self, run: Run) -> int:
@@ -308,17 +325,20 @@ class Executor:
         self.unload(run)
 
     def _serve_parked(self) -> None:
-        while self._unparking and (self.free > 0 or self._parked.get(self._unparking[0][0]) != 1):
-            run, reply = self._unparking.pop(0)
-            waits = self._parked.pop(run, 0)
-            if waits > 1:  # it has begun to wait again, meanwhile
-                self._parked[run] = waits - 1
-            reply()
+        for pool in self.slots.pools:
+            while pool.unparking and (self.free_in(pool) or self._parked.get(pool.unparking[0][0]) != 1):
+                run, reply = pool.unparking.popleft()
+                waits = self._parked.pop(run, 0)
+                if waits > 1:  # it has begun to wait again, meanwhile
+                    self._parked[run] = waits - 1
+                self._update_slot(run)
+                reply()
 
     def begin_long_wait(self, run: Run) -> None:
         """Release the run's worker slot during a long wait for a quota or a sink."""
         if self.running.get(run.task) is run:
             self._long_waits[run] = self._long_waits.get(run, 0) + 1
+            self._update_slot(run)
             self._world.call_later(WAITED_LONG_S, lambda: self._waited_long(run))
             self._count(run.spec.kind)
             self._freed()
@@ -334,6 +354,7 @@ class Executor:
             self._long_waits[run] = waits - 1
         elif waits:
             self._count(run.spec.kind)
+        self._update_slot(run)
 
     def _count(self, kind: str) -> None:
         """Throttle a kind once as many of its runs are in a long wait as there are slots, and until half have resumed.
@@ -341,7 +362,7 @@ class Executor:
         The hysteresis matters because lifting the throttle rescans all ready tasks of the kind.
         """
         count = sum(run.spec.kind == kind for run in self._long_waits)
-        slots = self._settings.slots
+        slots = self.slots.fixed.size
         if count >= slots:
             self.throttled.add(kind)
         elif 2 * count <= slots:
@@ -352,6 +373,7 @@ class Executor:
         if self.running.get(run.task) is not run:
             return
         del self.running[run.task]
+        self._guarded.pop(run.task, None)
         self._parked.pop(run, None)
         self.end_long_wait(run, ended=True)  # a thread that outlives its attempt may still wait
         superseded = run.revoked
@@ -445,9 +467,8 @@ class Executor:
 
     def refresh(self) -> None:
         """Contact made progress: let the guards say anew until when each run may act."""
-        for run in self.running.values():
-            if run.spec.guard != "available":
-                run.until = self._guards.of(run.spec.kind).until(run)
+        for run in self._guarded.values():
+            run.until = self._guards.of(run.spec.kind).until(run)
 
     def leave(self) -> None:
         """No further attempts here: whoever takes the tasks over will make them."""

@@ -12,7 +12,7 @@ from actonce.core.world import ProcessId
 from actonce.mesh.peer_metadata import PeerMetadata
 
 FLOATS = [one.name for one in dataclasses.fields(Settings) if one.type is float]
-INTS = [one.name for one in dataclasses.fields(Settings) if one.type is int]
+INTS = [one.name for one in dataclasses.fields(Settings) if one.type is int or one.name == "slots"]
 
 # Whole numbers for all, within the rules.
 WHOLE: dict[str, Any] = dict.fromkeys(FLOATS, 5)

@@ -194,7 +194,12 @@ def read_status(engine: Engine) -> Steps[Status]:
         "roster": elections.roster_facts(engine),
         "upgrade": versions.upgrade(ledger, engine.versions),
         "orders": control.in_force(engine.controls, engine.control),
-        "slots": {"all": engine.settings.slots, "free": engine.executor.free},
+        "slots": {"all": engine.executor.slots.size, "free": engine.executor.free},
+        "slot_shortages": [
+            engine.executor.slots.shortage(pool, count)
+            for pool in engine.executor.slots.pools
+            if (count := engine.claims.awaiting_slot(pool))
+        ],
         "quotas": {
             key: {
                 "held": slot.account.held,

@@ -202,6 +202,7 @@ class Status(TypedDict):
     upgrade: UpgradeStatus
     orders: list[ControlRow]
     slots: dict[str, int]
+    slot_shortages: list[str]
     quotas: dict[str, dict[str, int]]
     document: DocumentStatus
     archive: ArchiveStatus

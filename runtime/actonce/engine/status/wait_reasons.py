@@ -80,10 +80,11 @@ def waits(engine: Engine, task: str, state: TaskState, owner: Member | None) -> 
             "the handler loop is blocked here, and no other replica has a free worker slot. It starts when either "
             "changes. If this lasts, restart this replica."
         )
-    if not engine.executor.free:
+    pool = engine.executor.slots.pool_of(state.task.kind)
+    if not pool.free:
         return (
-            f"all {engine.settings.slots} worker slots are taken here, and no other replica has a free one. It "
-            "starts when one is free. Raise --slots or add a replica."
+            f"all {pool.size} worker slots are taken here, and no other replica has a free one. It "
+            f"starts when one is free. {engine.executor.slots.advice(pool)}"
         )
     return None
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from contextvars import Context
 
 from actonce.core.errors import GateClosed, WorkerCrashed
-from actonce.core.settings import Settings
+from actonce.core.settings import Settings, fixed_slots
 from actonce.model.run import Run
 from actonce.server.process.child import END_S, WorkerProcess
 
@@ -22,7 +22,7 @@ IDLE_S = 600.0
 def workers_max(settings: Settings) -> int:
     """`Settings.process_workers`, with its default filled in."""
     cpus = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    return settings.process_workers or min(max(WORKERS_MIN, cpus), max(1, settings.slots))
+    return settings.process_workers or min(max(WORKERS_MIN, cpus), max(1, fixed_slots(settings)))
 
 
 class WorkerPool:

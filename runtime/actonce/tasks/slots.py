@@ -1,0 +1,135 @@
+"""Worker slots: a fixed pool, and an automatic one that grows while the replica keeps up.
+
+The measure of keeping up is *lag*: the time that a probe takes from the engine to the handler loop and back. It covers
+both threads, the GIL that they share, and a machine that is short of CPU.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+
+from actonce.core.settings import DefaultSlots, Settings, fixed_slots
+from actonce.core.world import World
+from actonce.model.agent import Agent
+from actonce.model.run import Run
+
+log = logging.getLogger("actonce")
+
+AUTO_SLOTS_MIN = 32
+AUTO_SLOTS_MAX = 4096
+HEADROOM = 32
+"""Free automatic slots after a quick probe. There is at most one probe in a tick, so this also bounds the growth."""
+QUICK_LAG_S = 0.05
+"""Above this lag the automatic pool stops growing."""
+SLOW_LAG_S = 0.2
+"""Above this lag it shrinks: some of the handlers that end are not replaced."""
+SHRINK = 0.9
+SHORTAGE_S = 1.0
+"""How long tasks wait for a slot before the log says so."""
+SHORTAGE_AGAIN_S = 600.0
+
+
+@dataclass(slots=True, eq=False)
+class Pool:
+    """The slots that some kinds share."""
+
+    size: int
+    kinds: frozenset[str]
+    runs: set[Run] = field(default_factory=set)
+    """Those that hold a slot. There may be more than `size`."""
+    unparking: deque[tuple[Run, Callable[[], None]]] = field(default_factory=deque)
+    """Runs that want their slot back after a wait, each with its reply."""
+
+    @property
+    def free(self) -> int:
+        """Slots without a handler."""
+        return max(0, self.size - len(self.runs))
+
+
+class Slots:
+    """The pools of one replica."""
+
+    def __init__(self, world: World, settings: Settings, agent: Agent, *, on_grown: Callable[[], None]) -> None:
+        self._on_grown = on_grown
+        self._world = world
+        self._is_auto = settings.slots == "auto"
+        self._is_probing = False
+        automatic = _automatic_kinds(settings, agent)
+        self.auto = Pool(size=AUTO_SLOTS_MIN, kinds=automatic)
+        self.fixed = Pool(size=fixed_slots(settings), kinds=frozenset(agent.tasks) - automatic)
+        self.pools = [pool for pool in (self.fixed, self.auto) if pool.kinds] or [self.fixed]
+        """Those that this agent uses."""
+
+    @property
+    def size(self) -> int:
+        """The slots of all pools, at this moment."""
+        return sum(pool.size for pool in self.pools)
+
+    def pool_of(self, kind: str) -> Pool:
+        """The pool in which tasks of this kind run."""
+        return self.auto if kind in self.auto.kinds else self.pools[0]
+
+    def advice(self, pool: Pool) -> str:
+        """What an operator can do about a full pool."""
+        if pool is self.auto:
+            return "Add a replica or CPU: --slots auto starts no more here."
+        if self._is_auto:
+            return "Add a replica, or give --slots a number: auto leaves sync and process handlers at this bound."
+        return "Raise --slots, use --slots auto for async handlers, or add a replica."
+
+    def shortage(self, pool: Pool, count: int) -> str:
+        """The line of `status` and the log for so many tasks that wait for this pool."""
+        tasks = "1 task waits" if count == 1 else f"{count:,} tasks wait"
+        return f"{tasks} only for one of {pool.size:,} worker slots. {self.advice(pool)}"
+
+    def tick(self) -> None:
+        """Send a probe, unless one is under way or the automatic pool is at rest."""
+        if not self._is_probing and (self.auto.runs or self.auto.size > AUTO_SLOTS_MIN):
+            self._is_probing = True
+            self._world.runner.after_handlers(partial(self._resize, self._world.now()))
+
+    def _resize(self, probed_at: float) -> None:
+        self._is_probing = False
+        lag_s = self._world.now() - probed_at
+        pool = self.auto
+        before = pool.size
+        if lag_s <= QUICK_LAG_S:
+            pool.size = min(len(pool.runs) + HEADROOM, AUTO_SLOTS_MAX)
+        elif lag_s > SLOW_LAG_S:
+            pool.size = max(int(SHRINK * min(pool.size, len(pool.runs))), AUTO_SLOTS_MIN)
+        if pool.size > before:
+            self._on_grown()
+
+
+class ShortageLog:
+    """Tells the operator, now and then, that tasks wait only for a slot."""
+
+    def __init__(self, *, world: World, slots: Slots, waiting: Callable[[Pool], int]) -> None:
+        self._world = world
+        self._slots = slots
+        self._waiting = waiting
+        self._due_at = dict.fromkeys(slots.pools, world.now() + SHORTAGE_S)
+
+    def tick(self) -> None:
+        """Write a line for each pool whose shortage has lasted."""
+        now = self._world.now()
+        for pool, due_at in self._due_at.items():
+            if not (count := self._waiting(pool)):
+                self._due_at[pool] = max(due_at, now + SHORTAGE_S)
+            elif now >= due_at:
+                self._due_at[pool] = now + SHORTAGE_AGAIN_S
+                log.warning("%s", self._slots.shortage(pool, count))
+
+
+def _automatic_kinds(settings: Settings, agent: Agent) -> frozenset[str]:
+    """Each sync or process handler takes a thread or a process, whose cost the lag does not show."""
+    on_loop = frozenset(kind for kind, spec in agent.tasks.items() if spec.is_async and spec.executor == "inline")
+    if settings.slots == "auto":
+        return on_loop
+    return (
+        on_loop.intersection(getattr(agent, "chats", ())) if isinstance(settings.slots, DefaultSlots) else frozenset()
+    )
