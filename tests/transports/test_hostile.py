@@ -182,7 +182,8 @@ async def test_slow_strangers_are_cut_off() -> None:
             await send(transport, start)
 
 
-async def test_too_many_connections_are_turned_away() -> None:
+async def test_too_many_connections_are_turned_away(monkeypatch) -> None:
+    monkeypatch.setattr("actonce_transports.limits.ACCEPTED_MAX", CONNECTIONS_MAX)
     async with victim(handshake_s=60) as transport:
         host, _, port = transport.address.rpartition(":")
         writers = []

@@ -15,7 +15,6 @@ from actonce.lab.sim.loop import VirtualLoop
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse, Identity, Timings, WebsocketTransport
 from actonce_transports.contract_tools import Recorder
 from actonce_transports.http import HttpGuard, is_websocket
-from actonce_transports.limits import CONNECTIONS_MAX, HTTP_KEPT_MAX
 from actonce_transports.listener_http import HttpConnection
 
 from .meshes import SECRET
@@ -212,7 +211,9 @@ async def test_a_body_that_never_comes_is_cut_off() -> None:
 
 
 @pytest.mark.slow
-async def test_those_who_wait_leave_a_place_for_others() -> None:
+@pytest.mark.parametrize(("files", "kept"), [(256, 96), (1200, 450)])
+async def test_those_who_wait_leave_a_place_for_others(files, kept, monkeypatch) -> None:
+    monkeypatch.setattr("os.sysconf", {"SC_OPEN_MAX": files}.get)
     waiting = 0
 
     async def patient(request: HttpRequest) -> HttpResponse:
@@ -224,16 +225,40 @@ async def test_those_who_wait_leave_a_place_for_others() -> None:
 
     async with serving(patient) as transport:
         host, _, port = transport.address.rpartition(":")
-        writers = [(await asyncio.open_connection(host, int(port)))[1] for _ in range(HTTP_KEPT_MAX)]
+        writers = [(await asyncio.open_connection(host, int(port)))[1] for _ in range(kept)]
         for writer in writers:
             writer.write(b"GET /wait HTTP/1.1\r\nHost: x\r\n\r\n")
         with anyio.fail_after(WAIT_S):
-            while waiting < HTTP_KEPT_MAX:
+            while waiting < kept:
                 await anyio.lowlevel.checkpoint()
-        for _ in range(CONNECTIONS_MAX - HTTP_KEPT_MAX + 1):
+        for _ in range(files // 2 - kept + 1):
             assert (await talk(transport, b"GET /wait HTTP/1.1\r\nHost: x\r\n\r\n")).split(b" ", 2)[1] == b"503"
         for writer in writers:
             writer.close()
+
+
+async def test_large_bodies_and_peers_have_a_limit_of_their_own(monkeypatch) -> None:
+    monkeypatch.setattr("actonce_transports.listener.CONNECTIONS_MAX", 1)
+
+    async def accept(request: HttpRequest) -> HttpResponse:
+        return HttpResponse(200)
+
+    head = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 20000\r\n"
+    large = head + b"Connection: close\r\n\r\n" + bytes(20_000)
+    small = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nConnection: close\r\n\r\nx"
+    async with serving(accept) as transport:
+        host, _, port = transport.address.rpartition(":")
+        reader, writer = await asyncio.open_connection(host, int(port))
+        writer.write(head + b"Expect: 100-continue\r\n\r\n")
+        await reader.readuntil(b"\r\n\r\n")
+        assert (await talk(transport, large)).startswith(b"HTTP/1.1 503")
+        assert (await talk(transport, small)).startswith(b"HTTP/1.1 200")
+        writer.write(bytes(20_000))
+        await reader.readuntil(b"\r\n\r\n")
+        assert (await talk(transport, large)).startswith(b"HTTP/1.1 200")
+        writer.close()
+        monkeypatch.setattr("actonce_transports.listener.CONNECTIONS_MAX", 0)
+        assert await talk(transport, b"GET / HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\n\r\n") == b""
 
 
 async def test_who_has_gone_keeps_no_place() -> None:

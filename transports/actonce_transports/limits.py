@@ -4,23 +4,25 @@ The constants are part of the protocol between replicas or protect memory, and a
 the waits of one transport; tests pass short ones.
 """
 
+import os
 from dataclasses import dataclass
 from typing import Final
 
 __all__ = [
     "ABOUT_BYTES_MAX",
+    "ACCEPTED_MAX",
     "CONNECTIONS_MAX",
     "FRAME_BYTES_MAX",
     "HANDSHAKE_BYTES_MAX",
     "HEAD_BYTES_MAX",
     "HOLDS_MAX",
     "HTTP_BODY_BYTES_MAX",
-    "HTTP_KEPT_MAX",
     "NAME_BYTES_MAX",
     "QUEUE_BYTES_MAX",
     "REASON_BYTES_MAX",
     "SECRETS_MAX",
     "Timings",
+    "accepted_max",
 ]
 
 FRAME_BYTES_MAX: Final = 1 << 20
@@ -54,11 +56,16 @@ HTTP_BODY_BYTES_MAX: Final = 1 << 20
 """The default for the largest body of an HTTP request (1 MiB); beyond it the answer is 413."""
 
 CONNECTIONS_MAX: Final = 512
-"""The most accepted connections at one time, of all kinds. Further ones are closed at once."""
+"""The most connections at one time with peers, and the most that are sending a large HTTP body."""
 
-HTTP_KEPT_MAX: Final = 384
-"""With more HTTP connections than these, each is closed after its next answer: peers and health checks need a place,
-too."""
+ACCEPTED_MAX: Final = 16_384
+"""The most accepted connections at one time, of all kinds, however many files the process may open."""
+
+
+def accepted_max() -> int:
+    """The most accepted connections here: half of the file descriptors. The program's own calls need the others."""
+    files = os.sysconf("SC_OPEN_MAX") if hasattr(os, "sysconf") else 2 * CONNECTIONS_MAX
+    return ACCEPTED_MAX if files < 0 else min(files // 2, ACCEPTED_MAX)
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,14 +16,18 @@ from .address import is_loopback
 from .connection import Connection, Hub
 from .connection_tls import TLS_FIRST_BYTE, TlsStream
 from .http import HttpGuard, HttpHandler, HttpRequest, HttpResponse, is_websocket
-from .limits import CONNECTIONS_MAX, HEAD_BYTES_MAX, HTTP_KEPT_MAX
-from .listener_http import HttpConnection
+from .limits import CONNECTIONS_MAX, HEAD_BYTES_MAX, accepted_max
+from .listener_http import HttpConnection, has_large_body
 from .tls import ServerIdentity
 from .websocket_messages import server_protocol
 
 __all__ = ["Listener"]
 
-BACKLOG_CONNECTIONS = 128
+BACKLOG_CONNECTIONS = 4096
+ACCEPTS_PER_TURN = 128
+KEPT_SHARE = 0.75
+"""With a larger share of the places taken by HTTP connections, each is closed after its next answer. The rest is the
+reserve for peers and health checks."""
 ACCEPT_PAUSE_S = 0.1
 
 logger = logging.getLogger("actonce.transports")
@@ -68,6 +72,7 @@ class Listener:
         self.handler = handler
         self.guard = guard
         self._body_bytes_max = body_bytes_max
+        self._accepted_max = accepted_max()
         self.unknown: set[FirstBytes] = set()
         self.http: set[HttpConnection] = set()
         self._idle = asyncio.Event()
@@ -93,7 +98,7 @@ class Listener:
             self.hub.loop.add_reader(self._socket, self._accept_waiting, self._socket)
 
     def _accept_waiting(self, listening: socket.socket) -> None:
-        for _ in range(BACKLOG_CONNECTIONS):
+        for _ in range(ACCEPTS_PER_TURN):
             try:
                 accepted, _ = listening.accept()
             except (BlockingIOError, ConnectionAbortedError):
@@ -128,7 +133,7 @@ class Listener:
     @property
     def full(self) -> bool:
         """No room for one more."""
-        return len(self.unknown) + len(self.http) + len(self.hub.connections) >= CONNECTIONS_MAX
+        return len(self.unknown) + len(self.http) + len(self.hub.connections) >= self._accepted_max
 
     async def close(self) -> None:
         """Accept no more, cut each connection of which nothing is known yet, finish the HTTP requests under way."""
@@ -161,7 +166,7 @@ class Listener:
 
         connection = HttpConnection(
             self._answer,
-            self.guard,
+            self._admit_body,
             loopback=loopback,
             fingerprint=fingerprint,
             timings=self.hub.timings,
@@ -172,8 +177,16 @@ class Listener:
         self._idle.clear()
         return connection
 
+    def _admit_body(self, request: HttpRequest) -> HttpResponse | None:
+        """A waiting client costs little memory, but one that sends a body costs its size."""
+        if (refusal := self.guard(request)) is not None:
+            return refusal
+        if has_large_body(request) and sum(one.holds_large_body for one in self.http) >= CONNECTIONS_MAX:
+            return HttpResponse(503, b"too many large requests at once: send it again\n", {"retry-after": "1"})
+        return None
+
     async def _answer(self, request: HttpRequest) -> HttpResponse:
-        if len(self.http) <= HTTP_KEPT_MAX:
+        if len(self.http) <= KEPT_SHARE * self._accepted_max:
             return await self.handler(request)
         response = await self.handler(replace(request, crowded=True))
         return replace(response, headers={"connection": "close", **response.headers})
@@ -212,7 +225,10 @@ class FirstBytes(asyncio.Protocol):
         elif not self._head[:1].isalpha():
             self._transport.abort()  # noise: HTTP starts with the name of a method
         elif HEAD_END.search(self._head) or len(self._head) > HEAD_BYTES_MAX:
-            self._become(self._next())
+            if len(self._listener.hub.connections) >= CONNECTIONS_MAX and is_websocket(bytes(self._head)):
+                self._transport.abort()
+            else:
+                self._become(self._next())
 
     def connection_lost(self, exc: Exception | None) -> None:
         if isinstance(exc, ssl.SSLError):

@@ -12,11 +12,16 @@ from .http import HttpGuard, HttpHandler, HttpRequest, HttpResponse, make_reques
 from .limits import HEAD_BYTES_MAX, HTTP_BODY_BYTES_MAX, Timings
 from .tcp import half_close
 
-__all__ = ["HttpConnection"]
+__all__ = ["HttpConnection", "has_large_body"]
 
 METHODS = ("GET", "HEAD", "POST", "DELETE", "OPTIONS")
 
 logger = logging.getLogger("actonce.transports")
+
+
+def has_large_body(request: HttpRequest) -> bool:
+    """Whether its body may take more memory than its head."""
+    return "transfer-encoding" in request.headers or int(request.headers.get("content-length", "0")) > HEAD_BYTES_MAX
 
 
 class HttpConnection(asyncio.Protocol):
@@ -62,6 +67,7 @@ class HttpConnection(asyncio.Protocol):
         self._method = b""
         self._request: HttpRequest | None = None
         self._body = bytearray()
+        self.holds_large_body = False
         self._task: asyncio.Task[None] | None = None
         self._closing = False
         self._streaming = False
@@ -182,6 +188,8 @@ class HttpConnection(asyncio.Protocol):
             refusal = self._guard(request)
             if refusal is not None:
                 self._last(refusal)
+            else:
+                self.holds_large_body = has_large_body(request)
 
     def _too_large(self) -> None:
         self._last(HttpResponse(413, f"a body has at most {self._body_bytes_max} bytes\n".encode()))
@@ -267,6 +275,7 @@ class HttpConnection(asyncio.Protocol):
             self._close()
             return
         self._h11.start_next_cycle()
+        self.holds_large_body = False
         self._wait(self._timings.http_idle_s)
         self._transport.resume_reading()
         self._advance()

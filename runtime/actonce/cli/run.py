@@ -37,11 +37,23 @@ from actonce.server.seeds import listen_address
 from actonce.tasks.admission import DOCUMENT_BYTES_CAP
 from actonce_crdt import VOTERS_MAX
 from actonce_transports.address import normalize_address
+from actonce_transports.limits import ACCEPTED_MAX
 from actonce_transports.nats_address import split_addresses
 
 DATA_PARENT = Path("actonce-data")
 THREADS_S = 5.0
 """How long the agent's threads may continue after its replica has ended."""
+
+
+def _allow_more_files() -> None:
+    """Each waiting client takes a file descriptor, and the usual soft limit of 1,024 is far below the hard one."""
+    with suppress(ImportError, ValueError, OSError):
+        import resource  # Windows has none
+
+        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        wanted = 2 * ACCEPTED_MAX if hard == resource.RLIM_INFINITY else min(2 * ACCEPTED_MAX, hard)
+        if 0 <= soft < wanted:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
 def _parse_slots(_context: click.Context, _option: click.Parameter, text: str | None) -> int | Literal["auto"]:
@@ -331,6 +343,7 @@ def run(
     if bootstrap_expect and click.get_current_context().get_parameter_source("listen") is ParameterSource.DEFAULT:
         listen = listen_address(join) or listen
     override_lock(agent, url=lock, tls=service_tls("lock", ca=lock_tls_ca, cert=lock_tls_cert, key=lock_tls_key))
+    _allow_more_files()
     replica = Replica(
         agent,
         name=name,

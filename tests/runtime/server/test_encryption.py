@@ -177,7 +177,7 @@ async def test_a_stranger_gets_no_proof(tmp_path):
 
 
 async def test_a_crowded_replica_keeps_the_connection_after_the_proof(tmp_path, monkeypatch):
-    monkeypatch.setattr(listener, "HTTP_KEPT_MAX", 0)
+    monkeypatch.setattr(listener, "KEPT_SHARE", 0)
     async with replica(tmp_path) as a, Client(a.address, secret=SECRET) as client:
         assert (await client.submit("echo", TEXT, key="k")).id == "echo/k"
 
