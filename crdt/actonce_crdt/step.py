@@ -66,6 +66,10 @@ class Note(Enum):
     """Loose: the answer to a change that the handler has made to a schedule."""
     ERASES = "erases"
     """Loose: the turn's conversation is to be erased when the turn succeeds."""
+    ASKED = "asked"
+    """Loose: what a wait of a chat's turn asks the user."""
+    REPLIED = "replied"
+    """Loose: the chat message with this key has answered an approval, and is no turn."""
     UNKNOWN = "unknown"
     """Something of a later version."""
 

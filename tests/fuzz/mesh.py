@@ -28,6 +28,8 @@ def make_agent():
     async def think():
         return "thought"
 
+    agent.chat("chat")
+    agent.chat("echo")
     agent.webhook("events", kind="echo")
     agent.webhook("plain", kind="echo", id_field=["event.id", "tags.0"], headers="X-Kind")
     agent.webhook("named", kind="echo", id_header="X-Id")

@@ -10,6 +10,7 @@ from actonce.core.errors import ActonceError, raise_if_error
 from actonce.core.trace_context import Tracer
 from actonce.engine.engine import Engine
 from actonce.engine.retirement import Retired
+from actonce.features.chats import questions
 from actonce.features.conversations.deletion import Deleted
 from actonce.features.conversations.taking import check_not_merged
 from actonce.features.memory.edits import MemoryEdit, plan_edit
@@ -176,6 +177,16 @@ class Commands:
         """Cancel a conversation's unfinished turns and delete its memory. Replies once all members have read that."""
         self._engine.deletions.delete(conversation, reply, limit_s=self._engine.settings.submit_timeout_s)
         self._engine.wake()
+
+    # Chats
+
+    def watch_turn(self, task: str, changed: Callable[[], None]) -> Callable[[], None]:
+        """Call `changed` whenever a turn may have changed. Returns a function that ends the watch."""
+        return self._engine.chats.watch(task, changed)
+
+    def record_reply(self, task: str, message_key: str, reply: questions.Reply) -> None:
+        """Note that a message answers an approval. The signal that follows makes the note durable."""
+        self._engine.chats.record_reply(task, message_key, reply)
 
     # Schedules. Each replies once all members have read the change, or with an error.
 

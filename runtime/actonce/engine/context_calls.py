@@ -14,6 +14,7 @@ from actonce.core.naming import Key, parse_duration_s
 from actonce.core.placement import Way
 from actonce.engine.actions import Actions
 from actonce.engine.services import HandlerServices
+from actonce.features.chats.api import Asking
 from actonce.features.conversations.api import message_spec
 from actonce.features.conversations.taking_api import take_messages
 from actonce.features.effects.functions import FunctionEffects
@@ -64,6 +65,10 @@ class Calls:
         self.steps = StepRunner(services=services.for_steps, run=run, deadline=self.deadline, on_retry=self._restart)
         self.steps.lead()
         self._emitter = Emitter(runner=services.world.runner, streams=services.streams, run=run)
+        self._asking: Asking | None = None
+        if (chat := services.agent.chats.get(run.spec.kind)) is not None:
+            record = partial(services.chats.record_question, run)
+            self._asking = Asking(chat, emit=partial(self._emitter.emit, step=""), record=record)
         self.waits = WaitRunner(services=services.for_waits, steps=self.steps, step=self.step)
         self.effects = FunctionEffects(services.for_effects, self.steps)
         self.actions = Actions(services, self.steps)
@@ -74,6 +79,8 @@ class Calls:
     def _restart(self, step: str) -> None:
         """The step's function is called again: its events are withdrawn, and its posts and children keep their keys."""
         self._emitter.withdraw(step)
+        if self._asking is not None:
+            self._asking.withdraw(step)
         self.actions.restart(step)
         self.effects.restart(step)
         self._schedules.restart(step)
@@ -110,10 +117,14 @@ class Calls:
         return self.waits.sleep_spec(duration, name)
 
     def wait_for(self, name: str, timeout: Until | None, returns: Any) -> WaitSpec:
-        return self.waits.signal_spec(name, timeout=timeout, returns=returns)
+        return self._with_question(self.waits.signal_spec(name, timeout=timeout, returns=returns))
 
     def next_message(self, timeout: Until | None) -> WaitSpec:
-        return message_spec(self.services.for_messages, self.services.agent, self.run, self.deadline, timeout)
+        spec = message_spec(self.services.for_messages, self.services.agent, self.run, self.deadline, timeout)
+        return self._with_question(spec)
+
+    def _with_question(self, spec: WaitSpec) -> WaitSpec:
+        return spec if self._asking is None else self._asking.with_question(spec)
 
     # Messages and endings
 
@@ -181,6 +192,8 @@ class Calls:
     def emit(self, event: object) -> None:
         if not has_timed_out():
             self._emitter.emit(event, step=inside.get() or "")
+            if self._asking is not None:
+                self._asking.emitted(event, step=inside.get() or "")
 
     # Schedules
 

@@ -30,6 +30,7 @@ from actonce.engine.status import (
     timeline,
     versions,
 )
+from actonce.engine.status.chats import ChatTurn, current_turn, find_turn, list_turns
 from actonce.engine.status.paging import Page
 from actonce.engine.status.results import (
     ArchiveStatus,
@@ -48,7 +49,7 @@ from actonce.engine.status.results import (
     UpgradeStatus,
     ViewStatus,
 )
-from actonce.engine.status.selection import Selection
+from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.steps import Steps
 from actonce.engine.status.tokens import TokenRow, token_row
 from actonce.features.memory.scopes import AFTER_SCOPES
@@ -56,6 +57,8 @@ from actonce.features.schedules.definitions import Arguments, Definition, define
 from actonce.features.schedules.listing import ListedSchedule, page
 from actonce.features.telemetry.meters import Meters
 from actonce.features.tokens.grants import make_grant
+from actonce.model.agent import TaskSpec
+from actonce.model.chats import ChatSpec
 from actonce.model.webhooks import Webhook
 from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
@@ -96,6 +99,10 @@ class Queries:
     def wall(self) -> float:
         """The wall clock, in unix seconds. Any thread."""
         return self._engine.world.wall()
+
+    def new_id(self) -> str:
+        """A key that nothing has had before."""
+        return self._engine.world.new_id()
 
     def identity(self) -> Identity:
         """How the replica introduces itself to peers."""
@@ -408,6 +415,28 @@ class Queries:
     def erasure(self, conversation: str) -> erasure.ErasureStatus | None:
         """The progress of a conversation's latest erasure; None if there was none."""
         return erasure.status(self._engine, conversation)
+
+    # Chats
+
+    def chats(self) -> Mapping[str, ChatSpec]:
+        """The chats that the agent declares, by kind."""
+        return self._engine.agent.chats
+
+    def task_spec(self, kind: str) -> TaskSpec:
+        """The declaration of a kind that the agent has."""
+        return self._engine.agent.tasks[kind]
+
+    def chat_turn(self, task: str) -> ChatTurn | None:
+        """None if the task is unknown here, or no turn of a chat."""
+        return find_turn(self._engine, task)
+
+    def current_chat_turn(self, conversation: str) -> ChatTurn | None:
+        """The turn that runs, waits or runs next."""
+        return current_turn(self._engine, conversation)
+
+    def chat_turns(self, conversation: str, *, limit: int, cursor: Cursor | None = None) -> Steps[Page[ChatTurn]]:
+        """A page of the turns of a chat's conversation, newest first."""
+        return list_turns(self._engine, conversation, limit=limit, cursor=cursor)
 
     def _wall_ms(self) -> int:
         return int(self.wall() * 1000)

@@ -9,6 +9,7 @@ from typing import Any
 from actonce.core.settings import Settings
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.world import nothing
+from actonce.features.chats.service import Chats
 from actonce.features.conversations.api import MessageServices
 from actonce.features.conversations.erasure import Erasures
 from actonce.features.conversations.service import Conversations
@@ -55,6 +56,7 @@ class HandlerServices(ThreadBridge):
     quotas: Quotas
     memory: Memory
     streams: Streams
+    chats: Chats
     polls: Polls
     erasures: Erasures
     endpoints: EndpointPools

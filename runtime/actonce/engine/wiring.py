@@ -23,6 +23,7 @@ from actonce.core.world import Cancel, World
 from actonce.engine.census import Census
 from actonce.engine.retirement import Retirement
 from actonce.engine.services import HandlerServices
+from actonce.features.chats.service import Chats
 from actonce.features.conversations.api import MessageServices
 from actonce.features.conversations.deletion import Deletions
 from actonce.features.conversations.erasure import Erasures
@@ -562,6 +563,7 @@ class Parts:
             inbox=self.inbox,
             waits=self.waits,
         )
+        self.chats = Chats(ledger=self.ledger, steps=self.steps)
         self.tokens = Tokens(
             wall=self.world.wall, ledger=self.ledger, readers=self.turn_intake, webhooks=self.agent.webhooks
         )
@@ -731,6 +733,7 @@ class Parts:
             for_messages=MessageServices(
                 world=self.world, messages=self.messages, taking=self.taking, values=self.values
             ),
+            chats=self.chats,
             for_waits=WaitServices(world=self.world, waits=self.waits, signals=self.signals, values=self.values),
             for_quotas=QuotaServices(world=self.world, executor=self.executor, quotas=self.quotas),
             for_schedules=ScheduleServices(
@@ -906,6 +909,7 @@ class Parts:
         self.due_schedules.changed(keys)
         self.streams.changed(keys)
         self.stream_readers.changed(keys)
+        self.chats.changed(keys)
         self.doubts.changed()
 
     @property

@@ -19,6 +19,7 @@ from actonce.core.sink import Sink
 from actonce.core.values.annotations import signature
 from actonce.core.values.payloads import PACKED_NONE, pack_payload
 from actonce.core.values.typed import FunctionTypes, unpack_typed
+from actonce.model.chats import ChatSpec
 from actonce.model.concurrency import Concurrency
 from actonce.model.conversations import NOT_LOCAL, KeyFunction, check_key_function
 from actonce.model.failures import HOOK, is_hook
@@ -157,6 +158,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
     locks: str | LockService | None = field(default=None, repr=False)
     """The lock service for fenced kinds, as a URL or an instance: see `lock`."""
     lock_tls: Tls | None = field(default=None, repr=False, kw_only=True)
+    chats: dict[str, ChatSpec] = field(default_factory=dict, kw_only=True)
 
     def __post_init__(self) -> None:
         check_name("an agent", self.name)
@@ -443,6 +445,46 @@ class Agent(SourceDeclarations, MergeDeclarations):
 
         return register
 
+    def chat(
+        self,
+        kind: str,
+        *,
+        payload: Callable[[str, str], object] | None = None,
+        text: Callable[[Any], str | None] | None = None,
+        answer: Callable[[Any], str | None] | None = None,
+        event: Callable[[Any], object] | None = None,
+        approvals: bool = True,
+        conversation_header: str = "X-Conversation-Id",
+        key_header: str = "Idempotency-Key",
+    ) -> None:
+        """Serve `kind` as a chat on every replica: over OpenAI's chat completions, over AG-UI, and with a transcript.
+
+        Each message is a turn with the payload ``{"chat": conversation, "text": text}``, and its result is the answer.
+        The functions must be sync, and return the same for the same arguments.
+
+        Args:
+            payload: makes another payload from the conversation's key and the text.
+            text: finds the user's text in a payload. By default that is the payload if it is text, or else its "text",
+                or else its JSON.
+            answer: finds the answer in a result, with the same default.
+            event: turns an emitted value into text or another event that chats know, or into None to hide it.
+            approvals: whether the user is asked for the turn's approvals. Pass False if somebody else gives them.
+            conversation_header, key_header: where an OpenAI request names its conversation and its message.
+        """
+        check_name("a kind of task", kind)
+        if kind in self.chats:
+            raise ConfigError(f"the chat {kind!r} is declared twice")
+        self.chats[kind] = ChatSpec(
+            kind=kind,
+            payload=payload,
+            text=text,
+            answer=answer,
+            event=event,
+            approvals=approvals,
+            conversation_header=conversation_header,
+            key_header=key_header,
+        )
+
     def sink(self, name: str, sink: Sink) -> Sink:
         """Let handlers post to `sink` as `ctx.post(name, body)`."""
         check_name("a sink", name)
@@ -547,6 +589,11 @@ class Agent(SourceDeclarations, MergeDeclarations):
             ConfigError: they are inconsistent.
         """
         self._check_sources()
+        for kind in self.chats:
+            if kind not in self.tasks:
+                raise ConfigError(f"agent.chat({kind!r}) needs a handler: declare one with @agent.task({kind!r})")
+            if self.tasks[kind].placement.way is Way.LOCAL:
+                raise ConfigError(f"the chat {kind!r} has placement='local', and {NOT_LOCAL}")
         if self.is_fenced and self.locks is None:
             kinds = ", ".join(sorted(kind for kind, spec in self.tasks.items() if spec.guard == "fenced"))
             raise ConfigError(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import Any, TypeVar
@@ -18,6 +19,7 @@ from actonce_crdt import BlobRef, ValueInvalid, parse_ref, unpack_value
 
 REPORT_BYTES_MAX = 16 * 1024 * 1024
 """Of all the blobs that one report shows in full."""
+USER_CODE_THREADS = 16
 
 Loader = Callable[[BlobRef, bool], Awaitable[bytes | ActonceError]]
 """Loads a blob. The flag allows fetching it from a peer."""
@@ -34,12 +36,34 @@ class LargeValues:
         """
         self._load = load
         self._threads = threads
+        self._awaited_calls = anyio.CapacityLimiter(USER_CODE_THREADS)
+        self._running_calls = threading.Semaphore(2 * USER_CODE_THREADS)  # with those that were abandoned
 
     async def run(self, size: int, work: Callable[[], _Result]) -> _Result:
         """Run `work`, which handles `size` bytes, in a thread if it would hold up the event loop."""
         if size <= INLINE_BYTES_LIMIT or not self._threads:
             return work()
         return await anyio.to_thread.run_sync(work, limiter=anyio.CapacityLimiter(1))
+
+    async def run_user_code(self, work: Callable[[], _Result], *, limit_s: float) -> _Result:
+        """Run `work`, which may block for ever, in one of a bounded number of threads.
+
+        Raises:
+            TimeoutError: it has not returned in time, or too many earlier calls never did.
+        """
+
+        def counted() -> _Result:
+            if not self._running_calls.acquire(blocking=False):
+                raise TimeoutError
+            try:
+                return work()
+            finally:
+                self._running_calls.release()
+
+        if not self._threads:
+            return work()
+        with anyio.fail_after(limit_s):
+            return await anyio.to_thread.run_sync(counted, abandon_on_cancel=True, limiter=self._awaited_calls)
 
     async def pack(self, what: str, value: object, *, size: int, fits: Any = None) -> bytes:
         """`pack_payload` of a value that came as `size` bytes. A type's checks are users' code, and get a thread."""

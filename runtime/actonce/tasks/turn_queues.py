@@ -117,6 +117,7 @@ class TurnQueues:
         self._membership = membership
         self._wall = wall
         self._queues: dict[str, TurnHeap] = {}
+        self._resident_turns: dict[str, set[str]] = {}
         self.resident: dict[str, str] = {}
         """Each turn in the state, finished or not -> its conversation."""
         self.moved: Event[[str]] = Event()
@@ -138,6 +139,10 @@ class TurnQueues:
         """The unfinished turns of a conversation, in the order of their arrival here: a live view."""
         queue = self._queues.get(conversation)
         return queue.places.keys() if queue is not None else ()
+
+    def resident_turns(self, conversation: str) -> list[str]:
+        """The turns of a conversation that are in RAM, finished or not, in any order."""
+        return list(self._resident_turns.get(conversation, ()))
 
     def head(self, conversation: str) -> str | None:
         """The turn that runs, or runs next."""
@@ -229,6 +234,7 @@ class TurnQueues:
         moved = self.forget(task) if self.resident.get(task, conversation) != conversation else []
         is_news = task not in self.resident or self.place(task) is not None
         self.resident[task] = conversation
+        self._resident_turns.setdefault(conversation, set()).add(task)
         if state.done is not None and is_news:
             self._note_outcome(task, conversation, state)
         return moved + self._move(task, conversation, self._place_of(task, state) if state.done is None else None)
@@ -236,6 +242,9 @@ class TurnQueues:
     def forget(self, task: str) -> list[str]:
         """Drop a turn that has left the state."""
         conversation = self.resident.pop(task)
+        self._resident_turns[conversation].remove(task)
+        if not self._resident_turns[conversation]:
+            del self._resident_turns[conversation]
         if self._ran_elsewhere.get(conversation) == task:
             del self._ran_elsewhere[conversation]
         return self._move(task, conversation, None)

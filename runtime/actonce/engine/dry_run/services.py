@@ -170,6 +170,7 @@ def dry_services(
         values=values,
         inbox=ignoring,
         streams=ignoring,
+        chats=ignoring,
         conversations=immediate,
         erasures=erasures,
         quotas=quotas,

@@ -237,5 +237,9 @@ def describe_step(step: Step) -> str:
             return f"merged it into {label}"
         case Note.ERASES:
             return "asked to erase the conversation"
+        case Note.ASKED:
+            return "asked the user"
+        case Note.REPLIED:
+            return "took a chat message as the answer to an approval"
         case Note.UNKNOWN:
             return f"wrote a note on step {label!r} that this version does not know"

@@ -323,6 +323,13 @@ class Steps:
             self._loose_numbers[run] = number + 1
             write_loose_note(self._ledger, run.task, run.epoch, number + 1, note, subject, packed)
 
+    def write_outside_note(self, task: str, note: Note, subject: str, packed: bytes) -> None:
+        """Write a loose note that no run has made. The task may be running here."""
+        for run in [run for run in self._loose_numbers if run.task == task]:
+            del self._loose_numbers[run]
+        number = last_loose_number(self._ledger, task) + 1
+        write_loose_note(self._ledger, task, self._ledger.task(task).epoch, number, note, subject, packed)
+
     def report(self, run: Run, text: str) -> None:
         """Keep a line for the operator."""
         self.write_note(run, Note.DIFFERENCE, text, b"")

@@ -71,6 +71,8 @@ class WaitSpec:
     """Turns `Wakeup.value` into the value to record. `is_taken` then recognises it only until it is recorded."""
     resolve: Callable[[Json], Coroutine[Any, Any, Any]] | None = None
     """Turns the recorded value into the one to return, in every replay."""
+    before_begin: Callable[[OpenWait], None] | None = None
+    """Runs on the engine thread before other replicas learn of the wait."""
 
 
 class WaitRunner:
@@ -210,6 +212,8 @@ class WaitRunner:
                     await anyio.sleep(RACE_S)
                 relayed = origin.get()
                 has_timer = (await self._steps.timers()).left_s() < math.inf if relayed is None else relayed.has_timer
+                if spec.before_begin is not None:
+                    services.tell(partial(spec.before_begin, wait))
                 self.run.open_waits.add(wait)
                 try:
                     begin = partial(services.waits.begin, self.run, wait, has_timer=has_timer)

@@ -1,0 +1,149 @@
+"""The turns of a chat, resident or archived, with the questions that they wait for. Read-only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import Literal
+
+from actonce.engine.engine import Engine
+from actonce.engine.status.paging import Match, Page, Source, read_page, resident_among
+from actonce.engine.status.selection import Cursor, Selection
+from actonce.engine.status.steps import Steps
+from actonce.features.chats.questions import Question, Reply, is_approval, question_key, read_notes, wait_subject
+from actonce.features.conversations.messages import MESSAGE
+from actonce.features.conversations.taking import taker_of
+from actonce.features.waits.signals import SIGNAL
+from actonce.model.conversations import split_conversation
+from actonce.storage.archive_rows import conversation_link
+from actonce.tasks.turn_queues import was_said
+from actonce_crdt import Condition, Done, State, TaskState, is_erased
+
+TurnState = Literal["queued", "running", "waiting", "done", "failed", "stopped"]
+_STOPPED = ("cancelled", "interrupted", "erased", "skipped")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChatTurn:
+    """A turn as it is stored."""
+
+    task: str
+    stamp: int
+    conversation: str
+    state: TurnState
+    payload: bytes | None
+    """None for a reminder, which the user did not write."""
+    done: Done | None
+    merged_into: str | None
+    """The turn that has taken this message, and answers it."""
+    pending: list[Question]
+    asked: list[Question]
+    replies: dict[str, Reply]
+    """By the key of the message."""
+
+    @property
+    def approvals(self) -> list[Question]:
+        """The pending questions that a signal answers."""
+        return [question for question in self.pending if question.signal]
+
+
+def find_turn(engine: Engine, task: str) -> ChatTurn | None:
+    """None if the task is unknown, or no turn of a chat.
+
+    Raises:
+        ArchiveDamaged: its row is damaged.
+    """
+    state = engine.ledger.task_if_intact(task)
+    if state.task is None or state.turn is None or state.task.kind not in engine.agent.chats:
+        return None
+    return _turn(engine, engine.ledger.view_of(task), task)
+
+
+def current_turn(engine: Engine, conversation: str) -> ChatTurn | None:
+    """The turn that runs, waits or runs next."""
+    head = engine.turns.head(conversation)
+    return find_turn(engine, head) if head is not None else None
+
+
+def list_turns(engine: Engine, conversation: str, *, limit: int, cursor: Cursor | None) -> Steps[Page[ChatTurn]]:
+    """Newest first, without erased turns, hooks, and reminders that have not begun."""
+    selection = Selection(limit=limit, cursor=cursor, kind=split_conversation(conversation)[0])
+
+    def matches(view: State, task: str) -> Iterator[Match[ChatTurn]]:
+        state = view.tasks.get(task)
+        if state is None or state.task is None or state.turn is None or is_erased(state):
+            return
+        if state.turn.conversation == conversation and (was_said(state) or state.claim is not None):
+            yield Match(partial(_turn, engine, view, task))
+
+    source = Source(
+        resident=lambda: resident_among(engine.ledger, engine.turns.resident_turns(conversation), selection),
+        states=None,
+        link=conversation_link(conversation),
+    )
+    return read_page(engine.ledger, selection, source, matches)
+
+
+def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
+    state = view.tasks[task]
+    assert state.task is not None
+    asked = read_notes(view, task, Question)
+    pending = list(_questions(task, _open_waits(engine, view, state), dict(asked)))
+    if not engine.agent.chats[state.task.kind].approvals:
+        pending = [question for question in pending if not question.signal]
+    taker = taker_of(engine.ledger, task)
+    return ChatTurn(
+        task=task,
+        stamp=state.task.stamp,
+        conversation=state.conversation,
+        state="waiting" if pending else _state(state if taker is None else engine.ledger.task(taker)),
+        payload=state.task.payload if was_said(state) else None,
+        done=state.done,
+        merged_into=taker or _asker_of(state),
+        pending=pending,
+        asked=[question for _, question in asked],
+        replies=dict(read_notes(view, task, Reply)),
+    )
+
+
+def _state(state: TaskState) -> TurnState:
+    if state.done is None:
+        return "queued" if state.claim is None else "running"
+    if state.done.how in _STOPPED:
+        return "stopped"
+    return "done" if state.done.ok else "failed"
+
+
+def _asker_of(state: TaskState) -> str | None:
+    """The turn whose `ctx.next_message` has consumed this one, which is how a turn succeeds without a claim."""
+    if state.turn is None or state.done is None or not state.done.ok or state.claim is not None:
+        return None
+    return state.turn.during or None
+
+
+def _open_waits(engine: Engine, view: State, state: TaskState) -> list[Condition]:
+    """The waits that nothing has ended yet. They stay open while a new owner replays the turn up to them."""
+    waiting = state.waiting
+    if waiting is None or state.done is not None or state.cancel is not None:
+        return []
+    if state.current_wait is None:
+        is_void = state.reopen is not None and waiting.epoch <= state.reopen.epoch
+        if is_void or any(step.epoch > waiting.epoch for step in view.steps_of(waiting.key)):
+            return []
+    now_ms = engine.world.wall() * 1000
+    waits = (one for one in waiting.waits if one.source in (SIGNAL, MESSAGE) and not 0 < one.until_ms <= now_ms)
+    return [one for one in waits if not engine.waits.is_ready(waiting.key, one)]
+
+
+def _questions(task: str, waits: list[Condition], asked: dict[str, Question]) -> Iterator[Question]:
+    """A signal goes to the first wait of its name, so only that one is asked."""
+    names = set()
+    for wait in waits:
+        if wait.name in names:
+            continue
+        names.add(wait.name)
+        if (question := asked.get(wait_subject(wait.name, wait.since_ms))) is not None:
+            yield question
+        elif wait.source == MESSAGE or is_approval(wait.name):  # it began before the kind was a chat
+            yield Question(key=question_key(task, *wait), signal=wait.name)

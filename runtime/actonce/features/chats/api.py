@@ -1,0 +1,97 @@
+"""The handler side of a chat: works out from a turn's events what each of its waits asks."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+import msgspec
+
+from actonce.core.errors import PayloadInvalid
+from actonce.features.chats.events import ChatEvent, Draft, read_event, wait_marker
+from actonce.features.chats.questions import DEFAULT_QUESTION, Question, is_approval
+from actonce.features.streams.api import pack_event
+from actonce.features.waits.api import WaitSpec
+from actonce.features.waits.service import OpenWait
+from actonce.features.waits.signals import SIGNAL
+from actonce.model.chats import ChatSpec
+from actonce_crdt import unpack_value
+
+FIELD_CHARS_MAX = 8_000
+"""Of each text in a question, so that all fit into one entry."""
+CUT = " [shortened] "
+
+
+class Asking:
+    """The questions of one attempt of a chat's turn. Any thread may use it."""
+
+    def __init__(
+        self, chat: ChatSpec, *, emit: Callable[[object], None], record: Callable[[Question, OpenWait], None]
+    ) -> None:
+        """`record` is called on the engine thread."""
+        self._chat = chat
+        self._emit = emit
+        self._record = record
+        self._lock = threading.Lock()
+        self._draft = Draft()
+        self._writing_step = ""
+        self._announced: dict[str, ChatEvent] = {}
+        self._count = 0
+
+    def emitted(self, emitted: object, step: str) -> None:
+        """Read an event as the readers of the stream will."""
+        try:
+            event = read_event(self._chat, unpack_value(pack_event(emitted)))
+        except PayloadInvalid:
+            return  # the readers report it
+        if event is not None:
+            with self._lock:
+                self._draft.add(event)
+                self._writing_step = step
+                if event["type"] == "approval":
+                    self._announced[event["signal"]] = event
+
+    def withdraw(self, step: str) -> None:
+        """A step starts over."""
+        with self._lock:
+            if step == self._writing_step:
+                self._draft.drop_paragraph()
+
+    def with_question(self, spec: WaitSpec) -> WaitSpec:
+        """A wait for a signal or a message, which records its question if it is one for the user."""
+        with self._lock:
+            announced = self._announced.pop(spec.name, {})
+            if spec.source == SIGNAL and not (self._chat.approvals and (announced or is_approval(spec.name))):
+                return spec
+            self._count += 1
+            question = msgspec.structs.replace(
+                _question(announced, self._draft.text), number=self._count, signal=spec.name
+            )
+            self._draft = Draft()
+            self._emit(wait_marker(self._count))
+        return replace(spec, before_begin=partial(self._record, question))
+
+
+def _question(announced: ChatEvent, said: str) -> Question:
+    tool = announced.get("name", "")
+    arguments = announced.get("arguments", "")
+    last_line = said.rstrip().rpartition("\n")[2]
+    if tool:
+        implied = f"Run {tool} with {arguments}?" if arguments else f"Run {tool}?"
+    else:
+        implied = last_line if last_line.endswith("?") else DEFAULT_QUESTION
+    return Question(
+        question=_bounded(announced.get("question") or implied),
+        tool=_bounded(tool),
+        arguments=_bounded(arguments),
+        call_id=_bounded(announced.get("id", "")),
+        said=_bounded(said),
+    )
+
+
+def _bounded(text: str) -> str:
+    if len(text) > FIELD_CHARS_MAX:
+        text = text[: FIELD_CHARS_MAX // 2] + CUT + text[-FIELD_CHARS_MAX // 2 :]
+    return text.encode(errors="replace").decode()

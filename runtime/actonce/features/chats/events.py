@@ -1,0 +1,91 @@
+"""Reads what a handler emits as the events of a chat, and builds the text that they add up to. Pure."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, TypeAlias
+
+from actonce.core.values.typed import json_default
+from actonce.model.chats import ChatSpec
+from actonce.model.conversations import call_payload_function
+
+ChatEvent: TypeAlias = dict[str, Any]
+PARAGRAPH = "\n\n"
+
+
+def wait_marker(number: int) -> ChatEvent:
+    """Marks the place of a turn's `number`-th question in its stream. To other readers it is an empty delta."""
+    return {"type": "wait", "number": number, "delta": ""}
+
+
+def read_event(chat: ChatSpec, emitted: object) -> ChatEvent | None:
+    """The standard form of an emitted value; None if a chat does not show it.
+
+    Raises:
+        PayloadInvalid: the chat's `event` function raised.
+    """
+    match emitted:
+        case {"type": "wait", "number": int(number), "delta": ""}:
+            return wait_marker(number)
+    if chat.event is not None:
+        emitted = call_payload_function("event", chat.kind, chat.event, emitted)
+    return _standard_form(emitted)
+
+
+def _standard_form(emitted: object) -> ChatEvent | None:
+    match emitted:
+        case str(text) | {"type": "delta", "text": str(text)}:
+            return {"type": "delta", "text": text}
+        case {"type": "message", "text": str(text), **rest} if not rest.get("truncated"):
+            return {"type": "message", "text": text}
+        case {"type": "tool_call" | "tool_result" as kind, **rest}:
+            return {"type": kind, **_texts(rest, "id", "name", "arguments", "result")}
+        case {"type": "approval", **rest}:
+            given = _texts(rest, "signal", "question", "id", "name", "arguments")
+            return {"type": "approval", "signal": "approval", **given}
+        case {"delta": str(text), **rest} if "type" not in rest:
+            return {"type": "delta", "text": text}
+        case {"text": str(text), **rest} if "type" not in rest:
+            return {"type": "text", "text": text}
+    return None
+
+
+def _texts(fields: dict[Any, Any], *names: str) -> dict[str, str]:
+    return {name: as_text(fields[name]) for name in names if fields.get(name) is not None}
+
+
+def as_text(value: object) -> str:
+    """Text as it is, and any other value as JSON."""
+    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, default=json_default)
+
+
+class Draft:
+    """The text of a turn so far. Each response of the model is a paragraph, which any event but a delta ends."""
+
+    def __init__(self) -> None:
+        self._ended = ""
+        self._deltas: list[str] = []
+        self.is_open = False
+        """Whether text came last, and not a tool call or a question. Such text is meant as the answer."""
+
+    @property
+    def text(self) -> str:
+        self._deltas[:] = ["".join(self._deltas)]
+        return PARAGRAPH.join(filter(None, (self._ended, *self._deltas)))
+
+    def add(self, event: ChatEvent) -> None:
+        """A "message" replaces the open paragraph. A "text" replaces everything, unless it only repeats that."""
+        self.is_open = "text" in event
+        if event["type"] == "delta":
+            self._deltas.append(event["text"])
+            return
+        if event["type"] == "text" and event["text"] != "".join(self._deltas):
+            self._ended = ""
+        if "text" in event:
+            self._deltas = [event["text"]]
+        self._ended = self.text
+        self._deltas = []
+
+    def drop_paragraph(self) -> None:
+        """Forget the deltas of the open paragraph."""
+        self._deltas = []

@@ -1,0 +1,75 @@
+"""The questions of a turn and the replies to them, as loose notes, which outlive the turn's stream. Pure."""
+
+from __future__ import annotations
+
+import json
+import re
+from hashlib import blake2b
+from typing import TypeVar
+
+import msgspec
+
+from actonce_crdt import Note, State, pack_value, read_note, unpack_value
+
+DEFAULT_QUESTION = "Do you approve?"
+_APPROVAL_NAME = re.compile(r"approval($|[^a-z])")
+
+
+class Question(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A wait for an approval or, without a `signal`, for the next message."""
+
+    key: str = ""
+    """Identifies it. As the key of the signal, it lets only one answer count."""
+    number: int = 0
+    """Of its marker in the turn's stream; 0 if it has none."""
+    signal: str = ""
+    question: str = DEFAULT_QUESTION
+    tool: str = ""
+    arguments: str = ""
+    call_id: str = ""
+    said: str = ""
+    """What the turn has streamed since its previous question."""
+
+
+class Reply(msgspec.Struct, frozen=True, kw_only=True):
+    """A message that was taken as the answer to an approval."""
+
+    key: str
+    number: int
+    signal: str
+    """These three are the question's."""
+    approves: bool
+
+
+_Noted = TypeVar("_Noted", Question, Reply)
+_NOTES = {Question: Note.ASKED, Reply: Note.REPLIED}
+
+
+def is_approval(signal: str) -> bool:
+    """Whether the name alone makes a signal an approval, as "approval" and "approval:refund" do."""
+    return _APPROVAL_NAME.match(signal) is not None
+
+
+def digest(*parts: object, size: int = 12) -> str:
+    """Of JSON values, in hexadecimal."""
+    return blake2b(json.dumps(parts).encode(), digest_size=size).hexdigest()
+
+
+def question_key(task: str, *wait: object) -> str:
+    """Short, since users see it."""
+    return digest(task, *wait, size=4)
+
+
+def wait_subject(signal: str, since_ms: int) -> str:
+    """The subject of a question's note, from what a `Condition` says of its wait."""
+    return f"{since_ms} {signal}"
+
+
+def pack_note(noted: Question | Reply) -> bytes:
+    return pack_value(msgspec.to_builtins(noted))
+
+
+def read_notes(view: State, task: str, kind: type[_Noted]) -> list[tuple[str, _Noted]]:
+    """A turn's questions or replies with their subjects, oldest first."""
+    steps = sorted((one for one in view.steps_of(task) if read_note(one)[0] is _NOTES[kind]), key=lambda one: one.stamp)
+    return [(read_note(step)[1], msgspec.convert(unpack_value(step.result), kind)) for step in steps]

@@ -1,0 +1,51 @@
+"""The declaration of a kind that is served as a chat."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from actonce.core.errors import ConfigError
+from actonce.core.values.annotations import signature
+
+_HEADER_NAME = re.compile(r"[A-Za-z0-9_-]{1,100}")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChatSpec:
+    """See `Agent.chat`."""
+
+    kind: str
+    payload: Callable[[str, str], object] | None
+    text: Callable[[Any], str | None] | None
+    answer: Callable[[Any], str | None] | None
+    event: Callable[[Any], object] | None
+    approvals: bool
+    conversation_header: str
+    key_header: str
+
+    def __post_init__(self) -> None:
+        _check_function("payload", self.payload, "conversation", "text")
+        _check_function("text", self.text, "payload")
+        _check_function("answer", self.answer, "result")
+        _check_function("event", self.event, "event")
+        for header in (self.conversation_header, self.key_header):
+            if not isinstance(header, str) or not _HEADER_NAME.fullmatch(header):
+                raise ConfigError(f"{header!r} is not the name of a header, such as 'X-Chat-Id'")
+
+
+def _check_function(option: str, function: object, *parameters: str) -> None:
+    if function is None:
+        return
+    advice = f"use a sync function, such as lambda {', '.join(parameters)}: ..."
+    if not callable(function) or inspect.iscoroutinefunction(function):
+        raise ConfigError(f"{option}={function!r}: {advice}")
+    try:
+        signature(function).bind(*parameters)
+    except TypeError as error:
+        raise ConfigError(f"{option}={function!r}: {error}; {advice}") from None
+    except (ValueError, NameError, AttributeError):
+        pass  # a builtin such as `str` has no signature

@@ -1,0 +1,1 @@
+"""What the chat routes share, and the protocols that they speak."""

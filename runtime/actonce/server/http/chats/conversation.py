@@ -1,0 +1,245 @@
+"""One conversation of a chat, as a request may use it. Every chat route gets at turns through `Conversation`."""
+
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, NotRequired, TypedDict, TypeVar
+
+from actonce.core.errors import NoSuchTask, PayloadInvalid, UnknownKind, storable
+from actonce.core.naming import key_text
+from actonce.core.trace_context import read_trace_headers
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import unpack_typed
+from actonce.engine.status.chats import ChatTurn, TurnState
+from actonce.features.chats.events import as_text
+from actonce.features.chats.questions import Question, digest
+from actonce.model.chats import ChatSpec
+from actonce.model.conversations import call_payload_function, conversation_id, split_conversation
+from actonce.server.http.call import Call
+from actonce.server.http.responses import Refused
+from actonce.tasks.inbox import Submitted
+from actonce.tasks.readiness import Terms
+from actonce_crdt import unpack_value
+
+UNDISCLOSED = "the agent could not answer this message"
+
+log = logging.getLogger("actonce.chats")
+_Result = TypeVar("_Result")
+
+
+class Approval(TypedDict):
+    """A question to the user. Answer it by sending true or false as `signal`, with this `key`."""
+
+    signal: str
+    key: str
+    question: str
+    tool: NotRequired[str]
+    arguments: NotRequired[str]
+
+
+class TurnRow(TypedDict):
+    """A turn. While it waits, `answer` is what led up to its question. With `merged_into`, that turn answers it."""
+
+    task: str
+    state: TurnState
+    text: str | None
+    answer: str | None
+    error: str | None
+    approvals: list[Approval]
+    merged_into: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """What the user wrote, ready to be submitted."""
+
+    payload: bytes
+    terms: Terms
+
+
+def visible_chats(call: Call) -> dict[str, ChatSpec]:
+    """The chats that the caller may know of, by kind."""
+    grant = call.caller.grant
+    return {kind: chat for kind, chat in sorted(call.queries.chats().items()) if grant is None or kind == grant.kind}
+
+
+def find_chat(call: Call, kind: str) -> ChatSpec:
+    """
+    Raises:
+        UnknownKind: the caller has no such chat.
+    """
+    chats = visible_chats(call)
+    if kind not in chats:
+        raise UnknownKind(f"{kind[:80]!r} is not declared with agent.chat; the chats are: {', '.join(chats) or 'none'}")
+    return chats[kind]
+
+
+def approval_row(question: Question) -> Approval:
+    row = Approval(signal=question.signal, key=question.key, question=question.question)
+    if question.tool:
+        row["tool"] = question.tool
+        row["arguments"] = question.arguments
+    return row
+
+
+class Conversation:
+    """Use it on the engine thread."""
+
+    def __init__(self, call: Call, kind: str, key: str) -> None:
+        """
+        Raises:
+            UnknownKind, PayloadInvalid: there can be no such conversation.
+        """
+        self.call = call
+        self.chat = find_chat(call, kind)
+        self.key = key
+        self.id = conversation_id(kind, key)
+        self._spec = call.queries.task_spec(kind)
+
+    @classmethod
+    async def of_turn(cls, call: Call, task: str) -> "Conversation":
+        """
+        Raises:
+            NoSuchTask: the task is no turn of a chat.
+        """
+        await call.command(partial(call.commands.find_stream, task))
+        turn = call.queries.chat_turn(task)
+        if turn is None:
+            raise NoSuchTask(f"task {task!r} is no turn of a chat")
+        return cls(call, *split_conversation(turn.conversation))
+
+    def find_turn(self, task: str) -> ChatTurn | None:
+        """None unless the task is a turn of this conversation."""
+        turn = self.call.queries.chat_turn(task)
+        return turn if turn is not None and turn.conversation == self.id else None
+
+    def turn(self, task: str) -> ChatTurn:
+        """As `find_turn`, but raises `NoSuchTask`."""
+        turn = self.find_turn(task)
+        if turn is None:
+            raise NoSuchTask(f"this conversation has no turn {task[:300]!r}")
+        return turn
+
+    async def catch_up(self) -> None:
+        """Wait until a member that has just started knows the turns that it missed."""
+        if self.call.queries.write_refusal() is None:
+            await self.call.command(self.call.commands.when_caught_up)
+
+    # Writing
+
+    def task_key(self, key: object) -> str:
+        """The key of the task for a message's key, which counts only within the conversation. A new one for None."""
+        return self.call.queries.new_id() if key is None else digest(self.id, key_text(key))
+
+    async def prepare(self, text: str) -> Message:
+        """
+        Raises:
+            PayloadInvalid, Refused: the text is empty, or the agent's functions or types refuse it.
+        """
+        if not text.strip():
+            raise PayloadInvalid("the message has no text")
+        spec = self._spec
+        terms = Terms(trace=read_trace_headers(self.call.request.headers))
+
+        def build() -> Message:
+            payload: object = {"chat": self.key, "text": text}
+            if self.chat.payload is not None:
+                payload = call_payload_function("payload", spec.kind, partial(self.chat.payload, self.key), text)
+            packed = pack_payload("the payload", payload, fits=spec.payload_type)
+            return Message(packed, self.call.queries.with_conversation(terms, spec.kind, packed, self.key))
+
+        if any(one is not None for one in (self.chat.payload, spec.payload_type, spec.interrupt, spec.concurrency)):
+            return await self.run_user_code(build, status=400)
+        return await self.call.work_on_body(build)
+
+    async def submit(self, message: Message, task_key: str) -> Submitted:
+        """Add a turn, unless the key is known."""
+        send = partial(self.call.commands.submit, kind=self.chat.kind, key=task_key)
+        submitted: Submitted = await self.call.command(partial(send, payload=message.payload, terms=message.terms))
+        return submitted
+
+    async def decide(self, task: str, *, signal: str, key: str, approves: bool) -> None:
+        """Answer the approval with this signal and key."""
+        value = pack_payload("the value", approves)
+        await self.call.command(partial(self.call.commands.signal, task=task, name=signal, value=value, key=key))
+
+    # Reading
+
+    async def row(self, turn: ChatTurn) -> TurnRow:
+        """A turn for the transcript. If one of the chat's functions fails on it, `error` says so."""
+        row = TurnRow(
+            task=turn.task,
+            state=turn.state,
+            text=None,
+            answer=None,
+            error=None,
+            approvals=[approval_row(question) for question in turn.approvals],
+            merged_into=turn.merged_into,
+        )
+        try:
+            if turn.payload is not None:
+                row["text"] = await self._read_text("text", turn.payload, self._spec.payload_type)
+            if turn.merged_into is None:
+                row["answer"] = await self.answer(turn)
+                row["error"] = await self.error(turn)
+        except Refused as error:
+            if error.status == 503:
+                raise
+            row["error"] = str(error)
+        return row
+
+    async def answer(self, turn: ChatTurn) -> str | None:
+        """The result of a turn as text, or what led up to its question."""
+        if turn.done is not None and turn.state == "done":
+            return await self._read_text("answer", turn.done.result, self._spec.result_type)
+        return next((question.said for question in turn.pending if question.said), None)
+
+    async def error(self, turn: ChatTurn) -> str | None:
+        """Why a turn has failed."""
+        if turn.done is None or turn.state != "failed":
+            return None
+        return self.disclose(as_text(await self.call.values.read(turn.done.result)))
+
+    def disclose(self, error: str) -> str:
+        """What the caller may know of an error in the agent's code."""
+        return error if self.call.caller.grant is None else UNDISCLOSED
+
+    async def _read_text(self, option: str, stored: bytes, annotation: Any) -> str | None:
+        function = getattr(self.chat, option)
+        if function is None:
+            plain: str | None = await self.call.values.read(stored, lambda packed: _text_in(unpack_value(packed)))
+            return plain
+        packed = await self.call.values.load(stored)
+
+        def convert() -> str | None:
+            value = unpack_typed(packed, annotation, what=f"the value for {option}=")
+            text = call_payload_function(option, self.chat.kind, function, value)
+            if not isinstance(text, str | None):
+                raise PayloadInvalid(f"the {option} function of {self.chat.kind!r} returned {type(text).__name__}")
+            return text
+
+        return await self.run_user_code(convert)
+
+    async def run_user_code(self, work: Callable[[], _Result], *, status: int = 500) -> _Result:
+        """
+        Raises:
+            Refused: with `status` if the work raises `PayloadInvalid`, and with 503 if it blocks.
+        """
+        try:
+            return await self.call.values.run_user_code(work, limit_s=self.call.queries.submit_timeout_s())
+        except PayloadInvalid as error:
+            reason = storable(str(error))
+        except TimeoutError:
+            status, reason = 503, f"a function of the chat {self.chat.kind!r} did not return in time"
+        log.warning("%s", reason)
+        raise Refused(status, self.disclose(reason))
+
+
+def _text_in(value: object) -> str | None:
+    match value:
+        case None:
+            return None
+        case {"text": str(text)}:
+            return text
+    return as_text(value)

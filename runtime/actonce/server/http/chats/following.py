@@ -1,0 +1,207 @@
+"""Follows one turn, and yields the events from which every protocol builds its answer.
+
+Text and tool calls come from the turn's stream, which may be reset or lost. Questions and the outcome come from the
+replicated state. So the deltas since the last reset are from one run, and those of a success end with its answer.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import ExitStack
+from functools import partial
+
+import anyio
+
+from actonce.core.errors import ActonceError
+from actonce.core.streams import KEEP_ALIVE_S
+from actonce.features.chats.events import PARAGRAPH, ChatEvent, Draft, read_event
+from actonce.features.streams.readers import Batch, Ended, Position, Reading
+from actonce.server.http.chats.conversation import Conversation, approval_row
+from actonce.server.http.responses import Refused
+from actonce_crdt import unpack_value
+
+STREAM_LAG_S = 0.5
+"""How long a question or an outcome waits for the events before it. Their replica may be dead."""
+KEEP_ALIVE = b": keep-alive\n\n"
+
+
+def data_line(value: object) -> bytes:
+    """A server-sent event. It is ASCII, because some clients split lines at other characters too."""
+    return f"data: {json.dumps(value)}\n\n".encode()
+
+
+class TurnFollower:
+    """One reader of a turn, or of the turn that takes it."""
+
+    def __init__(self, conversation: Conversation, task: str, *, after: int = 0, can_retract: bool = True) -> None:
+        """
+        Args:
+            after: leave out what came before the question with this number.
+            can_retract: if not, a rerun causes a reset only once its text differs.
+        """
+        self._conversation = conversation
+        self._commands = conversation.call.commands
+        self._after = after
+        self._can_retract = can_retract
+        self.turn = conversation.turn(task)
+        self.shown = ""
+        """The deltas since the last reset."""
+        self._has_shown_tools = False
+        self._announced: set[str] = set()
+        self._position: Position | None = Position()
+        """None once the stream has nothing more."""
+        self._is_complete = False
+        self._draft = Draft()
+        self._marker = 0
+        self._lag_ends_at = math.inf
+
+    async def events(self, *, until_question: bool) -> AsyncGenerator[ChatEvent | None, None]:
+        """Yields None when it is time for a keep-alive. The last event is always an "end"."""
+        try:
+            keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
+            while True:
+                self._refresh()
+                if self._has_due_news():
+                    if self.turn.done is not None:
+                        events = await self._ending()
+                    else:
+                        events = list(self._questions(ends=until_question))
+                else:
+                    events = await self._take(await self._read(min(keep_alive_at, self._lag_ends_at)))
+                for event in events:
+                    yield event
+                    if event["type"] == "end":
+                        return
+                if anyio.current_time() >= keep_alive_at:
+                    yield None
+                    keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
+        except (ActonceError, Refused) as error:
+            yield self._end("failed", error=self._conversation.disclose(str(error)))
+
+    def _refresh(self) -> None:
+        self.turn = self._conversation.turn(self.turn.task)
+        if self.turn.merged_into is not None:
+            self.turn = self._conversation.turn(self.turn.merged_into)
+            self._position = Position()
+            self._is_complete = False
+            self._draft = Draft()
+            self._marker = 0
+
+    def _has_due_news(self) -> bool:
+        """Whether there is an outcome or a new question, and no reason to wait for the stream any longer."""
+        new = [question for question in self.turn.pending if question.key not in self._announced]
+        if self.turn.done is None and not new:
+            self._lag_ends_at = math.inf
+            return False
+        if self._position is None or (new and all(0 < question.number <= self._marker for question in new)):
+            return True
+        self._lag_ends_at = min(self._lag_ends_at, anyio.current_time() + STREAM_LAG_S)
+        return anyio.current_time() >= self._lag_ends_at
+
+    # The stream
+
+    async def _read(self, deadline: float) -> Reading | None:
+        """The next part of the stream; None if the turn changes or the deadline comes first."""
+        woken = anyio.Event()
+        readings: list[Reading] = []
+
+        def reply(reading: Reading) -> None:
+            readings.append(reading)
+            woken.set()
+
+        with ExitStack() as waits, anyio.CancelScope(deadline=deadline):
+            waits.callback(self._commands.watch_turn(self.turn.task, woken.set))
+            if self._position is not None:
+                waits.callback(self._commands.read_stream(self.turn.task, self._position, reply, allow_gaps=False))
+            await woken.wait()
+        return readings[0] if readings else None
+
+    async def _take(self, reading: Reading | None) -> list[ChatEvent]:
+        if isinstance(reading, Batch):
+            self._position = reading.position
+            return list(self._apply(await self._decode(reading), is_reset=reading.reset is not None))
+        if reading is not None:
+            self._position = None
+            self._is_complete = isinstance(reading, Ended)
+        return []
+
+    async def _decode(self, batch: Batch) -> list[ChatEvent]:
+        chat = self._conversation.chat
+
+        def decode() -> list[ChatEvent]:
+            return [event for data in batch.events if (event := read_event(chat, unpack_value(data))) is not None]
+
+        if chat.event is None:
+            return await self._conversation.call.values.run(sum(map(len, batch.events)), decode)
+        try:
+            return await self._conversation.run_user_code(decode)
+        except Refused:  # which is logged, and the answer does not depend on the stream
+            self._position = None
+            return []
+
+    def _apply(self, events: list[ChatEvent], *, is_reset: bool) -> Iterator[ChatEvent]:
+        if is_reset:
+            self._draft = Draft()
+            self._marker = 0
+            if self._can_retract and (self.shown or self._has_shown_tools):
+                yield self._reset()
+        for event in events:
+            if event["type"] == "wait":
+                self._marker = event["number"]
+            if self._marker >= self._after:
+                self._draft.add(event)
+                if event["type"] in ("tool_call", "tool_result"):
+                    yield from self._show_draft()
+                    self._has_shown_tools = True
+                    yield event
+        yield from self._show_draft()
+
+    def _show_draft(self) -> Iterator[ChatEvent]:
+        text = self._draft.text
+        if not self.shown.startswith(text):  # else a rerun is catching up
+            yield from self._show(text)
+
+    def _show(self, text: str) -> Iterator[ChatEvent]:
+        if not text.startswith(self.shown):
+            yield self._reset()
+        if new := text[len(self.shown) :]:
+            self.shown = text
+            yield {"type": "delta", "text": new}
+
+    def _reset(self) -> ChatEvent:
+        self.shown = ""
+        self._has_shown_tools = False
+        self._announced.clear()
+        return {"type": "reset"}
+
+    # The replicated state
+
+    def _questions(self, *, ends: bool) -> Iterator[ChatEvent]:
+        first = self.turn.pending[0]
+        text = self._draft.text if self._marker >= first.number else ""
+        yield from self._show(text or first.said)
+        for question in self.turn.approvals:
+            if question.key not in self._announced:
+                yield {"type": "approval", "task": self.turn.task, **approval_row(question)}
+        self._announced.update(question.key for question in self.turn.pending)
+        if ends:
+            yield self._end("waiting")
+
+    async def _ending(self) -> list[ChatEvent]:
+        await self._conversation.call.command(partial(self._commands.result, self.turn.task))  # until it is on disk
+        turn = self._conversation.turn(self.turn.task)
+        if turn.done is None:
+            return []  # an operator has retried it
+        if turn.state != "done":
+            return [self._end(turn.state, error=await self._conversation.error(turn))]
+        answer = await self._conversation.answer(turn)
+        text = self._draft.text if self._is_complete else ""
+        if answer and not (PARAGRAPH + text.strip()).endswith(PARAGRAPH + answer.strip()):
+            follows = text and not self._draft.is_open and not answer.startswith(text)
+            text = text + PARAGRAPH + answer if follows else answer
+        return [*self._show(text), self._end("done", answer=answer)]
+
+    def _end(self, state: str, *, answer: str | None = None, error: str | None = None) -> ChatEvent:
+        return {"type": "end", "task": self.turn.task, "state": state, "answer": answer, "error": error}

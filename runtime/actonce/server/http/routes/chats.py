@@ -1,0 +1,134 @@
+"""Routes that talk to the kinds which the agent declares as chats."""
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from functools import partial
+from typing import Annotated, TypedDict
+
+from msgspec import Meta, Struct
+
+from actonce.core.auth.tokens import Scope
+from actonce.engine.status.selection import Cursor
+from actonce.engine.status.steps import paced
+from actonce.server.http.call import Call
+from actonce.server.http.chats.conversation import Conversation, TurnRow, visible_chats
+from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower, data_line
+from actonce.server.http.pages import LIMIT, read_limit
+from actonce.server.http.reach import named_in_path, own_conversation, turn_in_path
+from actonce.server.http.responses import Refused, json_response
+from actonce.server.http.route import Answer, Parameter, Route
+from actonce.server.http.routes.tasks import ACCEPTED, CROWDED, IDEMPOTENCY_KEY, KEY, Submitted, TaskPath
+from actonce.server.http.streams import END_ID, HEADERS
+from actonce.server.large_values import REPORT_BYTES_MAX
+from actonce_transports import HttpResponse
+
+ChatKind = Annotated[str, Meta(description="A kind that is declared with agent.chat.", examples=["reply"])]
+ConversationKey = Annotated[str, Meta(description="The key of the conversation.", examples=["ada"])]
+
+
+class ChatRow(TypedDict):
+    """A kind that is served as a chat."""
+
+    kind: str
+
+
+class ChatList(TypedDict):
+    """The chats, by kind."""
+
+    chats: list[ChatRow]
+
+
+@Route("GET /chats", scope=(Scope.READ, Scope.SUBMIT), reach=own_conversation, answer="All chats.")
+async def list_chats(call: Call) -> ChatList:
+    """List the kinds that are served as chats."""
+    return ChatList(chats=[ChatRow(kind=kind) for kind in visible_chats(call)])
+
+
+class ChatMessage(Struct):
+    """What the user wrote. Its key counts within the conversation."""
+
+    text: Annotated[str, Meta(examples=["hello"])]
+    key: Annotated[str | int | None, KEY] = None
+
+
+@Route(
+    "POST /chat/{kind}/{conversation}",
+    scope=Scope.SUBMIT,
+    reach=named_in_path,
+    answer=ACCEPTED,
+    parameters=(IDEMPOTENCY_KEY,),
+    on_timeout="send it again with the same key; without one, read the transcript first",
+)
+async def send_message(call: Call, kind: ChatKind, conversation: ConversationKey, body: ChatMessage) -> HttpResponse:
+    """Send a message to a chat."""
+    chat = Conversation(call, kind, conversation)
+    key = call.request.headers.get("idempotency-key", "").strip('"') or None if body.key is None else body.key
+    submitted = await chat.submit(await chat.prepare(body.text), chat.task_key(key))
+    return json_response(202 if submitted.new else 200, Submitted(task=submitted.task, new=submitted.new))
+
+
+class Transcript(TypedDict):
+    """The latest turns, oldest first. `earlier` is the cursor of the page before, if there is one."""
+
+    turns: list[TurnRow]
+    earlier: str | None
+
+
+@Route(
+    "GET /chat/{kind}/{conversation}",
+    scope=Scope.READ,
+    reach=named_in_path,
+    answer={200: Answer("One page. An unknown conversation has no turns.", Transcript)},
+    parameters=(LIMIT, Parameter("cursor", "The `earlier` of another page.")),
+    timed_out="this replica has not caught up",
+    on_timeout="ask another",
+)
+async def get_transcript(call: Call, kind: ChatKind, conversation: ConversationKey) -> HttpResponse:
+    """Read the turns of a chat, including unfinished and failed ones."""
+    chat = Conversation(call, kind, conversation)
+    cursor = Cursor.decode(call.query["cursor"]) if "cursor" in call.query else None
+    await chat.catch_up()
+    page = await paced(call.queries.chat_turns(chat.id, limit=read_limit(call), cursor=cursor))
+    rows, size, earlier = [], 0, page.next
+    for turn in page.rows:
+        row = await chat.row(turn)
+        rows.append(row)
+        size += len(row["text"] or "") + len(row["answer"] or "")
+        if size > REPORT_BYTES_MAX:
+            earlier = Cursor(turn.stamp, turn.task)
+            break
+    transcript = Transcript(turns=rows[::-1], earlier=earlier.encode() if earlier is not None else None)
+    return await call.values.run(size, partial(json_response, 200, transcript))
+
+
+@Route(
+    "GET /chat-stream/{task}",
+    scope=(Scope.READ, Scope.SUBMIT),
+    reach=turn_in_path,
+    answer={
+        200: Answer(
+            "Events: delta, reset, tool_call, tool_result, approval, and last end.", str, ("text/event-stream",)
+        ),
+        204: Answer("The caller has read the last event."),
+    },
+    parameters=(Parameter("Last-Event-ID", "Begin with a reset.", place="header"),),
+    timed_out="this replica has not caught up",
+    on_timeout="ask another",
+)
+async def stream_turn(call: Call, task: TaskPath) -> HttpResponse:
+    """Read the answer to a message as it is written."""
+    if call.request.crowded:
+        raise Refused(503, CROWDED)
+    chat = await Conversation.of_turn(call, task)
+    last_id = call.request.headers.get("last-event-id")
+    if last_id == END_ID:
+        return HttpResponse(204)
+    return HttpResponse(200, headers=HEADERS, stream=_encode(TurnFollower(chat, task), resumes=bool(last_id)))
+
+
+async def _encode(follower: TurnFollower, *, resumes: bool) -> AsyncGenerator[bytes, None]:
+    if resumes:
+        yield data_line({"type": "reset"})
+    async with aclosing(follower.events(until_question=False)) as events:
+        async for event in events:
+            yield KEEP_ALIVE if event is None else f"id: {event['type']}\n".encode() + data_line(event)

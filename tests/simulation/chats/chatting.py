@@ -1,0 +1,114 @@
+"""A scripted chat on a simulated mesh, and a user who talks to it over HTTP."""
+
+import asyncio
+import json
+from contextlib import aclosing
+from dataclasses import replace
+from urllib.parse import parse_qsl
+
+from tests.runtime.harness import Lab
+
+from actonce import Agent
+from actonce.core.http_protocol import http_token
+from actonce.core.settings import LAN
+from actonce.server.http.api import HttpApi
+from actonce_transports import HttpRequest
+
+SECRET = b"a secret of the mesh"
+SETTINGS = replace(LAN, compact_after_entries=16, archive_after_s=0.1, unload_after_s=2)
+
+
+async def echo(ctx, message):
+    return f"You said: {message['text']}"
+
+
+async def refund(ctx, message):
+    """Asks twice under one name."""
+    if message["text"] != "refund":
+        return await echo(ctx, message)
+    ctx.emit("Found it.\nRefund 5 euros?")
+    first = await ctx.wait_for("approval")
+    ctx.emit({"type": "approval", "id": "call-1", "name": "mail", "arguments": {"to": "ada"}})
+    second = await ctx.wait_for("approval")
+    ctx.emit(f"{first} {second}")
+    return f"{first} {second}"
+
+
+def rambling(*texts):
+    """A handler whose runs stream these texts. All but the last then hang."""
+    left = list(texts)
+
+    async def handler(ctx, message):
+        text = left.pop(0)
+        for word in text.splitlines(keepends=True):
+            ctx.emit(word)
+            await asyncio.sleep(0.05)
+        await asyncio.sleep(500 if left else 0)
+        return text
+
+    return handler
+
+
+async def start(handler, names="a", **options):
+    agent = Agent("shop")
+    agent.task("reply", retries=0, interrupt=lambda payload: "stop" in str(payload))(handler)
+    agent.chat("reply", **options)
+    lab = Lab(agent, names, SETTINGS)
+    await lab.form()
+    return User(lab)
+
+
+class User:
+    def __init__(self, lab):
+        self.lab = lab
+        self.at = "a"
+        self.token = http_token(SECRET)
+
+    async def request(self, line, body=None, headers=None):
+        method, _, address = line.partition(" ")
+        path, _, query = address.partition("?")
+        headers = {"content-type": "application/json", "authorization": f"Bearer {self.token}", **(headers or {})}
+        data = b"" if body is None else json.dumps(body).encode()
+        api = HttpApi(self.lab.engine(self.at), SECRET)
+        async with asyncio.timeout(100):
+            return await api(HttpRequest(method, path, dict(parse_qsl(query)), headers, data, True))
+
+    async def ask(self, line, body=None, headers=None):
+        response = await self.request(line, body, headers)
+        assert response.status < 300, response.body
+        return json.loads(response.body)
+
+    async def send(self, text, key=None, conversation="ada"):
+        return (await self.ask(f"POST /chat/reply/{conversation}", {"text": text, "key": key}))["task"]
+
+    async def turns(self, *fields):
+        turns = (await self.ask("GET /chat/reply/ada"))["turns"]
+        return [tuple(turn[field] for field in fields) for turn in turns] if fields else turns
+
+    async def follow(self, task, until=None):
+        return await read_events(await self.request(f"GET /chat-stream/{task}"), until)
+
+    def avoid_owner(self, task):
+        """Turn to another replica than the task's owner, and return the owner."""
+        owner = self.lab.engine(self.at).ledger.task(task).claim.claimant[0]
+        self.at = next(name for name in self.lab.names if name != owner)
+        return owner
+
+
+async def read_events(response, until=None):
+    assert response.status == 200, response.body
+    events = []
+    async with asyncio.timeout(100), aclosing(response.stream) as parts:
+        async for part in parts:
+            lines = [line[6:] for line in part.decode().splitlines() if line.startswith("data: ")]
+            events += [line if line == "[DONE]" else json.loads(line) for line in lines]
+            if until is not None and events and events[-1]["type"] == until:
+                break
+    return events
+
+
+def text_of(events):
+    text = ""
+    for event in events:
+        text = "" if event["type"] == "reset" else text + event.get("text", "")
+    return text
