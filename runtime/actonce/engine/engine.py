@@ -7,6 +7,7 @@ submissions. Whatever a part needs to remember, it keeps itself; the engine keep
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 from actonce.core.errors import ActonceError, ReplicaFailed
@@ -80,6 +81,7 @@ class Engine(Parts):
         self._recovered = recovered
         self._on_failed = on_failed
         self._awake = False
+        self._interrupt_at = math.inf
         self._wait_settled: list[Callable[[], None]] = []
         self._beats_at = world.now()
         self.connect(perform=perform, wake=self.wake, fail=self.fail)
@@ -122,9 +124,10 @@ class Engine(Parts):
         self.ledger.flush()
         self.ledger.when_durable(lambda: self.gossip.tell(Bye()))
 
-    def drain(self, idle: Callable[[], None]) -> None:
+    def drain(self, idle: Callable[[], None], interrupt_after_s: float = math.inf) -> None:
         """Take no new work, and call `idle` when what runs here has ended and a peer holds our data. Others take over
-        what waits."""
+        what waits, and what still runs after `interrupt_after_s`."""
+        self._interrupt_at = self.world.now() + interrupt_after_s
         self.claims.enabled = False
         self.executor.leave()
         self.fenced.leave()
@@ -138,6 +141,10 @@ class Engine(Parts):
         self.gossip.announce()
 
     def _when_idle(self, idle: Callable[[], None]) -> None:
+        if self.world.now() >= self._interrupt_at:
+            for run in list(self.executor.running.values()):
+                if not run.revoked and not self.outbox.is_sending(run):
+                    self.executor.hand_on(run)
         is_idle = self.executor.idle and self.streams.idle and self.fenced.idle
         if is_idle and self.quotas.leave() and self.autopilot.may_exit() and self.copies.may_exit():
             self.listeners.stop()  # not earlier: handlers may post by the client that a listener holds open

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import os
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -187,6 +188,7 @@ class Replica:
         self._gil_watch = GilWatch(stall_s=stall_s(settings))
         self._values = LargeValues(self._load_blob, threads=True)
         self._ended = False
+        self._interrupt_after_s = math.inf
         self._loop: asyncio.AbstractEventLoop | None = None
         self._processes: ProcessExecutor
         self._pending: set[asyncio.Future[Any]] = set()
@@ -285,9 +287,17 @@ class Replica:
             raise self._failed
         return swallow
 
+    def interrupt_on_exit(self, *, after: Duration = 0) -> None:
+        """Shorten the drain at the end of `async with`: cancel the handlers that still run `after` its start.
+
+        Their tasks continue on another replica, or after a restart, and use up no attempt. Unfinished steps run again.
+        A post or effect that is under way ends first, so it is not left in doubt.
+        """
+        self._interrupt_after_s = as_seconds(after, name="after") or 0.0
+
     async def _drain(self) -> None:
         with anyio.move_on_after(self._setup.settings.drain_s):
-            await wait(self._runner, lambda idle: self._engine.drain(idle), self._pending)
+            await wait(self._runner, lambda idle: self._engine.drain(idle, self._interrupt_after_s), self._pending)
             return
         with anyio.move_on_after(self._setup.settings.contact_window_s), suppress(ActonceError):
             if (warning := await self.inspect(lambda engine: Queries(engine).last_copy_warning())) is not None:

@@ -276,6 +276,14 @@ class Outbox:
         """Whether its attempt goes on, or was the last one. Else the next one may be sending its effects by now."""
         return not run.revoked or self._is_ours(run, self._ledger.task(run.task).done)
 
+    def is_sending(self, run: Run) -> bool:
+        """Whether stopping the run now could leave an effect in doubt."""
+        state = self._ledger.state
+        effects = (state.effects[key] for key in state.effects_of(run.task))
+        return run in self._gate.passing() or any(
+            one.receipt is None and (one.doubt is None or one.doubt.settled == "sending") for one in effects
+        )
+
     def has_receipt(self, key: str) -> bool:
         """Whether any sender has recorded that the effect happened."""
         effect = self._ledger.state.effects.get(key)
