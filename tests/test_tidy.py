@@ -58,6 +58,7 @@ RUNTIME_ORDER = (
 
 # Distributions that are imported under another name.
 IMPORT_NAMES = {
+    "python-dotenv": "dotenv",
     "opentelemetry-api": "opentelemetry",
     "python-telegram-bot": "telegram",
     "openai-agents": "agents",

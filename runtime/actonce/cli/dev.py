@@ -5,18 +5,21 @@ from __future__ import annotations
 import errno
 import os
 import socket
+from collections.abc import Callable, Mapping
+from functools import cache
 from pathlib import Path
 
 import click
 
-from actonce.cli.dev_processes import LocalMesh
+from actonce.cli.dev_addresses import DEFAULT_PORT, HOST, NAMES, addresses_from, published
+from actonce.cli.dev_mesh import LocalMesh, Plan
+from actonce.cli.dev_processes import OWN_PREFIX, say
+from actonce.cli.env_file import HELP, read_env_file
+from actonce.cli.environment import IGNORE, SHARED, variables_of
 from actonce.cli.options import read_secret, secret_option
-from actonce.cli.run import run
+from actonce.cli.run import DATA_PARENT, run
 from actonce.core.errors import ConfigError
-from actonce.model.loading import load_agent
 
-HOST = "127.0.0.1"
-NAMES = ("a", "b", "c")
 PORT_MAX = 65535
 FIXED_OPTIONS = (
     "name",
@@ -29,6 +32,7 @@ FIXED_OPTIONS = (
     "follow",
     "as_json",
     "log_format",
+    "env_file",
 )
 """The options of `run` that make the three replicas one local mesh, or that its output depends on."""
 
@@ -37,7 +41,7 @@ FIXED_OPTIONS = (
     epilog="""Examples:
 
     \b
-    actonce dev bot.py:agent
+    actonce dev bot.py:agent --env-file .env
     actonce dev bot.py:agent --port 7500 -- --slots 4"""
 )
 @click.argument("target", metavar="MODULE:AGENT|FILE.py:AGENT")
@@ -45,7 +49,7 @@ FIXED_OPTIONS = (
 @click.option(
     "--port",
     type=click.IntRange(1, PORT_MAX - len(NAMES) + 1),
-    default=7420,
+    default=DEFAULT_PORT,
     show_default=True,
     metavar="PORT",
     help="Port of the first replica on 127.0.0.1. The others take the next two.",
@@ -56,38 +60,75 @@ FIXED_OPTIONS = (
     metavar="DIR",
     help="Folder of the three journals. Delete it to begin anew.  [default: actonce-data/dev-AGENT]",
 )
+@click.option("--env-file", type=click.Path(path_type=Path, exists=True, dir_okay=False), metavar="FILE", help=HELP)
+@click.option("--no-reload", is_flag=True, help="Do not watch files, and exit if the agent cannot be imported.")
 @secret_option
-def dev(target: str, run_options: tuple[str, ...], port: int, data: Path | None, secret_file: Path | None) -> None:
-    """Run three local replicas of an agent in this terminal.
+def dev(
+    target: str,
+    run_options: tuple[str, ...],
+    port: int,
+    data: Path | None,
+    env_file: Path | None,
+    no_reload: bool,
+    secret_file: Path | None,
+) -> None:
+    """Run three local replicas of an agent, and reload them on save.
 
     The replicas a, b and c are separate processes, and each line of output starts with a name. Kill one to watch the
     others take over. Ctrl-C drains all of them, and a second Ctrl-C kills them. The next start resumes their work.
 
-    Options after `--` go to `actonce run`. The environment variables of `run` are ignored, apart from the secret's.
+    When you save the agent, a module that it imports or the env file, open tasks continue under the new code. If that
+    cannot be imported, the error is shown and the old code keeps serving.
+
+    Options after `--` go to `actonce run`, with `--slots auto` and `--record-inputs` as defaults. The environment
+    variables of `run` count only in the env file, apart from the secret's.
     """
     _check_run_options(run_options)
-    agent = load_agent(target)
-    agent.check()
     read_secret(secret_file)
-    addresses = {name: f"{HOST}:{port + index}" for index, name in enumerate(NAMES)}
+    addresses = addresses_from(port)
     for index in range(len(NAMES)):
         _check_port(port + index)
-    folder = data if data is not None else Path("actonce-data") / f"dev-{agent.name}"
     shared = [f"--bootstrap-expect={len(NAMES)}", f"--join={','.join(addresses.values())}", *run_options]
     if secret_file is not None:
         shared.append(f"--secret-file={secret_file}")
-    commands = {
-        name: ["run", target, f"--name={name}", f"--data={folder / name}", f"--listen={address}", *shared]
-        for name, address in addresses.items()
-    }
-    first = addresses[NAMES[0]]
-    LocalMesh(commands).run(
-        ready_lines=[
-            f"ready: agent {agent.name} runs at {', '.join(addresses.values())}, with its data in {folder}",
+    ignored = {IGNORE, *(name for option in run.params for name in variables_of(option))} - {SHARED}
+    environment = {name: value for name, value in os.environ.items() if name not in ignored}
+
+    def folder(agent: str) -> Path:
+        return data if data is not None else DATA_PARENT / f"dev-{agent}"
+
+    def ready_lines(agent: str) -> list[str]:
+        first = addresses[NAMES[0]]
+        return [
+            f"ready: agent {agent} runs at {', '.join(addresses.values())}, with its data in {folder(agent)}",
             f"dashboard: http://{first}/ui",
-            f"try `actonce status --at {first}`; Ctrl-C stops all replicas",
+            f"try `actonce chat` or `actonce status --at {first}`; Ctrl-C stops all replicas",
         ]
+
+    plan = Plan(
+        arguments={name: [target, f"--name={name}", f"--listen={at}", *shared] for name, at in addresses.items()},
+        environment=environment,
+        env_file=env_file,
+        read_variables=_variables_reader(env_file, environment),
+        folder=folder,
+        ready_lines=ready_lines,
+        reloads=not no_reload,
     )
+    with published(port):
+        LocalMesh(plan).run()
+
+
+def _variables_reader(file: Path | None, environment: Mapping[str, str]) -> Callable[[], dict[str, str]]:
+    """A file that was written for a deployment must not make these replicas join it."""
+    fixed = {name for option in run.params if option.name in FIXED_OPTIONS for name in variables_of(option)}
+
+    def read() -> dict[str, str]:
+        variables = read_env_file(file, environment) if file is not None else {}
+        if unused := sorted(fixed & variables.keys()):
+            say(OWN_PREFIX, f"ignored in {file}, as only `actonce run` takes them: {', '.join(unused)}")
+        return {name: value for name, value in variables.items() if name not in fixed}
+
+    return cache(read) if file is not None and file.is_fifo() else read
 
 
 def _check_run_options(options: tuple[str, ...]) -> None:
@@ -96,6 +137,8 @@ def _check_run_options(options: tuple[str, ...]) -> None:
     given, rest, _ = run.make_parser(context).parse_args(["TARGET", *options])
     if rest:
         raise click.UsageError(f"{rest[0]!r} is not an option of `actonce run`")
+    if "env_file" in given:
+        raise click.UsageError("put --env-file before `--`")
     for option in run.params:
         if option.name in FIXED_OPTIONS and option.name in given:
             raise click.UsageError(f"`actonce dev` cannot pass {option.opts[0]} on: use `actonce run` for that")

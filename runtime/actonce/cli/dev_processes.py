@@ -1,35 +1,32 @@
-"""The processes of `actonce dev`: started together, heard in one terminal, and never left behind."""
+"""A replica process of `actonce dev`: heard in one terminal with the others, and never left behind."""
 
 from __future__ import annotations
 
 import contextlib
 import os
-import selectors
+import re
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Mapping, Sequence
-from types import FrameType
+from collections.abc import Mapping
+from multiprocessing import Pipe
+from pathlib import Path
 
 import click
 
-from actonce.cli.environment import IGNORE
+from actonce.cli.dev_files import WatchedFiles
+from actonce.cli.dev_messages import Failed, Imported, Load, Loaded, Prepare, Retire, Serve, Written
 from actonce.cli.screen import unread
-from actonce.cli.stopping import INTERRUPTED
 from actonce.cli.watching import AGE
-from actonce.core.errors import ReplicaFailed
 
-POLL_S = 0.1
 READ_BYTES = 64 * 1024
 LINE_BYTES_MAX = 64 * 1024
 """Longer output without a line break is printed in pieces."""
 OWN_PREFIX = "dev"
-START_S = 15.0
-"""Warnings are held back for at most this long after the start, because replicas warn until they have met."""
-AFTER_READY_S = 2.0
 WARNING = "degraded: "
 RECOVERY = "no longer: "
+ROUTINE = re.compile(r"\w: (agent .*: listening on |(dashboard|no secret|settled|view \d+|leaving): |left$)")
+"""What a replica says at every start and end."""
 
 
 def say(prefix: str, text: str) -> None:
@@ -61,31 +58,96 @@ class StartWarnings:
 
 
 class ReplicaProcess:
-    """One `actonce run` in a session of its own, so that Ctrl-C reaches it only through us, and only once."""
+    """One `dev_replica.py` in a session of its own, so that Ctrl-C reaches it only through us, and only once."""
 
-    def __init__(self, name: str, arguments: Sequence[str], lifeline: int) -> None:
-        """`lifeline` is the reading end of a pipe that closes when we end: see `dev_replica.py`."""
+    def __init__(self, name: str, environment: Mapping[str, str], env_file: Path | None, files: WatchedFiles) -> None:
+        """`files` learns what the agent imports and writes."""
         self.name = name
+        self.outcome: Loaded | Failed | None = None
+        """Of the agent's import."""
         self.has_settled = False
-        self.warnings = StartWarnings()
+        self.has_left = False
+        self.has_ended = False
+        self.is_retired = False
+        self.is_quiet = False
+        """Routine lines are dropped, as during a reload."""
+        self._files = files
+        self._warnings = StartWarnings()
         self._unfinished = b""
-        self.process = subprocess.Popen(
-            [sys.executable, "-P", "-u", "-m", "actonce.cli.dev_replica", str(lifeline), *arguments],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            env={**os.environ, IGNORE: "1"},
-            pass_fds=[lifeline],
-            start_new_session=True,
-        )
+        self._connection, theirs = Pipe()
+        with theirs:
+            self.process = subprocess.Popen(
+                [sys.executable, "-P", "-u", "-m", "actonce.cli.dev_replica", str(theirs.fileno()), env_file or ""],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                env=environment,
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,
+            )
         assert self.process.stdout is not None
-        self.output = self.process.stdout
-        os.set_blocking(self.output.fileno(), False)
+        self._output = self.process.stdout
+        os.set_blocking(self._output.fileno(), False)
+        self.descriptors = {self._output.fileno(), self._connection.fileno()}
+        """Call `poll` when one of these is readable."""
 
-    def relay(self) -> bytes | None:
+    @property
+    def ending(self) -> str:
+        """How it has ended, to continue a sentence."""
+        status = self.process.returncode
+        return f"was killed by signal {-status}" if status < 0 else f"ended with status {status}"
+
+    def send(self, command: Prepare | Load | Serve | Retire) -> None:
+        """If the process has died, `poll` notices that."""
+        with contextlib.suppress(OSError):
+            self._connection.send(command)
+
+    def poll(self) -> None:
+        """Handle the output and the messages that have arrived, and the end of the process."""
+        if self._relay() == b"":
+            self.descriptors.discard(self._output.fileno())
+        self._receive()
+        if self.process.poll() is not None:
+            self.close()
+
+    def end_start(self) -> None:
+        """Print the warnings that still hold, and every line from now on."""
+        self.is_quiet = False
+        for line in self._warnings.release():
+            say(self.name, line)
+
+    def close(self) -> None:
+        """Kill the replica and whatever its handlers have started, and print the rest of its output."""
+        if self.has_ended:
+            return
+        with contextlib.suppress(ProcessLookupError, PermissionError):  # the latter on macOS, for zombies
+            os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.wait()
+        while self._relay():
+            pass
+        self._receive()
+        self._output.close()
+        self._connection.close()
+        self.has_ended = True
+        self.outcome = self.outcome or Failed(f"replica {self.name} {self.ending} while it imported the agent")
+
+    def _receive(self) -> None:
+        try:
+            while self._connection.poll():
+                match self._connection.recv():
+                    case Imported(file, stamp):
+                        self._files.add(file, stamp)
+                    case Written(file):
+                        self._files.ignore(file)
+                    case outcome:
+                        self.outcome = outcome
+        except (EOFError, OSError):
+            self.descriptors.discard(self._connection.fileno())
+
+    def _relay(self) -> bytes | None:
         """Print the lines that have arrived. Returns what was read: nothing at the end, None if more may come."""
         try:
-            data = os.read(self.output.fileno(), READ_BYTES)
+            data = os.read(self._output.fileno(), READ_BYTES)
         except BlockingIOError:
             return None
         *lines, self._unfinished = (self._unfinished + data).split(b"\n")
@@ -93,105 +155,14 @@ class ReplicaProcess:
             lines.append(self._unfinished)
             self._unfinished = b""
         for line in lines:
-            text = line.decode(errors="backslashreplace")
-            self.has_settled |= text.startswith(f"{self.name}: settled: ")
-            text = text.removeprefix(f"{self.name}: ")
-            if not self.warnings.holds_back(text):
-                say(self.name, text)
+            self._show(line.decode(errors="backslashreplace"))
         return data
 
-    def close(self) -> int:
-        """Kill the replica and whatever its handlers have started, print the rest, and return its exit status."""
-        with contextlib.suppress(ProcessLookupError, PermissionError):  # the latter on macOS, for zombies
-            os.killpg(self.process.pid, signal.SIGKILL)
-        status = self.process.wait()
-        while self.relay():
-            pass
-        self.output.close()
-        return status
-
-
-class LocalMesh:
-    """Runs replicas until a signal arrives."""
-
-    def __init__(self, commands: Mapping[str, Sequence[str]]) -> None:
-        """`commands` holds the arguments of `actonce` for each replica's name."""
-        self._commands = commands
-        self._running: list[ReplicaProcess] = []
-        self._selector = selectors.DefaultSelector()
-        self._signals = 0
-        self._is_ready = False
-        self._is_stopping = False
-        self._failure = ""
-        self._start_ends_at = time.monotonic() + START_S
-
-    def run(self, *, ready_lines: Sequence[str]) -> None:
-        """Print `ready_lines` once all replicas have caught up, and return when all have ended.
-
-        Raises:
-            ReplicaFailed: a replica ended during the start or failed to stop, or none is left.
-        """
-        numbers = (signal.SIGINT, signal.SIGTERM)
-        handlers = {number: signal.signal(number, self._caught) for number in numbers}
-        lifeline, held = os.pipe()
-        try:
-            for name, arguments in self._commands.items():
-                replica = ReplicaProcess(name, arguments, lifeline)
-                self._running.append(replica)
-                self._selector.register(replica.output, selectors.EVENT_READ, replica)
-                say(OWN_PREFIX, f"started {name} as process {replica.process.pid}")
-            while self._running:
-                self._step(ready_lines)
-        finally:
-            for replica in self._running:
-                replica.close()
-            self._selector.close()
-            os.close(lifeline)
-            os.close(held)
-            for number, handler in handlers.items():
-                signal.signal(number, handler)
-        if self._failure:
-            raise ReplicaFailed(self._failure)
-        if not self._is_stopping:
-            raise ReplicaFailed("all replicas have ended")
-
-    def _caught(self, number: int, frame: FrameType | None) -> None:
-        self._signals += 1
-
-    def _step(self, ready_lines: Sequence[str]) -> None:
-        for key, _ in self._selector.select(POLL_S):
-            if key.data.relay() == b"":
-                self._selector.unregister(key.fileobj)
-        if self._signals > 1:
-            raise SystemExit(INTERRUPTED)
-        if (self._signals or self._failure) and not self._is_stopping:
-            self._is_stopping = True
-            say(OWN_PREFIX, "stopping: the replicas finish their running tasks (Ctrl-C again: at once)")
-            for replica in self._running:
-                replica.process.terminate()
-        for replica in [one for one in self._running if one.process.poll() is not None]:
-            self._ended(replica)
-        is_starting = not (self._is_ready or self._is_stopping or self._failure)
-        if is_starting and all(replica.has_settled for replica in self._running):
-            self._is_ready = True
-            self._start_ends_at = time.monotonic() + AFTER_READY_S
-            for line in ready_lines:
-                say(OWN_PREFIX, line)
-        if time.monotonic() >= self._start_ends_at:
-            for replica in self._running:
-                for line in replica.warnings.release():
-                    say(replica.name, line)
-
-    def _ended(self, replica: ReplicaProcess) -> None:
-        with contextlib.suppress(KeyError):  # its output has ended already
-            self._selector.unregister(replica.output)
-        self._running.remove(replica)
-        status = replica.close()
-        how = f"was killed by signal {-status}" if status < 0 else f"ended with status {status}"
-        if self._is_stopping:
-            if status not in (0, -signal.SIGTERM):  # one that is still starting has no handler for the signal
-                self._failure = self._failure or f"replica {replica.name} {how}: see its last lines above"
-        elif self._is_ready:
-            say(OWN_PREFIX, f"{replica.name} {how}; it returns with the next start of `actonce dev`")
-        else:
-            self._failure = self._failure or f"replica {replica.name} {how} during the start: see its last lines above"
+    def _show(self, line: str) -> None:
+        self.has_settled |= f"{self.name}: settled: " in line  # a handler may have printed half a line
+        self.has_left |= line == f"{self.name}: left"
+        if self.is_quiet and ROUTINE.match(line):
+            return
+        text = line.removeprefix(f"{self.name}: ")
+        if not self._warnings.holds_back(text):
+            say(self.name, text)

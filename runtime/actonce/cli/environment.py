@@ -9,7 +9,7 @@ import click
 
 PREFIX = "ACTONCE_"
 IGNORE = "ACTONCE_IGNORE_ENVIRONMENT"
-"""Set for the replicas that `dev`, `demo` and `bench` start, which must never join the mesh of the user's shell."""
+"""Set for the replicas that `demo` and `bench` start, which must never join the mesh of the user's shell."""
 SHARED = "ACTONCE_SECRET_FILE"
 """All commands read this one, so whoever starts a replica decides about it."""
 
@@ -20,7 +20,7 @@ def tidy_environment(command: click.Command) -> None:
     No shell has seen the values in a unit or an env file, so they can hold a `~`, blanks or a carriage return.
     """
     for parameter in command.params:
-        for name in _variables(parameter):
+        for name in variables_of(parameter):
             if name in os.environ:
                 os.environ[name] = _tidied(os.environ[name], parameter)
     if isinstance(command, click.Group):
@@ -38,7 +38,8 @@ def _tidied(value: str, parameter: click.Parameter) -> str:
     return value.strip()
 
 
-def _variables(parameter: click.Parameter) -> list[str]:
+def variables_of(parameter: click.Parameter) -> list[str]:
+    """The environment variables that set a parameter."""
     return [parameter.envvar] if isinstance(parameter.envvar, str) else list(parameter.envvar or ())
 
 
@@ -57,6 +58,6 @@ class EnvironmentCommand(click.Command):
         """As click's, after removing our variables from the environment if it says so."""
         if os.environ.pop(IGNORE, ""):
             for parameter in self.params:
-                for name in set(_variables(parameter)) - {SHARED}:
+                for name in set(variables_of(parameter)) - {SHARED}:
                     os.environ.pop(name, None)
         return super().parse_args(ctx, args)

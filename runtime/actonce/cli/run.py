@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import gc
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
 
@@ -14,7 +15,7 @@ from click.core import ParameterSource
 
 from actonce.cli.credentials import warn
 from actonce.cli.dashboard_url import dashboard_url
-from actonce.cli.environment import EnvironmentCommand
+from actonce.cli.env_file import EnvFileCommand, env_file_option
 from actonce.cli.options import read_secret, secret_option
 from actonce.cli.screen import Screen, make_screen
 from actonce.cli.service_tls import override_lock, service_tls, service_tls_options
@@ -43,6 +44,17 @@ from actonce_transports.nats_address import split_addresses
 DATA_PARENT = Path("actonce-data")
 THREADS_S = 5.0
 """How long the agent's threads may continue after its replica has ended."""
+RELOAD_GRACE_S = 0.25
+"""How long handlers may continue in a reload. By then all old replicas are draining, and none takes their tasks."""
+
+
+@dataclass(frozen=True, slots=True)
+class Supervised:
+    """The context's object under `actonce dev`, which has loaded the agent already."""
+
+    agent: Agent
+    is_replaced: Callable[[], bool]
+    """Whether the replica stops for a reload."""
 
 
 def _allow_more_files() -> None:
@@ -68,7 +80,7 @@ def _parse_slots(_context: click.Context, _option: click.Parameter, text: str | 
 
 
 @click.command(
-    cls=EnvironmentCommand,
+    cls=EnvFileCommand,
     epilog="""Example, the same on each of three hosts:
 
     \b
@@ -82,6 +94,7 @@ def _parse_slots(_context: click.Context, _option: click.Parameter, text: str | 
     actonce run bot:agent --name c --listen 127.0.0.1:7422 --join 127.0.0.1:7420""",
 )
 @click.argument("target", metavar="MODULE:AGENT|FILE.py:AGENT", envvar="ACTONCE_AGENT")
+@env_file_option
 @click.option(
     "--name",
     metavar="NAME",
@@ -270,8 +283,7 @@ def _parse_slots(_context: click.Context, _option: click.Parameter, text: str | 
 )
 @service_tls_options("lock", "the lock service")
 @click.option(
-    "--record-inputs",
-    is_flag=True,
+    "--record-inputs/--no-record-inputs",
     help="Record the input, duration and token usage of each step, for the dashboard. Inputs may hold secrets, and "
     "are stored on every replica.",
 )
@@ -334,7 +346,8 @@ def run(
     leaving, so the others take over immediately. A second Ctrl-C exits at once. Nothing that was acknowledged is
     lost.
     """
-    agent = load_agent(target)
+    supervised = click.get_current_context().find_object(Supervised)
+    agent = load_agent(target) if supervised is None else supervised.agent
     secret = read_secret(secret_file)
     warn(exposed_file_warning(secret_file, what="secret"))
     join = tuple(normalize_address(address) for addresses in join for address in split_addresses(addresses) if address)
@@ -382,11 +395,17 @@ def run(
     with make_screen(name, as_json) as screen, styles_kept(keep_colors), Stop(at_once=screen.restore) as stop:
         set_up_logging(screen.log_handler(), replica=name, log_format=log_format, log_level=log_level, as_json=as_json)
         with exporting_spans(agent=agent.name, replica=name):
-            anyio.run(_run, agent, replica, screen, stop, replica.join_addresses, secret is None)
+            anyio.run(_run, agent, replica, screen, stop, replica.join_addresses, secret is None, supervised)
 
 
 async def _run(
-    agent: Agent, replica: Replica, screen: Screen, stop: Stop, join: tuple[str, ...], no_secret: bool
+    agent: Agent,
+    replica: Replica,
+    screen: Screen,
+    stop: Stop,
+    join: tuple[str, ...],
+    no_secret: bool,
+    supervised: Supervised | None,
 ) -> None:
     failure: ActonceError | None = None
     async with anyio.create_task_group() as group:
@@ -401,6 +420,8 @@ async def _run(
                 if no_secret:
                     screen.event("no-secret", "no secret: only programs on this host can connect")
                 await watch(replica, screen, stop, join)
+                if supervised is not None and supervised.is_replaced():
+                    replica.interrupt_on_exit(after=RELOAD_GRACE_S)
                 group.start_soon(watch_leaving, replica, screen)
             screen.event("left", "left")
         except ActonceError as error:  # not through the group, which would wrap it

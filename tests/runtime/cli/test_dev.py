@@ -106,9 +106,10 @@ def test_a_busy_port_is_named_before_anything_starts(folder, port):
     assert not (folder / "actonce-data").exists()
 
 
-def test_a_broken_agent_is_reported_once(folder, port):
+@pytest.mark.slow
+def test_without_reloading_a_broken_agent_is_reported_once(folder, port):
     (folder / "broken_dev_bot.py").write_text("x = 1\nraise ValueError('no key')\n")
-    result = CliRunner().invoke(commands, ["dev", "broken_dev_bot.py:agent", "--port", str(port)])
+    result = CliRunner().invoke(commands, ["dev", "broken_dev_bot.py:agent", "--port", str(port), "--no-reload"])
     assert (result.exit_code, result.stdout) == (1, "")
     assert result.stderr.endswith("broken_dev_bot.py, line 2: ValueError: no key\n")
 
