@@ -6,10 +6,9 @@ import math
 
 from actonce.core.auth.conversation_tokens import LIFETIME_S_MAX, Grant
 from actonce.core.durations import advice_for, read_seconds
-from actonce.core.errors import PayloadInvalid
+from actonce.core.errors import PayloadInvalid, UnknownKind
 from actonce.core.naming import key_text
 from actonce.model.agent import Agent
-from actonce.tasks.inbox import check_kind
 from actonce_crdt import Token
 
 
@@ -20,7 +19,9 @@ def make_grant(agent: Agent, kind: str, key: object, expires_in: object, issuer:
         UnknownKind: the kind is not served as a chat.
         PayloadInvalid: the key or the lifetime is invalid.
     """
-    check_kind(agent, kind)
+    if kind not in agent.chats:
+        chats = ", ".join(sorted(agent.chats)) or "none"
+        raise UnknownKind(f"{kind!r:.80} is not declared with agent.chat, so no token opens it; the chats are: {chats}")
     seconds = read_seconds(expires_in)
     if not seconds:
         raise PayloadInvalid(f"expires_in is not a duration above zero: {advice_for(expires_in)}")

@@ -127,6 +127,8 @@ def _operation(route: Route, schemas: _Schemas) -> dict[str, Any]:
         described["requestBody"] = {"required": True, "content": content}
     elif route.method == "POST":
         described["requestBody"] = {"required": True, "content": _content(Empty, (JSON,), schemas)}
+    if route.reach is not None:
+        described["description"] = "A conversation token opens this, for its own conversation."
     if not route.needs_token:
         described["security"] = []
     return described

@@ -8,7 +8,7 @@ from msgspec import Meta, Struct
 
 from actonce.core.auth.tokens import Scope
 from actonce.core.durations import advice_for, read_seconds
-from actonce.core.errors import NoSuchTask, PayloadInvalid
+from actonce.core.errors import NoSuchTask, PayloadInvalid, WrongState
 from actonce.core.http_protocol import NO_KEY
 from actonce.core.naming import as_text
 from actonce.core.placement import PRIORITY_MAX
@@ -146,13 +146,31 @@ class Signalled(Submitted):
 )
 async def signal(call: Call, body: Signal) -> HttpResponse:
     """Send a signal to a task."""
+    key = _key(call, body.key) if call.caller.grant is None else _approval_key(call, body)
     sent = await call.work_on_body(partial(with_notes, "the value", body.value, body.notes, is_trusted=call.is_admin))
     value = await call.work_on_body(partial(pack_payload, "the value", sent, with_notes=True))
-    key = _key(call, body.key)
     is_new = await call.command(
         partial(call.commands.signal, task=body.task, name=body.name, value=value, key=key, request_id=body.request_id)
     )
     return json_response(202 if is_new else 200, Signalled(task=body.task, name=body.name, new=is_new))
+
+
+def _approval_key(call: Call, body: Signal) -> str:
+    """The key of the question that an end user answers, or has answered.
+
+    Any other signal could pass for a manager's decision or a payment, and any other value could edit a tool call.
+    """
+    if not isinstance(body.value, bool) or body.notes is not None:
+        raise PayloadInvalid("with a conversation token, the value of a signal is true or false")
+    key = _key(call, body.key)
+    if (turn := call.queries.chat_turn(body.task)) is not None:
+        answered = [
+            one for one in turn.asked if one.key == key and call.queries.has_signal(turn.task, one.signal, one.key)
+        ]
+        for question in (*turn.approvals, *answered):
+            if question.signal == body.name and key in (None, question.key):
+                return question.key
+    raise WrongState("the turn is not asking for this approval: send a signal and key that its transcript lists")
 
 
 class Outcome(TypedDict):
