@@ -10,6 +10,7 @@ from pathlib import Path
 
 import click
 
+from benchmarks.chats.compare import PEOPLE
 from benchmarks.parts import PARTS, NotMeasured, Options
 from benchmarks.rivals.catalog import RIVALS
 from benchmarks.tables import insert
@@ -22,9 +23,12 @@ README = Path(__file__).with_name("README.md")
 @click.option("--runs", type=click.IntRange(1, 100), default=3, show_default=True, help="Of what is repeated.")
 @click.option("--rivals", metavar="KEY,KEY", help=f"Only these: {', '.join(rival.key for rival in RIVALS)}.")
 @click.option("--tasks", type=click.IntRange(120), metavar="N", help="Of growth: 100,000 need about 5 GB of disk.")
+@click.option("--people", multiple=True, type=click.IntRange(1), default=PEOPLE, help="Of chats; may be repeated.")
 @click.option("--print", "only_print", is_flag=True, help="Print the tables; leave the README as it is.")
-def main(only: tuple[str, ...], runs: int, rivals: str | None, tasks: int | None, only_print: bool) -> None:
-    """Measure everything on this machine, about 45 minutes, and write the tables of benchmarks/README.md.
+def main(
+    only: tuple[str, ...], runs: int, rivals: str | None, tasks: int | None, people: tuple[int, ...], only_print: bool
+) -> None:
+    """Measure everything on this machine, about an hour, and write the tables of benchmarks/README.md.
 
     A rival that is not installed is named in its row: pip install 'actonce[rivals]'; apt-get install redis-server
     postgresql etcd-server. What a part says depends on whatever else the machine does: leave it alone meanwhile.
@@ -36,7 +40,7 @@ def main(only: tuple[str, ...], runs: int, rivals: str | None, tasks: int | None
     began = time.monotonic()
     chosen = [rival for rival in RIVALS if rival.key in keys]
     growth = () if tasks is None else ("--tasks", str(tasks))
-    options = Options(runs, README.parent, lambda sentence: _say(began, sentence), chosen, growth)
+    options = Options(runs, README.parent, lambda sentence: _say(began, sentence), chosen, growth, people)
     for name, part in PARTS.items():
         if only and name not in only:
             continue

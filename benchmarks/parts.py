@@ -16,12 +16,14 @@ import anyio
 from actonce.lab.bench import growth_report
 from benchmarks import archive_healing, document, document_size
 from benchmarks import incarnations as often
+from benchmarks.chats import compare as chat_comparison
 from benchmarks.rivals.catalog import OURS, RIVALS, Rival
 from benchmarks.rivals.measure import measure_speed, measure_takeover
-from benchmarks.rivals.servers import Missing
+from benchmarks.rivals.servers import Missing, Nats
 from benchmarks.rivals.stage import TROUBLE, versions
 from benchmarks.tables import conditions, seconds, spread, table
 from benchmarks.turns import compare, counts
+from benchmarks.turns.meshes import by_meshes
 from benchmarks.turns.systems import SYSTEMS
 
 FLOOD_S, TRICKLE_TASKS, TRICKLE_RATE = 2.0, 100, 50.0
@@ -45,10 +47,18 @@ class Options:
     rivals: Sequence[Rival] = RIVALS
     growth: Sequence[str] = ()
     """Further options of `actonce bench growth`."""
+    people: Sequence[int] = chat_comparison.PEOPLE
 
 
 class NotMeasured(Exception):
     """A part has no figures; the message says why."""
+
+
+def chats(options: Options) -> list[str]:
+    """Many people who chat at once, on Actonce, DBOS and a bare server."""
+    where = conditions(options.runs)
+    lines = chat_comparison.compare(chat_comparison.SYSTEMS, people=options.people, runs=options.runs, say=options.say)
+    return [_repeat("python -m benchmarks --only chats", where), "", *lines]
 
 
 def turns(options: Options) -> list[str]:
@@ -73,6 +83,16 @@ def replicas(options: Options) -> list[str]:
     where = conditions(options.runs)
     lines = compare.by_replicas(runs=options.runs, turns=compare.TURNS // 2, say=options.say)
     return [_repeat("python -m benchmarks --only replicas", where), "", *lines]
+
+
+def meshes(options: Options) -> list[str]:
+    """Agent turns by the number of meshes on one JetStream stream."""
+    try:
+        Nats.find()
+    except Missing as error:
+        raise NotMeasured(str(error)) from None
+    where = conditions(options.runs)
+    return [_repeat("python -m benchmarks --only meshes", where), "", *by_meshes(runs=options.runs, say=options.say)]
 
 
 def turn_counts(options: Options) -> list[str]:
@@ -316,9 +336,11 @@ def _repeat(command: str, where: str) -> str:
 
 
 PARTS: dict[str, Callable[[Options], list[str]]] = {
+    "chats": chats,
     "turns": turns,
     "resume": resume,
     "replicas": replicas,
+    "meshes": meshes,
     "counts": turn_counts,
     "speed": speed,
     "takeover": takeover,

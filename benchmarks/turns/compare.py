@@ -37,7 +37,7 @@ Say = Callable[[str], None]
 
 def compare(systems: Sequence[System], *, runs: int, turns: int, say: Say) -> list[str]:
     """The systems alternate, and every other run reverses their order, so that no slow minute falls on one alone."""
-    installed, notes = _installed(systems)
+    installed, notes = find_installed(systems)
     found: dict[System, list[dict[str, float]]] = {system: [] for system in installed}
     floors = []
     for run in range(runs):
@@ -69,7 +69,7 @@ def _ratios(found: Mapping[System, Sequence[Mapping[str, float]]]) -> list[str]:
 def compare_resuming(systems: Sequence[System], *, runs: int, say: Say) -> list[str]:
     """The time to resume a turn after each kind of fault."""
     rows = []
-    for system in _installed([one for one in systems if one.resumes])[0]:
+    for system in find_installed([one for one in systems if one.resumes])[0]:
         say(f"resume: {system.name}")
         rows.append((system.name, *(asyncio.run(_resume(system, runs, silent=silent)) for silent in (False, True))))
     return table(("", "process killed and restarted", "process silent"), rows)
@@ -89,7 +89,7 @@ def by_replicas(*, runs: int, turns: int, say: Say) -> list[str]:
     return table(("replicas", *HEADS), rows)
 
 
-def _installed(systems: Sequence[System]) -> tuple[list[System], list[str]]:
+def find_installed(systems: Sequence[System]) -> tuple[list[System], list[str]]:
     """Those that can run here, and notes on their versions and on the others."""
     installed = []
     versions: list[str] = []

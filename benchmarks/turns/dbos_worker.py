@@ -36,7 +36,7 @@ async def run_turn(payload: Payload) -> None:
         await turn(payload)
 
 
-def main() -> None:
+def launch() -> None:
     config = {
         "name": "bench",
         "system_database_url": START.server.replace("postgresql://", "postgresql+psycopg://"),
@@ -46,8 +46,8 @@ def main() -> None:
     }
     DBOS(config=config)
     DBOS.launch()
-    asyncio.run(WORKLOAD.serve(run_turn))
 
 
 if __name__ == "__main__":
-    main()
+    launch()
+    asyncio.run(WORKLOAD.serve(run_turn))

@@ -118,9 +118,7 @@ class ServerDeployment(Deployment):
 @asynccontextmanager
 async def deployed(system: System) -> AsyncIterator[Deployment]:
     """The running system, with empty data."""
-    paths = [*(_release_paths() if system.is_release else ()), str(ROOT)]
-    paths += filter(None, [os.environ.get("PYTHONPATH")])
-    environment = {"PYTHONPATH": os.pathsep.join(paths)}
+    environment = worker_environment(*(_release_paths() if system.is_release else ()))
     command = (sys.executable, "-m", system.module)
     with tempfile.TemporaryDirectory(prefix=f"turns-{system.key}-") as name:
         folder = Path(name)
@@ -138,6 +136,12 @@ async def deployed(system: System) -> AsyncIterator[Deployment]:
                 yield shared
         finally:
             server.stop()
+
+
+def worker_environment(*first_paths: str) -> dict[str, str]:
+    """Lets a worker import `benchmarks`."""
+    paths = [*first_paths, str(ROOT), os.environ.get("PYTHONPATH")]
+    return {"PYTHONPATH": os.pathsep.join(filter(None, paths))}
 
 
 def _start(server: Server) -> None:

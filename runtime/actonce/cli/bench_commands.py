@@ -10,6 +10,7 @@ __all__ = ["bench"]
 bench.add_command(scale.scale)
 bench.add_command(bench_convergence.convergence)
 bench.add_command(bench_growth.growth)
+bench.add_command(bench_speed.chats)
 bench.add_command(bench_speed.turns)
 bench.add_command(bench_speed.throughput)
 bench.add_command(bench_speed.latency)

@@ -1,4 +1,4 @@
-"""`actonce bench turns`, `throughput` and `latency`: how fast, on this machine."""
+"""`actonce bench chats`, `turns`, `throughput` and `latency`: how fast, on this machine."""
 
 from __future__ import annotations
 
@@ -10,7 +10,12 @@ import anyio
 import click
 
 from actonce.cli.demo import make_narrator, read_rate
+from actonce.cli.durations import DurationRange
+from actonce.cli.failure import Failure
+from actonce.cli.run import parse_slots
 from actonce.cli.show import print_facts
+from actonce.lab.bench.chats.crowd import PAUSE_S
+from actonce.lab.bench.chats.run import DURATION_S, run_chats
 from actonce.lab.bench.figures import machine
 from actonce.lab.bench.speed import run_latency, run_throughput
 from actonce.lab.bench.turns.measure import IN_FLIGHT
@@ -36,6 +41,57 @@ replicas_option = click.option(
     help="Number of replica processes.",
 )
 json_option = click.option("--json", "as_json", is_flag=True, help="End with one line of JSON on stdout.")
+
+
+@click.command(epilog="Example: actonce bench chats --people 1000")
+@click.option(
+    "--people", type=click.IntRange(1, 20_000), default=500, show_default=True, metavar="N", help="People who chat."
+)
+@click.option(
+    "--duration",
+    "duration_s",
+    type=DurationRange(1, 3_600),
+    default=DURATION_S,
+    show_default=True,
+    metavar="DURATION",
+    help="How long they keep asking.",
+)
+@click.option(
+    "--pause",
+    "pause_s",
+    type=DurationRange(0, 3_600),
+    default=PAUSE_S,
+    show_default=True,
+    metavar="DURATION",
+    help="Mean time between an answer and the next question.",
+)
+@click.option(
+    "--slots",
+    callback=parse_slots,
+    default="auto",
+    show_default=True,
+    metavar="N|auto",
+    help="Worker slots of each replica.",
+)
+@replicas_option
+@runs_option
+@json_option
+def chats(
+    people: int, duration_s: float, pause_s: float, slots: int | str, replicas: int, runs: int, as_json: bool
+) -> None:
+    """Measure the delay and cost of many chats at once.
+
+    Each person submits a turn through Client, reads its stream, pauses, and asks again. The model takes 0.5 s to its
+    first token, and then streams 40 tokens in 4 s; the delays are what Actonce adds to that. Replicas are real
+    processes with journals that fsync. CPU and memory are summed over them.
+
+    Exit status 1 if a turn failed, lost tokens or history, or called the model twice.
+    """
+    run = partial(
+        run_chats, people=people, duration_s=duration_s, pause_s=pause_s, slots=slots, replicas=replicas, runs=runs
+    )
+    if errors := _measure(run, chats_rows, as_json)["errors"]:
+        raise Failure("some turns went wrong: " + ", ".join(f"{count:,} {name}" for name, count in errors.items()))
 
 
 @click.command(epilog="Example: actonce bench turns --runs 3")
@@ -118,7 +174,7 @@ def _measure(
     run: Callable[[Narrator], Coroutine[Any, Any, dict[str, Any]]],
     rows: Callable[[dict[str, Any]], list[tuple[str, str]]],
     as_json: bool,
-) -> None:
+) -> dict[str, Any]:
     before = machine()
 
     async def main() -> dict[str, Any]:
@@ -127,6 +183,24 @@ def _measure(
 
     found = anyio.run(main)
     print_facts({**found, "machine": before}, rows(found), as_json)
+    return found
+
+
+def chats_rows(found: dict[str, Any]) -> list[tuple[str, str]]:
+    """The result as table rows."""
+    delays = [
+        (f"added to the {name.replace('_', ' ')}, {part}", _with_spread(found, f"{name}_added_{part}_s", 3) + " s")
+        for name in ("first_token", "answer")
+        for part in ("p50", "p99")
+    ]
+    return [
+        *delays,
+        ("replicas' CPU a turn", _with_spread(found, "cpu_ms_per_turn", 1) + " ms"),
+        ("client's CPU a turn", _with_spread(found, "client_cpu_ms_per_turn", 1) + " ms"),
+        ("peak memory", _with_spread(found, "memory_mb", 0) + " MB"),
+        ("refused, and asked again", _with_spread(found, "refusals", 0)),
+        ("turns", f"{found['turns']:,} of {found['people']:,} people, on {found['replicas']} replicas"),
+    ]
 
 
 def turns_rows(found: dict[str, Any]) -> list[tuple[str, str]]:

@@ -68,7 +68,7 @@ def _allow_more_files() -> None:
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
-def _parse_slots(_context: click.Context, _option: click.Parameter, text: str | None) -> int | Literal["auto"]:
+def parse_slots(_context: click.Context, _option: click.Parameter, text: str | None) -> int | Literal["auto"]:
     if text is None:
         return LAN.slots
     if text.lower() == "auto":
@@ -153,7 +153,7 @@ def _parse_slots(_context: click.Context, _option: click.Parameter, text: str | 
 )
 @click.option(
     "--slots",
-    callback=_parse_slots,
+    callback=parse_slots,
     metavar="N|auto",
     help="Number of handlers that run at once on this replica. With auto, async handlers start while the replica "
     f"keeps up. The default is {LAN.slots}, and auto for the kinds of agent.chat.",

@@ -25,8 +25,8 @@ def declare_turn(agent: Agent, workload: Workload) -> None:
             await ctx.post("room", {"key": payload["key"], "text": text})
 
 
-async def main(declare: Callable[[Agent, Workload], None] = declare_turn) -> None:
-    """Start the replica, wait until it sees all others, then execute commands."""
+async def main(declare: Callable[[Agent, Workload], None] = declare_turn, **options: Any) -> None:
+    """Start the replica with these further options, wait until it sees all others, then execute commands."""
     start = Start.from_arguments()
     workload = Workload(start)
     agent = Agent("bench")
@@ -46,6 +46,7 @@ async def main(declare: Callable[[Agent, Workload], None] = declare_turn) -> Non
         listen=addresses.pop(start.number),
         join=addresses,
         new=start.number == 0,
+        **options,
     )
 
     async def run_turn(payload: Payload) -> None:

@@ -80,8 +80,10 @@ def own_usage() -> dict[str, float]:
     import resource  # not on Windows, where the command line must still import
 
     usage = resource.getrusage(resource.RUSAGE_SELF)
-    unit = 1 if sys.platform == "darwin" else 1024
-    return {"cpu_s": usage.ru_utime + usage.ru_stime, "memory_bytes": usage.ru_maxrss * unit}
+    peak_bytes = usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+    if sys.platform == "linux":  # where `ru_maxrss` starts at the size of the parent
+        peak_bytes = int(Path("/proc/self/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024
+    return {"cpu_s": usage.ru_utime + usage.ru_stime, "memory_bytes": peak_bytes}
 
 
 class Workload:

@@ -1,0 +1,1 @@
+"""The work of `actonce bench chats` on other systems."""
