@@ -17,14 +17,14 @@ from .connection import Connection, Hub
 from .connection_tls import TLS_FIRST_BYTE, TlsStream
 from .http import HttpGuard, HttpHandler, HttpRequest, HttpResponse, is_websocket
 from .limits import CONNECTIONS_MAX, HEAD_BYTES_MAX, accepted_max
-from .listener_http import HttpConnection, has_large_body
+from .listener_http import HttpConnection, Pacers, has_large_body
 from .tls import ServerIdentity
 from .websocket_messages import server_protocol
 
 __all__ = ["Listener"]
 
 BACKLOG_CONNECTIONS = 4096
-ACCEPTS_PER_TURN = 128
+ACCEPTS_PER_TURN = 16
 KEPT_SHARE = 0.75
 """With a larger share of the places taken by HTTP connections, each is closed after its next answer. The rest is the
 reserve for peers and health checks."""
@@ -73,6 +73,7 @@ class Listener:
         self.guard = guard
         self._body_bytes_max = body_bytes_max
         self._accepted_max = accepted_max()
+        self._pacers = Pacers()
         self.unknown: set[FirstBytes] = set()
         self.http: set[HttpConnection] = set()
         self._idle = asyncio.Event()
@@ -171,6 +172,7 @@ class Listener:
             fingerprint=fingerprint,
             timings=self.hub.timings,
             gone=gone,
+            pacers=self._pacers,
             body_bytes_max=self._body_bytes_max,
         )
         self.http.add(connection)

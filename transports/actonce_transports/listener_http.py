@@ -10,9 +10,10 @@ import h11
 
 from .http import HttpGuard, HttpHandler, HttpRequest, HttpResponse, make_request, response_headers
 from .limits import HEAD_BYTES_MAX, HTTP_BODY_BYTES_MAX, Timings
+from .pacer import Pacer
 from .tcp import half_close
 
-__all__ = ["HttpConnection", "has_large_body"]
+__all__ = ["HttpConnection", "Pacers", "has_large_body"]
 
 METHODS = ("GET", "HEAD", "POST", "DELETE", "OPTIONS")
 
@@ -22,6 +23,15 @@ logger = logging.getLogger("actonce.transports")
 def has_large_body(request: HttpRequest) -> bool:
     """Whether its body may take more memory than its head."""
     return "transfer-encoding" in request.headers or int(request.headers.get("content-length", "0")) > HEAD_BYTES_MAX
+
+
+class Pacers:
+    """The queues that the connections of a port share. A flood of submissions delays no health check and no stream."""
+
+    def __init__(self) -> None:
+        self.reads = Pacer()
+        self.writes = Pacer()
+        self.parts = Pacer()
 
 
 class HttpConnection(asyncio.Protocol):
@@ -54,7 +64,9 @@ class HttpConnection(asyncio.Protocol):
         gone: Callable[[], None],
         body_bytes_max: int = HTTP_BODY_BYTES_MAX,
         fingerprint: bytes = b"",
+        pacers: Pacers | None = None,
     ) -> None:
+        self._pacers = pacers or Pacers()
         self._handler = handler
         self._guard = guard
         self._loopback = loopback
@@ -206,6 +218,7 @@ class HttpConnection(asyncio.Protocol):
 
     async def _run(self, request: HttpRequest) -> None:
         try:
+            await (self._pacers.reads if request.method == "GET" else self._pacers.writes).wait()
             response = await self._handler(request)
             head = h11.Response(status_code=response.status, headers=response_headers(response))
         except Exception:
@@ -244,11 +257,13 @@ class HttpConnection(asyncio.Protocol):
             self._end_answer()
 
     async def _write_parts(self, parts: AsyncGenerator[bytes, None]) -> bool:
-        """False if the client stalled."""
+        """False if the client stalled or left."""
         async for part in parts:
+            await self._pacers.parts.wait()
             if part:
                 self._write(h11.Data(data=part))
-            await asyncio.sleep(0)  # a generator that never waits must not hold up the loop
+            if self._transport is None or self._transport.is_closing():
+                return False
             if not self._writable.is_set():
                 try:
                     async with asyncio.timeout(self._timings.http_idle_s):
@@ -262,9 +277,10 @@ class HttpConnection(asyncio.Protocol):
     def _send(self, head: h11.Response, response: HttpResponse) -> None:
         if self._transport is None:
             return
-        self._write(head)
         if response.body and self._method != b"HEAD":  # which is answered with the headers alone
-            self._write(h11.Data(data=response.body))
+            self._write(head, h11.Data(data=response.body))
+        else:
+            self._write(head)
         self._end_answer()
 
     def _end_answer(self) -> None:
@@ -289,8 +305,8 @@ class HttpConnection(asyncio.Protocol):
         headers = [*response_headers(response), ("connection", "close")]
         self._send(h11.Response(status_code=response.status, headers=headers), response)
 
-    def _write(self, event: h11.Event) -> None:
-        data = self._h11.send(event)
+    def _write(self, *events: h11.Event) -> None:
+        data = b"".join([self._h11.send(event) or b"" for event in events])
         if data and self._transport is not None and not self._transport.is_closing():
             self._transport.write(data)
 
