@@ -94,7 +94,7 @@ class Client:
             NeedsUpgrade: the replicas run release 0.1.0, whose HTTP API cannot take this payload or option.
             NotSettled: it was not confirmed, but may yet be accepted. The message has the key to repeat it with.
         """
-        task, new = await self._session.submit(
+        task, new, owner = await self._session.submit(
             kind,
             payload,
             key=key,
@@ -105,7 +105,7 @@ class Client:
             first_counts=first_counts,
             conversation=conversation,
         )
-        return ClientHandle(self._session, task, new=new, exists=True)
+        return ClientHandle(self._session, task, new=new, exists=True, owner=owner)
 
     def handle(self, task: str) -> ClientHandle:
         """The handle of a task by its id, wherever it was submitted. It does not check that the task exists."""
@@ -224,9 +224,10 @@ class ClientHandle:
     new: bool
     """False if the task existed before this `submit`, or if a retry met its own earlier attempt under a given key."""
 
-    def __init__(self, session: Session, task: str, *, new: bool, exists: bool) -> None:
+    def __init__(self, session: Session, task: str, *, new: bool, exists: bool, owner: str = "") -> None:
         self._session = session
         self._exists = exists
+        self._owner = owner
         self.id = task
         self.new = new
 
@@ -263,7 +264,7 @@ class ClientHandle:
             NoSuchTask: as `cancel`.
             NeedsUpgrade: some replica of the mesh runs release 0.1.0.
         """
-        reader = self._session.open_stream(self.id, allow_gaps=allow_gaps, task_exists=self._exists)
+        reader = self._session.open_stream(self.id, allow_gaps=allow_gaps, task_exists=self._exists, owner=self._owner)
         try:
             while not isinstance(event := await self._session.next_event(reader), StreamEnd):
                 yield event

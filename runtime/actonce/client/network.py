@@ -23,6 +23,7 @@ from typing import Any, Generic, TypeVar
 
 import httpcore
 
+from actonce.client.asyncio_stream import AsyncioStream
 from actonce.client.blocking_stream import BlockingStream
 from actonce.client.connecting import Connector, Destination, Untrusted, Use, refused_certificate
 from actonce.core.auth.tls_options import Tls, checked_tls
@@ -34,9 +35,9 @@ from actonce_transports.address import Address
 KEEP_ALIVE_S = 30.0
 """How long an idle connection is reused. A replica closes it after 75 s."""
 IDLE_CONNECTIONS_MAX = 16
-"""For each address. A replica has room for a few hundred, from all of its clients together."""
+"""For each address. A replica may have room for only a few hundred, from all of its clients together."""
 REQUESTS_MAX = 64
-"""Under way at once, apart from long polls and open streams. A replica resets connections beyond its 512."""
+"""Under way at once, apart from long polls and open streams. A replica resets connections beyond its limit."""
 
 _Result = TypeVar("_Result")
 _Semaphore = TypeVar("_Semaphore", threading.Semaphore, asyncio.Semaphore)
@@ -251,8 +252,11 @@ class AsyncNetwork(Network):
         parts = response.aiter_stream()
 
         async def read() -> bytes | None:
-            with _translated(message):
+            try:
                 return await anext(parts, None)
+            except Exception:
+                with _translated(message):  # only now: it would cost more than the read
+                    raise
 
         async def close() -> None:
             try:
@@ -268,7 +272,7 @@ class AsyncNetwork(Network):
             await connection.aclose()
 
     async def _connect(self, address: Address, timeout_s: float) -> httpcore.AsyncNetworkStream:
-        return await httpcore.AnyIOBackend().connect_tcp(address.host, address.port, timeout_s)
+        return await AsyncioStream.connect(address.host, address.port, timeout_s)
 
     def _owner(self) -> object:
         try:

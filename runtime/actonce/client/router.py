@@ -20,6 +20,7 @@ from actonce.client.network import Fault, Network, NoAnswer
 from actonce.client.refusals import Refusal, Remedy
 from actonce.core.breaker import Breaker
 from actonce.core.errors import NotAMember, NotSettled, ReplicaFailed
+from actonce.core.http_protocol import REPLICA_HEADER
 from actonce_transports.address import Address
 
 PATIENCE_S = 2.0
@@ -36,6 +37,8 @@ LAG_S = 1.0
 """How long a replica that is in contact with its peers gets to learn of a task."""
 LONG_POLLS_MAX = 128
 """Open at once. They take no slot of the network, so callers who await results cannot hold up submissions."""
+OWNER_AGAIN_S = 60.0
+"""After a failure, how long a replica's streams are read through other replicas."""
 
 READY = Request(path="/readyz", expect=("ready",), allowed=(503,))
 ALIVE = Request(path="/healthz", expect=("ok",))
@@ -65,6 +68,9 @@ class _Replica:
     breaker: Breaker = field(default_factory=lambda: Breaker(backoff_s_max=BREAKER_S_MAX))
     failure: NoAnswer | None = None
     """The most recent one."""
+    name: str | None = None
+    """As it last told us. None until `locate` has tried it."""
+    failed_at: float = -math.inf
 
 
 @dataclass(slots=True, kw_only=True)
@@ -120,6 +126,7 @@ class Router:
         request: Request,
         *,
         deadline: float = math.inf,
+        first: Address | None = None,
         after: Address | None = None,
         task_exists: bool = False,
     ) -> Answer:
@@ -127,6 +134,7 @@ class Router:
 
         Args:
             deadline: when to give up, by `network.now`, if that is sooner than `timeout_s` says.
+            first: start with this replica.
             after: start with the replica that follows this one.
             task_exists: the task was acknowledged, so "unknown task" is believed only after half of the time.
 
@@ -143,7 +151,7 @@ class Router:
                     queued = self.network.now()
                     held.callback(await self.network.take_slot())
                     call.deadline = min(deadline, call.deadline + self.network.now() - queued)
-                answer = await self._ask_each(call, after)
+                answer = await self._ask_each(call, first, after)
             if answer is not None:
                 return answer
             now = self.network.now()
@@ -165,6 +173,18 @@ class Router:
             with self.network.lock:
                 self._long_polls -= has_room
 
+    def locate(self, name: str) -> Address | None:
+        """The given address at which this replica answers, or else one that has not yet been tried for its name."""
+        failed_before = self.network.now() - OWNER_AGAIN_S
+        with self.network.lock:
+            named = [one for one in self._replicas if one.name == name]
+            candidates = named or [one for one in self._replicas if one.name is None]
+            found = next((one for one in candidates if one.failed_at < failed_before), None)
+            if found is None:
+                return None
+            found.name = found.name or ""  # only once: an address that is unreachable from here costs a timeout
+            return found.address
+
     def report(self, failure: NoAnswer) -> None:
         """Note a failure that came after the answer had begun."""
         self._note_failure(next(one for one in self._replicas if one.address == failure.address), failure)
@@ -183,12 +203,12 @@ class Router:
             request=request, deadline=deadline, patience_s=patience_s, patience_s_min=patience_s_min, lag_s=lag_s
         )
 
-    def _ranked(self, after: Address | None) -> list[_Replica]:
+    def _ranked(self, first: Address | None, after: Address | None) -> list[_Replica]:
         now = self.network.now()
         with self.network.lock:
             start = next((index + 1 for index, one in enumerate(self._replicas) if one.address == after), 0)
             rotated = self._replicas[start:] + self._replicas[:start]
-            return sorted(rotated, key=lambda replica: replica.breaker.shy_until > now)
+            return sorted(rotated, key=lambda replica: (replica.breaker.shy_until > now, replica.address != first))
 
     def _earliest(self, call: _Call, now: float) -> float:
         """When some replica may be asked again. A probe that is under way may end at any moment."""
@@ -198,9 +218,9 @@ class Router:
                 for replica in self._replicas
             )
 
-    async def _ask_each(self, call: _Call, after: Address | None) -> Answer | None:
+    async def _ask_each(self, call: _Call, first: Address | None, after: Address | None) -> Answer | None:
         """One round. None if another may follow."""
-        for replica in self._ranked(after):
+        for replica in self._ranked(first, after):
             answer = await self._attempt(call, replica)
             if answer is not None:
                 return answer
@@ -245,6 +265,7 @@ class Router:
                     replica.breaker.left()
             raise
         self._note_success(replica)
+        replica.name = answer.headers.get(REPLICA_HEADER, replica.name)
         if call.problems:
             self._prefer(replica, call)
         return answer
@@ -292,6 +313,7 @@ class Router:
         with self.network.lock:
             replica.breaker.failed(self.network.now(), str(failure))
             replica.failure = failure
+            replica.failed_at = self.network.now()
             self._replicas = [*(one for one in self._replicas if one is not replica), replica]
 
     def _gave_up(self, call: _Call) -> GaveUp:

@@ -13,7 +13,7 @@ import msgspec
 
 from actonce.client.addresses import parse_addresses
 from actonce.client.erasure import EXPORT_WAIT_S, await_erasure
-from actonce.client.exchange import Request, part
+from actonce.client.exchange import Answer, Request, part
 from actonce.client.failures import public_error
 from actonce.client.network import Network
 from actonce.client.refusals import Refusal
@@ -31,7 +31,7 @@ from actonce.core.errors import (
     TaskFailed,
     Unreachable,
 )
-from actonce.core.http_protocol import JSON, MSGPACK, ROWS_MAX
+from actonce.core.http_protocol import JSON, MSGPACK, OWNER_HEADER, ROWS_MAX
 from actonce.core.naming import as_seconds, key_text, parse_duration_s, trim_secret
 from actonce.core.trace_context import current_trace_headers
 from actonce.core.values.payloads import pack_payload
@@ -89,8 +89,8 @@ class Session:
         after: Iterable[object],
         first_counts: bool,
         conversation: object,
-    ) -> tuple[str, bool]:
-        """The task's id, and whether it is new."""
+    ) -> tuple[str, bool, str]:
+        """The task's id, whether it is new, and the name of its probable owner if the replica gave one."""
         if isinstance(after, str) or not isinstance(after, Iterable):
             raise PayloadInvalid(f"after={after!r}: use a list of task ids or handles, as [{after!r}]")
         fields = {
@@ -115,8 +115,8 @@ class Session:
             legacy_body=not newer,
             expect=("task", "new"),
         )
-        submitted = await self._call(request, advice=f"submit it again with key={fields['key']!r}")
-        return submitted["task"], key is None or submitted["new"]
+        answer = await self._send(request, advice=f"submit it again with key={fields['key']!r}")
+        return answer.value["task"], key is None or answer.value["new"], answer.headers.get(OWNER_HEADER, "")
 
     async def result(self, task: str, limit: Duration | None, *, returns: Any) -> Any:
         if not any(mark in task for mark in "/:"):  # a task may yet be submitted, but never under such an id
@@ -141,8 +141,10 @@ class Session:
             if network.now() >= deadline:
                 raise TimeoutError(f"task {task!r} has no outcome after {timeout_s:g} s{why}")
 
-    def open_stream(self, task: str, *, allow_gaps: bool, task_exists: bool) -> StreamReader:
-        return StreamReader(self.router, task_path("stream", task), allow_gaps=allow_gaps, task_exists=task_exists)
+    def open_stream(self, task: str, *, allow_gaps: bool, task_exists: bool, owner: str = "") -> StreamReader:
+        return StreamReader(
+            self.router, task_path("stream", task), allow_gaps=allow_gaps, task_exists=task_exists, owner=owner
+        )
 
     async def next_event(self, reader: StreamReader) -> Any:
         try:
@@ -272,8 +274,11 @@ class Session:
         return found
 
     async def _call(self, request: Request, *, task_exists: bool = False, advice: str = "repeat the command") -> Any:
+        return (await self._send(request, task_exists=task_exists, advice=advice)).value
+
+    async def _send(self, request: Request, *, task_exists: bool = False, advice: str) -> Answer:
         try:
-            return (await self.router.send(request, task_exists=task_exists)).value
+            return await self.router.send(request, task_exists=task_exists)
         except GaveUp as gave_up:
             raise public_error(gave_up, advice=advice) from None
 

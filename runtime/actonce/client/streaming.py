@@ -13,6 +13,8 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
+
 from actonce.client.exchange import EVENT_STREAM, Answer, Request, decode_body
 from actonce.client.network import Fault, NoAnswer
 from actonce.client.router import PAUSE_S, PAUSE_S_MAX, GaveUp, Router
@@ -23,6 +25,8 @@ from actonce_transports.address import Address
 
 EVENT_ID = re.compile(rb"[!-~]{1,128}")
 
+_decode_text = msgspec.json.Decoder(str).decode
+
 
 @dataclass(frozen=True, slots=True)
 class StreamEnd:
@@ -31,8 +35,7 @@ class StreamEnd:
     ok: bool
 
 
-@dataclass(frozen=True, slots=True)
-class _Event:
+class _Event(msgspec.Struct, frozen=True):
     id: str
     value: Any
     """What was emitted, a `StreamReset`, a `StreamEnd` or a `StreamLost`."""
@@ -41,7 +44,9 @@ class _Event:
 class StreamReader:
     """One reader's place in a stream. Close it when done."""
 
-    def __init__(self, router: Router, path: str, *, allow_gaps: bool, task_exists: bool) -> None:
+    def __init__(self, router: Router, path: str, *, allow_gaps: bool, task_exists: bool, owner: str = "") -> None:
+        """`owner` names the replica that probably runs the task. Reading there saves the mesh a hop."""
+        self._owner = owner
         self._router = router
         self._path = path
         self._query = {"encoding": "msgpack", "gaps": "allow" if allow_gaps else "fail"}
@@ -104,7 +109,10 @@ class StreamReader:
             accept=EVENT_STREAM,
             wait_s=KEEP_ALIVE_S,
         )
-        answer = await self._router.send(request, deadline=deadline, after=self._failed, task_exists=self._task_exists)
+        first = self._router.locate(self._owner) if self._owner and self._failed is None else None
+        answer = await self._router.send(
+            request, deadline=deadline, first=first, after=self._failed, task_exists=self._task_exists
+        )
         self._answer = answer
         self._task_exists = True
         return answer
@@ -119,7 +127,7 @@ class StreamReader:
             *blocks, self._unparsed = (self._unparsed + data).split(b"\n\n")
         try:
             events = [_parse(block) for block in blocks]
-        except (ValueError, LookupError, TypeError):
+        except (ValueError, LookupError, TypeError, msgspec.DecodeError):
             raise NoAnswer(answer.address, Fault.FOREIGN) from None
         self._events.extend(event for event in events if event is not None)
 
@@ -129,7 +137,7 @@ def _parse(block: bytes) -> _Event | None:
     fields = {name: text for name, _, text in (line.partition(b": ") for line in block.split(b"\n"))}
     match fields.get(b"event"):
         case b"message":
-            value = decode_body(base64.b64decode(decode_body(fields[b"data"], JSON)), MSGPACK)
+            value = decode_body(base64.b64decode(_decode_text(fields[b"data"])), MSGPACK)
         case b"reset":
             value = StreamReset(decode_body(fields[b"data"], JSON)["attempt"])
         case b"end":

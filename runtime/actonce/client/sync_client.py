@@ -72,8 +72,8 @@ class SyncClient:
             first_counts=first_counts,
             conversation=conversation,
         )
-        task, new = run_blocking(submission)
-        return SyncClientHandle(self._session, task, new=new, exists=True)
+        task, new, owner = run_blocking(submission)
+        return SyncClientHandle(self._session, task, new=new, exists=True, owner=owner)
 
     def handle(self, task: str) -> SyncClientHandle:
         """See `Client.handle`."""
@@ -180,9 +180,10 @@ class SyncClientHandle:
     id: str
     new: bool
 
-    def __init__(self, session: Session, task: str, *, new: bool, exists: bool) -> None:
+    def __init__(self, session: Session, task: str, *, new: bool, exists: bool, owner: str = "") -> None:
         self._session = session
         self._exists = exists
+        self._owner = owner
         self.id = task
         self.new = new
 
@@ -199,7 +200,7 @@ class SyncClientHandle:
 
     def stream(self, *, allow_gaps: bool = False) -> Generator[Any, None, None]:
         """See `ClientHandle.stream`."""
-        reader = self._session.open_stream(self.id, allow_gaps=allow_gaps, task_exists=self._exists)
+        reader = self._session.open_stream(self.id, allow_gaps=allow_gaps, task_exists=self._exists, owner=self._owner)
         try:
             while not isinstance(event := run_blocking(self._session.next_event(reader)), StreamEnd):
                 yield event

@@ -13,6 +13,10 @@ ERROR_HEADER = "actonce-error"
 """The name of the error's class, where a refusal has one."""
 DAMAGED_HEADER = "actonce-damaged-rows"
 """Set while the archive has damaged rows, which a listing omits."""
+REPLICA_HEADER = "actonce-replica"
+"""With an accepted task and with a stream: the name of the replica that answers."""
+OWNER_HEADER = "actonce-owner"
+"""With an accepted task: the name of the replica that will probably run it."""
 
 HEALTH_PATHS = ("/healthz", "/readyz")
 """They need neither a token nor TLS."""

@@ -8,6 +8,7 @@ from typing import Any
 
 from actonce.core.auth.conversation_tokens import Grant
 from actonce.core.errors import NotAMember
+from actonce.core.ownership import owner
 from actonce.engine.engine import Engine
 from actonce.engine.status import (
     activity,
@@ -64,6 +65,7 @@ from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
 from actonce.tasks.inbox import task_id
 from actonce.tasks.readiness import Terms
+from actonce.tasks.turn_queues import placement_key
 from actonce.tasks.turn_terms import with_conversation
 from actonce_crdt import Switch, Token, token_is_obsolete
 from actonce_transports import Identity
@@ -254,6 +256,22 @@ class Queries:
     def running(self) -> list[str]:
         """The ids of the tasks that run on this replica, sorted."""
         return sorted(self._engine.executor.running)
+
+    def replica_name(self) -> str:
+        """The name of this replica."""
+        return self._engine.me.name
+
+    def probable_owner(self, task: str) -> str:
+        """The name of the replica that runs an open task, or is first in rank for it. Otherwise our own."""
+        engine = self._engine
+        state = engine.ledger.state.tasks.get(task)
+        if state is None or state.task is None or (spec := engine.agent.tasks.get(state.task.kind)) is None:
+            return engine.me.name
+        if state.standing is not None:
+            return state.standing.claimant[0]
+        members = engine.membership
+        first = owner(placement_key(task, state), members.in_play(), members.able(spec.kind), spec.placement)
+        return (first or engine.me).name
 
     def has_outcome(self, task: str) -> bool:
         """Whether the task has ended. The outcome may not be durable yet: read it with `Commands.result`."""

@@ -4,7 +4,7 @@ import base64
 
 import msgpack
 import pytest
-from tests.runtime.client.scripted import Scripted, always
+from tests.runtime.client.scripted import Scripted, always, reply
 
 import actonce
 from actonce.client.network import Fault
@@ -63,6 +63,40 @@ def test_a_replica_that_only_ever_breaks_off_is_given_up(parts):
     with pytest.raises(actonce.Unreachable):
         list(network.client().stream("talk/k"))
     assert len(network.sent) < 50
+
+
+def named(name, *, owner):
+    def answer(request):
+        if request.method == "POST":
+            return reply(202, {"task": "talk/k", "new": True}, actonce_replica=name, actonce_owner=owner)
+        return 200, {"content-type": "text/event-stream", "actonce-replica": name}, [after(0)]
+
+    return answer
+
+
+def chat(client, turns):
+    for _ in range(turns):
+        assert list(client.submit("talk", None).stream()) == VALUES
+
+
+@pytest.mark.parametrize(("owner", "hosts"), [("a", "aaaaaa"), ("c", "abacac"), ("unlisted", "abacaa"), ("", "aaaaaa")])
+def test_a_client_finds_the_owner_among_its_addresses_and_submits_where_it_did(owner, hosts):
+    network = Scripted(**{name: named(name, owner=owner) for name in "abc"})
+    chat(network.client(), 3)
+    assert network.hosts() == hosts
+
+
+@pytest.mark.parametrize("was_up", [True, False])
+def test_an_owner_that_does_not_answer_delays_one_stream(was_up):
+    network = Scripted(a=named("a", owner="b"), b=named("b", owner="b"))
+    client = network.client()
+    chat(client, int(was_up))
+    network.sent.clear()
+    network.replicas["b"] = always(Fault.TIMED_OUT)
+    for pause_s in (0, 30, 60):
+        network.pass_time(pause_s)
+        chat(client, 1)
+    assert network.hosts() == ("abaaaaba" if was_up else "abaaaaa")
 
 
 def test_a_reader_that_stops_closes_its_connection():

@@ -1,6 +1,7 @@
 """Routes that submit, signal, read, list, cancel and retry tasks."""
 
 import math
+from dataclasses import replace
 from functools import partial
 from typing import Annotated, Any, TypedDict
 
@@ -9,7 +10,7 @@ from msgspec import Meta, Struct
 from actonce.core.auth.tokens import Scope
 from actonce.core.durations import advice_for, read_seconds
 from actonce.core.errors import NoSuchTask, PayloadInvalid, WrongState
-from actonce.core.http_protocol import NO_KEY
+from actonce.core.http_protocol import NO_KEY, OWNER_HEADER, REPLICA_HEADER
 from actonce.core.naming import as_text
 from actonce.core.placement import PRIORITY_MAX
 from actonce.core.times import TIME_ADVICE
@@ -110,7 +111,8 @@ async def submit(call: Call, body: Submission) -> HttpResponse:
         call.commands.submit, kind=body.kind, payload=payload, key=key, terms=terms, first_counts=body.first_counts
     )
     submitted = await call.command(send, on_timeout=NO_KEY if key is None else None)
-    return json_response(202 if submitted.new else 200, Submitted(task=submitted.task, new=submitted.new))
+    headers = {REPLICA_HEADER: call.queries.replica_name(), OWNER_HEADER: call.queries.probable_owner(submitted.task)}
+    return json_response(202 if submitted.new else 200, Submitted(task=submitted.task, new=submitted.new), headers)
 
 
 def _key(call: Call, in_body: object) -> object:
@@ -232,7 +234,8 @@ async def stream(call: Call, task: TaskPath) -> HttpResponse:
     """Read the events that a task emits."""
     if call.request.crowded:
         raise Refused(503, CROWDED)
-    return await call.streams.respond(call.request, task)
+    response = await call.streams.respond(call.request, task)
+    return replace(response, headers={**response.headers, REPLICA_HEADER: call.queries.replica_name()})
 
 
 @Route(
