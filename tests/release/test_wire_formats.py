@@ -55,6 +55,7 @@ STREAM_MESSAGES = (
     stream_messages.StreamRead(("f", "b"), 1, "a", "t/k", 2, 3, "1.2", 4, 5),
     stream_messages.StreamPage(("f",), 1, "1.2", 2, 3, (b"e",), 4, False),
     stream_messages.StreamFlush(1, True),
+    stream_messages.StreamBundle((stream_messages.StreamFlush(1, True),)),
 )
 COPY_MESSAGES = (CopyState(1, 2, 3, True, False), CopyAsk(DIGEST), CopyKept())
 ENTRIES = (

@@ -80,6 +80,10 @@ class HandlerRunner(Protocol):
         """As `engine`, without waking the thread: `call` may wait until just before the next call of `engine`."""
         ...
 
+    def engine_batched(self, call: Callable[[], None]) -> None:
+        """As `engine`, but `call` may wait a few milliseconds, so that frequent calls share one thread switch."""
+        ...
+
     def after_handlers(self, call: Callable[[], None]) -> None:
         """Schedule `call` on the engine, behind the next calls of the handlers that earlier posts resume.
 

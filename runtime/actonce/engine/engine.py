@@ -199,6 +199,7 @@ class Engine(Parts):
         self.stalls.tick()
         self.outbox.tick()
         self.streams.tick()
+        self.stream_readers.tick()
         self.waits.tick()
         self.throughput.tick()
         self.census.tick()

@@ -31,6 +31,9 @@ log = logging.getLogger("actonce")
 TURN_MAX = 1_000
 """Calls in one turn of a loop, so that heartbeats continue while a program submits 100,000 tasks at once."""
 
+BATCH_S = 0.005
+"""The longest wait of a batched call."""
+
 CANCELS_MAX = 3
 CANCEL_S = 5.0
 """How long a cancelled handler has to clean up, before it is cancelled again."""
@@ -44,6 +47,8 @@ class Mailbox:
         self._context = copy_context()  # else what one handler or request set in its own would reach others
         self._calls: deque[Callable[[], None]] = deque()
         self._woken = False
+        self._is_polling = False
+        self._has_batched = False
 
     def put(self, call: Callable[[], None]) -> None:
         """Run `call` on the loop soon. Any thread. After the loop was closed: nothing."""
@@ -56,6 +61,25 @@ class Mailbox:
     def put_lazily(self, call: Callable[[], None]) -> None:
         """Queue `call` without a wake-up. It runs before whatever is put later."""
         self._calls.append(call)
+
+    def put_batched(self, call: Callable[[], None]) -> None:
+        """Run `call` within `BATCH_S`. While such calls keep coming, the loop polls for them and is not woken."""
+        self._calls.append(call)
+        self._has_batched = True
+        if not self._is_polling:
+            self._is_polling = True
+            self.put(self._poll_later)
+
+    def _poll_later(self) -> None:
+        self._has_batched = False
+        self._loop.call_later(BATCH_S, self._poll)
+
+    def _poll(self) -> None:
+        if self._has_batched:
+            self._poll_later()
+        else:
+            self._is_polling = False
+        self._run()  # last: it takes every call whose thread still saw us polling
 
     def _run(self) -> None:
         self._woken = False  # first: what is put from here on asks for another turn
@@ -168,6 +192,11 @@ class ThreadRunner:
         """As in `HandlerRunner`."""
         assert self._engine_mailbox is not None, "the engine has not started"
         self._engine_mailbox.put_lazily(call)
+
+    def engine_batched(self, call: Callable[[], None]) -> None:
+        """As in `HandlerRunner`."""
+        assert self._engine_mailbox is not None, "the engine has not started"
+        self._engine_mailbox.put_batched(call)
 
     def after_handlers(self, call: Callable[[], None]) -> None:
         """As in `HandlerRunner`."""

@@ -48,7 +48,7 @@ from actonce.mesh.wire.overlay_messages import (
     Swap,
     Walk,
 )
-from actonce.mesh.wire.stream_messages import StreamFlush, StreamPage, StreamRead
+from actonce.mesh.wire.stream_messages import StreamBundle, StreamFlush, StreamPage, StreamRead
 
 counts = st.integers(0, 2**32)
 times = st.floats(allow_nan=False)
@@ -99,6 +99,7 @@ messages: st.SearchStrategy[Message] = st.one_of(
     ),
     st.builds(StreamPage, st.just(("a",)), counts, events=st.lists(st.binary(), max_size=3).map(tuple), lost=flags),
     st.builds(StreamFlush, counts, flags),
+    st.builds(StreamBundle, st.tuples(st.builds(StreamFlush, counts, flags))),
     st.builds(Sums, moments, st.binary(max_size=100), flags),
     st.builds(Rows, moments, moments, st.binary(max_size=100), flags),
 )

@@ -12,7 +12,7 @@ from actonce.core.world import nothing
 from actonce.features.streams import buffer, readers, router, service
 from actonce.features.streams.readers import Ended
 from actonce.mesh.session import PeerSession
-from actonce.mesh.wire.stream_messages import StreamFlush, StreamPage
+from actonce.mesh.wire.stream_messages import StreamBundle, StreamFlush, StreamPage
 from actonce_crdt import pack_value, unpack_value
 
 TASK = "talk/k"
@@ -374,10 +374,11 @@ def test_many_readers_keep_one_window_of_pages_in_front_of_a_heartbeat(monkeypat
     send = PeerSession.send
 
     def measured(session, message):
-        if isinstance(message, StreamPage):
-            unconfirmed[-1] += sum(map(len, message.events))
-        elif isinstance(message, StreamFlush) and message.echo:
-            unconfirmed.append(0)
+        for one in message.messages if isinstance(message, StreamBundle) else [message]:
+            if isinstance(one, StreamPage):
+                unconfirmed[-1] += sum(map(len, one.events))
+            elif isinstance(one, StreamFlush) and one.echo:
+                unconfirmed.append(0)
         return send(session, message)
 
     monkeypatch.setattr(PeerSession, "send", measured)
@@ -410,6 +411,33 @@ def test_a_cancelled_task_ends_its_stream(delay):
         assert (reader.end, reader.resets, bool(reader.held)) == (Ended(False), [], delay is None)
 
     run(scenario)
+
+
+@pytest.mark.parametrize("version", [2, 3])
+def test_readers_share_messages_unless_the_peer_is_too_old(version, monkeypatch):
+    sizes = []
+    send = PeerSession.send
+
+    def measured(session, message):
+        if isinstance(message, StreamBundle) and session.name == "a":
+            sizes.append(len(message.messages))
+        return send(session, message)
+
+    monkeypatch.setattr(PeerSession, "send", measured)
+
+    async def scenario():
+        agent = Agent("kevin")
+        agent.task("talk")(count_slowly)
+        lab = Lab(agent, "ab")
+        lab.nodes["a"].version = version
+        await lab.form()
+        _, other = await running(lab)
+        found = [Reader(lab, TASK, other) for _ in range(router.BUNDLE_MAX + 5)]
+        await ended(lab, *found)
+        assert all(reader.held == list(range(20)) for reader in found)
+
+    run(scenario)
+    assert max(sizes, default=0) == (router.BUNDLE_MAX if version == 3 else 0)
 
 
 def test_an_unknown_task_is_an_error():

@@ -40,7 +40,7 @@ def pack_event(event: object) -> bytes:
 
 
 class Emitter:
-    """Hands the events of one run to the engine, in order and in batches. Any thread may use it."""
+    """Hands the events of one run to the engine, in order and in batches, the first at once. Any thread may use it."""
 
     def __init__(self, *, runner: HandlerRunner, streams: Streams, run: Run) -> None:
         self._runner = runner
@@ -48,6 +48,7 @@ class Emitter:
         self._run = run
         self._lock = threading.Lock()
         self._pending: EventQueue | None = None
+        self._has_emitted = False
 
     def emit(self, event: object, step: str) -> None:
         """
@@ -58,8 +59,10 @@ class Emitter:
         with self._lock:
             if self._pending is None:
                 self._pending = EventQueue()
+                hand_over = self._runner.engine_batched if self._has_emitted else self._runner.engine
+                self._has_emitted = True
                 # Under the lock, so that it precedes any thread's next call to the engine.
-                self._runner.engine(partial(self._flush, self._pending))
+                hand_over(partial(self._flush, self._pending))
             self._pending.append(Emitted(data=data, step=step))
 
     def withdraw(self, step: str) -> None:

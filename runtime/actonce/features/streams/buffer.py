@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable
 from itertools import islice
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from actonce.mesh.wire.stream_messages import PAGE_EVENTS_MAX
 
@@ -21,7 +22,7 @@ PAGE_BYTES = 32 * 1024
 """A page ends with the event that takes it to this size."""
 
 
-class Emitted(NamedTuple):
+class Emitted(Struct, frozen=True, gc=False):
     """One event."""
 
     data: bytes

@@ -6,13 +6,16 @@ nothing here, and it can continue on any other replica.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 
+from msgspec import Struct
+
 from actonce.core.errors import ActonceError, NoSuchTask, NotSettled, StreamLost
 from actonce.core.streams import StreamReset
-from actonce.core.world import Cancel, World
+from actonce.core.world import World
 from actonce.features.conversations.taking import taker_of
 from actonce.features.streams.router import StreamRouter
 from actonce.features.streams.source import Source, source_of
@@ -33,8 +36,7 @@ UNREACHABLE_S = 10.0
 USE_RESULT = "its result is still available"
 
 
-@dataclass(frozen=True, slots=True)
-class Position:
+class Position(Struct, frozen=True, gc=False):
     """What a reader holds: the first `offset` events of a generation."""
 
     generation: str = ""
@@ -44,8 +46,7 @@ class Position:
     sealed_by: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Batch:
+class Batch(Struct, frozen=True):
     """The next events, which end at `position`. `reset` comes before them."""
 
     position: Position
@@ -76,8 +77,9 @@ class _Read:
     number: int = 0
     """Of the request to `source`."""
     waited_s: float = 0.0
-    """Since `source` last changed. It is summed from timers, so that a pause of this process does not count."""
-    timer: Cancel | None = None
+    """Since `source` last changed. It is summed from delays, so that a pause of this process does not count."""
+    delay_s: float = ASK_AGAIN_S
+    """Of its latest wait."""
 
 
 class StreamReaders:
@@ -99,6 +101,8 @@ class StreamReaders:
         self._router = router
         self._reads: dict[str, dict[_Read, None]] = {}
         self._asking: dict[int, _Read] = {}
+        self._due: dict[float, OrderedDict[_Read, float]] = {NO_ROUTE_S: OrderedDict(), ASK_AGAIN_S: OrderedDict()}
+        """By delay: when each waiting read is tried again, earliest first. Few get that far, so they have no timers."""
         self._number = ledger.client_id  # an answer to an earlier process of this name must match nothing
 
     def find(self, task: str, reply: Callable[[Reading], None]) -> Callable[[], None]:
@@ -123,6 +127,15 @@ class StreamReaders:
                 for read in list(self._reads[key]):
                     if source is None or source != read.source:
                         self._advance(read)
+
+    def tick(self) -> None:
+        """Try the reads again whose wait is over."""
+        now = self._world.now()
+        for due in self._due.values():
+            while due and next(iter(due.values())) <= now:
+                read, _ = due.popitem(last=False)
+                read.waited_s += read.delay_s
+                self._advance(read)
 
     def answered(self, page: StreamPage) -> None:
         """Take the answer to a request, unless the read has moved on."""
@@ -230,13 +243,9 @@ class StreamReaders:
                 self._wait(read, ASK_AGAIN_S if is_sent else NO_ROUTE_S)
 
     def _wait(self, read: _Read, delay_s: float) -> None:
-        def again() -> None:
-            read.waited_s += delay_s
-            self._advance(read)
-
-        if read.timer is not None:
-            read.timer.cancel()
-        read.timer = self._world.call_later(delay_s, again)
+        self._due[read.delay_s].pop(read, None)
+        read.delay_s = delay_s
+        self._due[delay_s][read] = self._world.now() + delay_s
 
     def _give_up(self, read: _Read, why: str) -> None:
         """The task has finished, and the rest of its events cannot be had."""
@@ -261,8 +270,7 @@ class StreamReaders:
 
     def _remove(self, read: _Read) -> None:
         self._asking.pop(read.number, None)
-        if read.timer is not None:
-            read.timer.cancel()
+        self._due[read.delay_s].pop(read, None)
         reads = self._reads.get(read.task, {})
         reads.pop(read, None)
         if not reads:

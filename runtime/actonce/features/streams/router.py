@@ -16,7 +16,17 @@ from actonce.core.events import Event
 from actonce.core.world import World
 from actonce.mesh.followers.overlay import Overlay
 from actonce.mesh.session import PeerSession
-from actonce.mesh.wire.stream_messages import PATH_NAMES_MAX, StreamFlush, StreamMessage, StreamPage, StreamRead
+from actonce.mesh.wire.stream_messages import (
+    BUNDLE_MAX,
+    BUNDLE_VERSION,
+    PATH_NAMES_MAX,
+    Bundled,
+    StreamBundle,
+    StreamFlush,
+    StreamMessage,
+    StreamPage,
+    StreamRead,
+)
 
 WINDOW_BYTES = 64 * 1024
 """Of pages on one link, until the peer confirms that it has read them. A heartbeat queues behind no more than this and
@@ -63,6 +73,7 @@ class StreamRouter:
         self._followers = followers
         self._overlay = overlay
         self._windows: dict[str, _Window] = {}
+        self._unsent: dict[PeerSession, list[Bundled]] = {}
         self.requested: Event[[StreamRead]] = Event()
         """A request for this replica's own events."""
         self.answered: Event[[StreamPage]] = Event()
@@ -78,6 +89,9 @@ class StreamRouter:
                     self.ask(replace(message, path=(*message.path, self._name)))
             case StreamPage():
                 self.answer(message)
+            case StreamBundle(messages):
+                for one in messages:
+                    self.take(session, one)
             case StreamFlush(number, echo):
                 if not echo:
                     session.send(StreamFlush(number=number, echo=True))
@@ -92,7 +106,7 @@ class StreamRouter:
             self.requested.emit(request)
             return True
         session = self._session(request.source) or self._towards_members(request.path)
-        return session is not None and session.send(request)
+        return session is not None and self._send(session, request)
 
     def answer(self, page: StreamPage) -> None:
         """Send a page back along its path."""
@@ -121,6 +135,22 @@ class StreamRouter:
             elif window.sent_bytes >= WINDOW_BYTES and self._world.now() - window.flushed_at >= FLUSH_AGAIN_S:
                 self._flush(window)
 
+    def _send(self, session: PeerSession, message: Bundled) -> bool:
+        if session.metadata.version < BUNDLE_VERSION:
+            return session.send(message)
+        if not self._unsent:
+            self._world.call_soon(self._send_bundles)
+        self._unsent.setdefault(session, []).append(message)
+        return True
+
+    def _send_bundles(self) -> None:
+        unsent = self._unsent
+        self._unsent = {}
+        for session, messages in unsent.items():
+            if self._session(session.name) is session:
+                for start in range(0, len(messages), BUNDLE_MAX):
+                    session.send(StreamBundle(tuple(messages[start : start + BUNDLE_MAX])))
+
     def _session(self, name: str) -> PeerSession | None:
         return self._members.get(name) or self._followers.get(name)
 
@@ -139,13 +169,13 @@ class StreamRouter:
             size = _size(page)
             window.backlog_bytes -= size
             window.sent_bytes += size
-            window.session.send(page)
+            self._send(window.session, page)
             if window.sent_bytes >= WINDOW_BYTES:
                 self._flush(window)
 
     def _flush(self, window: _Window) -> None:
         window.flushed_at = self._world.now()
-        window.session.send(StreamFlush(number=window.number, echo=False))
+        self._send(window.session, StreamFlush(number=window.number, echo=False))
 
 
 def _size(page: StreamPage) -> int:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from msgspec import Struct
 
 from actonce_crdt import TaskState
 
 
-class Source(NamedTuple):
+class Source(Struct, frozen=True, gc=False):
     """The replica to ask for a task's events."""
 
     name: str

@@ -88,6 +88,9 @@ class SimRunner:
     def engine_lazily(self, call: Callable[[], None]) -> None:
         self._lazy.append(call)
 
+    def engine_batched(self, call: Callable[[], None]) -> None:
+        self.engine(call)
+
     def after_handlers(self, call: Callable[[], None]) -> None:
         self.post(lambda: self._process.call_soon(lambda: self.engine(call)))
 

@@ -11,6 +11,8 @@ from actonce.mesh.wire.base import Count, MessageBase, Name
 
 PATH_NAMES_MAX = 32
 PAGE_EVENTS_MAX = 256
+BUNDLE_MAX = 128
+BUNDLE_VERSION = 3
 
 Path: TypeAlias = Annotated[tuple[Name, ...], Meta(min_length=1, max_length=PATH_NAMES_MAX)]
 GenerationId: TypeAlias = Annotated[str, Meta(pattern=r"\A[0-9a-f.]{0,64}\Z")]
@@ -59,4 +61,13 @@ class StreamFlush(MessageBase, frozen=True, tag=102):
     echo: bool
 
 
-StreamMessage: TypeAlias = StreamRead | StreamPage | StreamFlush
+Bundled: TypeAlias = StreamRead | StreamPage | StreamFlush
+
+
+class StreamBundle(MessageBase, frozen=True, tag=103):
+    """The messages of one turn for one link, in order. Only for a peer that knows `BUNDLE_VERSION`."""
+
+    messages: Annotated[tuple[Bundled, ...], Meta(max_length=BUNDLE_MAX)]
+
+
+StreamMessage: TypeAlias = Bundled | StreamBundle

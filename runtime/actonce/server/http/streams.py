@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
-import math
 import re
 from collections.abc import AsyncGenerator, Callable
 from functools import partial
 
 import anyio
-import anyio.lowlevel
 
 from actonce.core.errors import ActonceError, PayloadInvalid, StreamLost, raise_if_error
+from actonce.core.settings import INLINE_BYTES_LIMIT
 from actonce.core.streams import KEEP_ALIVE_S
 from actonce.core.values.typed import json_default
+from actonce.core.world import nothing
 from actonce.engine.commands import Commands
 from actonce.engine.status.blobs import show_value
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
 from actonce.server.large_values import LargeValues
 from actonce_transports import HttpRequest, HttpResponse
+from actonce_transports.pacer import Pacer
 
 HEADERS = {
     "content-type": "text/event-stream; charset=utf-8",
@@ -31,6 +33,10 @@ END_ID = "end"
 EVENT_ID = re.compile(r"([0-9a-f.]{0,64})-([0-9]{1,15})")
 UNSAFE_IN_A_LINE = re.compile("[\x7f-\x9f\u2028\u2029]")
 """What JSON leaves unescaped, though some clients split lines at it or a terminal obeys it."""
+UNPACED_BYTES = 128
+"""Encoding so little costs no more than waiting for a turn would."""
+
+_to_json = json.JSONEncoder(ensure_ascii=False, default=json_default).encode
 
 
 class EventStreams:
@@ -39,6 +45,7 @@ class EventStreams:
     def __init__(self, commands: Commands, values: LargeValues) -> None:
         self._commands = commands
         self._values = values
+        self._pacer = Pacer()
         self._encoding = anyio.Lock(fast_acquire=True)
 
     async def respond(self, request: HttpRequest, task: str) -> HttpResponse:
@@ -57,62 +64,88 @@ class EventStreams:
         if last_id == END_ID:
             return HttpResponse(204)
         position = _parse_id(last_id)
-        with _Pending(partial(self._commands.find_stream, task)) as pending:
-            raise_if_error(await pending.wait(math.inf))
+        with _Reads() as reads:
+            reads.stop = self._commands.find_stream(task, reads.reply)
+            while (found := await reads.next()) is None:
+                pass
+            raise_if_error(found)
         events = self._events(task, position, allow_gaps=gaps == "allow", packed=encoding == "msgpack")
         return HttpResponse(200, headers=HEADERS, stream=events)
 
     async def _events(
         self, task: str, position: Position, *, allow_gaps: bool, packed: bool
     ) -> AsyncGenerator[bytes, None]:
-        while True:
-            with _Pending(partial(self._commands.read_stream, task, position, allow_gaps=allow_gaps)) as pending:
-                while (reading := await pending.wait(KEEP_ALIVE_S)) is None:
+        with _Reads() as reads:
+            while True:
+                reads.stop = self._commands.read_stream(task, position, reads.reply, allow_gaps=allow_gaps)
+                while (reading := await reads.next()) is None:
                     yield b": keep-alive\n\n"
-            match reading:
-                case Batch():
-                    yield await self._encode(reading, packed=packed)
-                    position = reading.position
-                case Ended(ok):
-                    yield _event("end", END_ID, {"ok": ok})
-                    return
-                case StreamLost():
-                    yield _event("lost", END_ID, {"error": str(reading)})
-                    return
-                case ActonceError():
-                    return  # the client resumes, and gets the error as a status
+                match reading:
+                    case Batch():
+                        yield await self._encode(reading, packed=packed)
+                        position = reading.position
+                    case Ended(ok):
+                        yield _event("end", END_ID, {"ok": ok})
+                        return
+                    case StreamLost():
+                        yield _event("lost", END_ID, {"error": str(reading)})
+                        return
+                    case ActonceError():
+                        return  # the client resumes, and gets the error as a status
 
     async def _encode(self, batch: Batch, *, packed: bool) -> bytes:
-        """One batch in each turn of the engine's loop, however many readers are catching up."""
-        async with self._encoding:
-            encoded = await self._values.run(sum(map(len, batch.events)), partial(_encode_batch, batch, packed=packed))
-            await anyio.lowlevel.checkpoint()
-        return encoded
+        """Keeps the turns of the engine's loop short, however many readers are catching up."""
+        size = sum(map(len, batch.events))
+        if size > INLINE_BYTES_LIMIT:
+            async with self._encoding:
+                return await self._values.run(size, partial(_encode_batch, batch, packed=packed))
+        if size > UNPACED_BYTES:
+            await self._pacer.wait()
+        return _encode_batch(batch, packed=packed)
 
 
-class _Pending:
-    """A read on the engine, which is cancelled at the end of the `with` block."""
+class _Reads:
+    """One client's reads on the engine, one at a time. They share a timer, which is not moved for each event."""
 
-    def __init__(self, call: Callable[[Callable[[Reading], None]], Callable[[], None]]) -> None:
-        self._answered = anyio.Event()
+    def __init__(self) -> None:
+        self.stop: Callable[[], None] = nothing
+        """Cancels the latest read, at the end of the `with` block."""
+        self._loop = asyncio.get_running_loop()
         self._reading: Reading | None = None
-        self._stop = call(self._reply)
+        self._waiter: asyncio.Future[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
 
-    def __enter__(self) -> _Pending:
+    def __enter__(self) -> _Reads:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._stop()
+        self.stop()
+        if self._timer is not None:
+            self._timer.cancel()
 
-    async def wait(self, limit_s: float) -> Reading | None:
-        """The reply, or None if there is none yet."""
-        with anyio.move_on_after(limit_s):
-            await self._answered.wait()
-        return self._reading
+    async def next(self) -> Reading | None:
+        """The reply, or None if there is none within `KEEP_ALIVE_S`."""
+        until = self._loop.time() + KEEP_ALIVE_S
+        while self._reading is None and self._loop.time() < until:
+            self._timer = self._timer or self._loop.call_at(until, self._time_out)
+            self._waiter = self._loop.create_future()
+            await self._waiter
+        reading = self._reading
+        self._reading = None
+        return reading
 
-    def _reply(self, reading: Reading) -> None:
+    def reply(self, reading: Reading) -> None:
+        """Take the engine's answer."""
         self._reading = reading
-        self._answered.set()
+        self._wake()
+
+    def _time_out(self) -> None:
+        self._timer = None
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
 
 
 def _parse_id(text: str) -> Position:
@@ -138,6 +171,6 @@ def _encode_batch(batch: Batch, *, packed: bool) -> bytes:
 
 
 def _event(name: str, event_id: str, value: object) -> bytes:
-    text = json.dumps(value, ensure_ascii=False, default=json_default)
+    text = _to_json(value)
     line = UNSAFE_IN_A_LINE.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
     return f"id: {event_id}\nevent: {name}\ndata: {line}\n\n".encode("utf-8", "backslashreplace")
