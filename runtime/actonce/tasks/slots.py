@@ -130,6 +130,4 @@ def _automatic_kinds(settings: Settings, agent: Agent) -> frozenset[str]:
     on_loop = frozenset(kind for kind, spec in agent.tasks.items() if spec.is_async and spec.executor == "inline")
     if settings.slots == "auto":
         return on_loop
-    return (
-        on_loop.intersection(getattr(agent, "chats", ())) if isinstance(settings.slots, DefaultSlots) else frozenset()
-    )
+    return on_loop.intersection(agent.chats) if isinstance(settings.slots, DefaultSlots) else frozenset()

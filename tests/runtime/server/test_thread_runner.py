@@ -1,7 +1,9 @@
 """Between two threads: calls in order, jobs that can be cancelled, nothing left behind."""
 
 import asyncio
+import queue
 import threading
+import time
 import weakref
 from collections.abc import Callable
 from contextvars import ContextVar
@@ -10,7 +12,7 @@ from functools import partial
 import pytest
 
 from actonce.core.world import RunAsync
-from actonce.server.thread_runner import TURN_MAX, Mailbox, ThreadRunner
+from actonce.server.thread_runner import BATCH_S, TURN_MAX, Mailbox, ThreadRunner
 
 pytestmark = pytest.mark.anyio
 WAIT_S = 20
@@ -246,3 +248,17 @@ async def test_a_call_that_raises_does_not_lose_those_after_it() -> None:
     await asyncio.wait_for(seen.wait(), WAIT_S)
     loop.set_exception_handler(None)
     assert [str(error) for error in errors] == ["planted"]
+
+
+async def test_batched_calls_keep_their_order_and_arrive_after_any_pause() -> None:
+    mailbox = Mailbox(asyncio.get_running_loop())
+    arrived = queue.SimpleQueue()
+
+    def send() -> None:
+        for pause in range(30):
+            for number, put in enumerate([mailbox.put_batched, mailbox.put, mailbox.put_batched][pause % 3 :]):
+                put(partial(arrived.put, number))
+            assert [arrived.get(timeout=30) for _ in range(number + 1)] == list(range(number + 1))
+            time.sleep(pause * BATCH_S / 10)
+
+    await asyncio.to_thread(send)

@@ -20,17 +20,13 @@ from actonce.tasks.claims import READY_SCAN_MAX
 AUTO = replace(LAN, slots="auto")
 
 
-class ChatAgent(Agent):
-    chats = ("talk",)
-
-
 class Crowd(Lab):
     """Each task takes as many seconds as its payload says."""
 
     def __init__(self, settings, names="a"):
         self.active = Counter()
         self.peak = Counter()
-        agent = ChatAgent("kevin")
+        agent = Agent("kevin")
 
         async def work(ctx, seconds):
             kind = ctx.task.partition("/")[0]
@@ -43,6 +39,7 @@ class Crowd(Lab):
 
         agent.task("slow")(work)
         agent.task("talk")(work)
+        agent.chat("talk")
         super().__init__(agent, list(names), settings)
 
     def crowd(self, kind, count, seconds, first=0):
