@@ -94,7 +94,7 @@ from .rank import order, rank
 from .roster import RosterState
 from .stamps import HybridClock, stamp_wall_s
 from .state import State, fold_task
-from .step import LOOSE_EPOCH, NO_BASE, ClaimId, Note, lineage, note_fields, read_note, step_key
+from .step import LOOSE_EPOCH, NO_BASE, ClaimId, Note, is_diagnostic, lineage, note_fields, read_note, step_key
 from .task import TaskState, claim_order
 from .text_updates import CLIENTS_MAX as TEXT_CLIENTS_MAX
 from .text_updates import TextDelta
@@ -266,6 +266,7 @@ __all__ = [
     "encode_state_vector",
     "fold_task",
     "has_notes",
+    "is_diagnostic",
     "is_dismissed",
     "is_erased",
     "is_forgotten",

@@ -70,11 +70,18 @@ class Note(Enum):
     """Loose: what a wait of a chat's turn asks the user."""
     REPLIED = "replied"
     """Loose: the chat message with this key has answered an approval, and is no turn."""
+    CALL_BEGAN = "call-began"
+    """Loose, diagnostic: the input of a step's function, or of a call that the handler observes."""
+    CALL_ENDED = "call-ended"
+    """Loose, diagnostic: its duration, token usage and error."""
+    TRACEBACK = "traceback"
+    """Loose, diagnostic: where the attempt failed whose failure its author writes next."""
     UNKNOWN = "unknown"
     """Something of a later version."""
 
 
 _NOTES = {note.value: note for note in Note}
+_DIAGNOSTIC = tuple(_NOTE_MARK + note.value for note in (Note.CALL_BEGAN, Note.CALL_ENDED, Note.TRACEBACK))
 
 
 def note_fields(note: Note, subject: str, before: str) -> tuple[str, str]:
@@ -88,6 +95,11 @@ def read_note(step: Step) -> tuple[Note | None, str, str]:
     if not mark:
         return None, step.name, step.before
     return _NOTES.get(kind, Note.UNKNOWN), subject, step.before.removeprefix(_NOTE_MARK)
+
+
+def is_diagnostic(step: Step) -> bool:
+    """Whether this note is only for people. It must not affect how its task runs."""
+    return step.name.endswith(_DIAGNOSTIC)
 
 
 def join(a: Step, b: Step) -> Step:

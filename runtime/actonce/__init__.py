@@ -83,6 +83,7 @@ if TYPE_CHECKING:
     from actonce.features.quotas.api import Spend
     from actonce.features.sources.jsonl import follow_jsonl
     from actonce.features.sources.listeners import SourceContext
+    from actonce.features.steps.diagnostics import Observation
     from actonce.features.steps.options import Step
     from actonce.model.agent import Agent
     from actonce.model.concurrency import Concurrency
@@ -118,6 +119,7 @@ _LAZY = {
     "actonce.features.quotas.api": ("Spend",),
     "actonce.features.sources.jsonl": ("follow_jsonl",),
     "actonce.features.sources.listeners": ("SourceContext",),
+    "actonce.features.steps.diagnostics": ("Observation",),
     "actonce.features.steps.options": ("Step",),
     "actonce.model.agent": ("Agent",),
     "actonce.model.concurrency": ("Concurrency",),
@@ -177,6 +179,7 @@ __all__ = [
     "NotAMember",
     "NotConfirmed",
     "NotSettled",
+    "Observation",
     "Overloaded",
     "PayloadInvalid",
     "PayloadTooLarge",

@@ -128,6 +128,7 @@ def explain(task: str, at: str, secret_file: Path | None, as_json: bool) -> None
             *facts["story"],
             *([""] if facts["notes"] else []),
             *(f"{note} (noted here)" for note in facts["notes"]),
+            *(["", *facts["traceback"].splitlines()] if facts.get("traceback") else []),  # release 0.2.0 reports none
         ]
     )
 

@@ -9,10 +9,8 @@ from typing import Any
 from actonce.engine.context import SyncContext, handling
 from actonce.engine.context_calls import Calls
 from actonce.features.steps.api import inside
+from actonce.features.steps.diagnostics import WORKER_TRACEBACK
 from actonce.model.failures import is_hook
-
-WORKER_TRACEBACK = "_actonce_worker_traceback"
-"""The attribute in which an error that ended a handler in a worker process has its traceback, as text."""
 
 
 class ReplayAttempt(BaseException):

@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from datetime import datetime
 from functools import partial
+from types import FunctionType
 from typing import Any, TypeVar
 
 from actonce.core.durations import Duration
@@ -28,9 +29,11 @@ from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending, SyncSpending
 from actonce.features.schedules.definitions import Arguments, pack_scheduled
 from actonce.features.steps.api import awaited, inside
+from actonce.features.steps.diagnostics import UNOBSERVED, Began, Observation
 from actonce.features.steps.entropy import UUID, Random
 from actonce.features.steps.functions import may_be_skipped, run_from_thread
-from actonce.features.steps.options import Step, keyed_name
+from actonce.features.steps.inputs import capture
+from actonce.features.steps.options import Step, check_step_name, keyed_name
 from actonce.features.steps.substeps import note_action, perform_substep
 from actonce.features.streams.api import CHECKPOINT, pack_event
 from actonce.features.waits.api import Until
@@ -146,6 +149,30 @@ class Context:
             ConfigError: no step encloses the call.
         """
         return await perform_substep(key, fn, step=self.step, has_step=self.has_step)
+
+    @property
+    def records_inputs(self) -> bool:
+        """Whether this run records the inputs of its steps. It may differ in a rerun, so let no step depend on it."""
+        return self._run.records_inputs
+
+    def observe(self, name: str, input: object = None) -> Observation:
+        """Show a call in the dashboard with its input, duration and error: `with ctx.observe("model", prompt) as call`.
+
+        `call.returned(response)` or `call.used(input_tokens=..., output_tokens=...)` adds its token usage. It does
+        nothing unless inputs are recorded, never blocks, and has no part in replay.
+
+        Args:
+            input: any value, or a function that returns it, which is called only if inputs are recorded.
+
+        Raises:
+            ConfigError: the name is invalid.
+        """
+        check_step_name(name, what="a call")
+        if not self._run.records_inputs:
+            return UNOBSERVED
+        shown = capture(input if isinstance(input, FunctionType | partial) else lambda: input)
+        began = Began(name, inside.get() or "", is_step=False, input=shown)
+        return Observation(partial(self._backend.notify, Calls.observe), began)
 
     async def erase_conversation(self) -> None:
         """Erase this turn's conversation from all replicas when the turn succeeds. A step or a tool may call it.
@@ -574,6 +601,15 @@ class SyncContext:
     def substep(self, key: Key, fn: Callable[[], Awaitable[Any]]) -> Any:
         """As `Context.substep`; blocks. `fn` is async, and runs on the handler's event loop."""
         return self.from_thread(self._context.substep, key, fn)
+
+    @property
+    def records_inputs(self) -> bool:
+        """As `Context.records_inputs`."""
+        return self._context.records_inputs
+
+    def observe(self, name: str, input: object = None) -> Observation:
+        """As `Context.observe`."""
+        return self._context.observe(name, input)
 
     def erase_conversation(self) -> None:
         """As `Context.erase_conversation`."""

@@ -27,6 +27,7 @@ from actonce.features.schedules.definitions import Arguments
 from actonce.features.steps import entropy
 from actonce.features.steps.api import StepRunner, inside
 from actonce.features.steps.calls import Caller
+from actonce.features.steps.diagnostics import Began, Ended
 from actonce.features.steps.entropy import UUID, Random
 from actonce.features.steps.functions import skippable
 from actonce.features.steps.options import Step, check_step_name
@@ -92,6 +93,10 @@ class Calls:
 
     async def has_step(self, label: str) -> bool:
         return await self.steps.is_recorded(label)
+
+    def observe(self, call: object, event: Began | Ended) -> None:
+        if self.steps.call_log is not None:
+            self.steps.call_log.report(call, event)
 
     def skippable(self) -> None:
         self.steps.replay.may_skip_steps = True

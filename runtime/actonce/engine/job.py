@@ -30,6 +30,7 @@ from actonce.features.effects.resends import is_resend
 from actonce.features.memory.merge_runner import resolve
 from actonce.features.sources.poll_runner import poll_forever
 from actonce.features.steps.api import is_cancelled
+from actonce.features.steps.diagnostics import TRACEBACK_ATTEMPTS_MAX, traceback_of
 from actonce.features.steps.errors import is_non_retryable, related
 from actonce.features.steps.matching import Divergence
 from actonce.features.telemetry.api import ObservedAttempt
@@ -101,6 +102,7 @@ def _finish(services: HandlerServices, run: Run, how: Finished, until: float) ->
             return
     if how.result is None and not how.again:
         services.steps.release_tentative(run)
+        _keep_traceback(services, run, how)
     services.steps.forget(run)
     if how.result is None and how.ends(run) and not run.revoked:
         again = f"`actonce dead list` shows it, `actonce dead retry {run.task}` tries it again"
@@ -110,6 +112,12 @@ def _finish(services: HandlerServices, run: Run, how: Finished, until: float) ->
         services.world.runner.post(report)  # a log that sends mail must not hold up the engine
     services.for_waits.waits.forget(run)
     services.executor.finished(run, how)
+
+
+def _keep_traceback(services: HandlerServices, run: Run, how: Finished) -> None:
+    is_wanted = how.traceback and (run.attempt <= TRACEBACK_ATTEMPTS_MAX or how.ends(run))
+    if is_wanted and services.for_steps.keeps_tracebacks and services.values.blobs.keeps_notes:
+        services.steps.write_note(run, Note.TRACEBACK, str(run.attempt), pack_value(how.traceback))
 
 
 async def _attempt(services: HandlerServices, run: Run) -> Finished:
@@ -143,15 +151,15 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
         return Finished(result, unseen_steps=run.unseen_steps)
     except (PayloadInvalid, PayloadTooLarge) as error:
         log.warning("task %s failed, and is not tried again: %s", run.task, error)
-        return Finished(None, str(error), final=True)
+        return Finished(None, str(error), final=True, traceback=traceback_of(error))
     except StepsChanged as error:
         return _diverged(services, run, error)
     except WaitTimeout as error:  # it is recorded, so every retry would end the same way
-        return Finished(None, _describe(run, error), final=True, timed_out=True)
+        return Finished(None, _describe(run, error), final=True, timed_out=True, traceback=traceback_of(error))
     except TimeoutError as error:
         late = scope.cancelled_caught
         text = f"timed out after {run.spec.timeout_s:g} s" if late else _describe(run, error)
-        return Finished(None, text, timed_out=True)
+        return Finished(None, text, timed_out=True, traceback=traceback_of(error))
     except no_failures:
         raise
     except ReplayAttempt:
@@ -159,7 +167,7 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
     except BaseException as error:  # sys.exit() must not end one replica after the other; and Rust code may panic
         if run.missing_blob is not None:
             return READ_AGAIN
-        return Finished(None, _describe(run, error), final=is_non_retryable(error))
+        return Finished(None, _describe(run, error), final=is_non_retryable(error), traceback=traceback_of(error))
 
 
 def _diverged(services: HandlerServices, run: Run, error: StepsChanged) -> Finished:
@@ -187,6 +195,7 @@ async def _store_writes(services: HandlerServices, run: Run) -> None:
 
 
 async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio.CancelScope) -> object:
+    run.records_inputs = services.settings.record_inputs and services.values.blobs.keeps_notes
     calls = Calls(services, run)
     calls.deadline.scope = scope
     if is_resend(run.task):

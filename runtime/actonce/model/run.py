@@ -16,7 +16,7 @@ from actonce.core.trace_context import TraceContext, Tracer
 from actonce.core.world import Cancel
 from actonce.model.agent import TaskSpec
 from actonce.model.writes import Write
-from actonce_crdt import BlobRef, EffectState, Policy, State, Step, Turn
+from actonce_crdt import BlobRef, EffectState, Policy, State, Step, Turn, is_diagnostic
 
 
 @dataclass(slots=True, eq=False)
@@ -78,6 +78,8 @@ class Run:
     """The context of its submitter, and once the handler loop has begun a span for the attempt, that of the span."""
     tracer: Tracer | None = None
     """Set by the handler loop if the attempt is traced."""
+    records_inputs: bool = field(default=False, kw_only=True)
+    """Set by the handler loop, from `Settings.record_inputs` and the mesh version."""
     _start: list[bool] = field(default_factory=lambda: [True], init=False, repr=False)
 
     def take_start(self) -> bool:
@@ -103,7 +105,7 @@ class Run:
         retries = (task.tries, task.reopen) if task is not None else ()
         self.retried_stamp = max((one.stamp for one in retries if one is not None), default=0)
         self.conversation = task.conversation if task is not None else ""
-        self.steps = state.steps_of(self.task)
+        self.steps = [step for step in state.steps_of(self.task) if not is_diagnostic(step)]
         self.effects = [state.effects[key] for key in state.effects_of(self.task)]
 
     @property

@@ -26,7 +26,7 @@ from actonce.tasks.poison import APART_S, DEATHS_MAX, WAITED_LONG_S, Poison, mus
 from actonce.tasks.readiness import failed_before
 from actonce.tasks.slots import Pool, Slots
 from actonce.tasks.turn_queues import TurnQueues
-from actonce_crdt import Done, TaskState, Try, pack_value
+from actonce_crdt import Done, TaskState, Try, is_diagnostic, pack_value
 
 ERROR_CHARS_MAX = 2_000
 """How much of an error's text is remembered."""
@@ -49,6 +49,7 @@ class Finished:
     timed_out: bool = False
     unseen_steps: frozenset[str] = frozenset()
     """Labels of the steps whose recorded messages never reached the handler that succeeded."""
+    traceback: str = ""
 
     def ends(self, run: Run) -> bool:
         """Whether there is no further attempt, unless another replica has the task."""
@@ -233,7 +234,8 @@ class Executor:
             return self._cancellation(state)
         is_withdrawn = self.is_withdrawn.get()(state.task.key)
         if is_withdrawn or (is_hook(spec.kind) and is_success_or_merged(self._ledger.task(state.task.parent).done)):
-            has_acted = self._ledger.state.steps_of(state.task.key) or self._ledger.state.effects_of(state.task.key)
+            steps = self._ledger.state.steps_of(state.task.key)
+            has_acted = not all(map(is_diagnostic, steps)) or self._ledger.state.effects_of(state.task.key)
             if not has_acted and state.reopen is None:  # a retry voids every skip
                 return Finished(pack_value(None)), "skipped"
             if is_withdrawn or not has_acted:

@@ -111,7 +111,8 @@ async def everything(ctx, price: Price):
         raise original
 
     found = [ctx.attempt, ctx.in_main_flow, actonce.current_context() is ctx]
-    found.append(repr(await ctx.step("double", double, price)))
+    with ctx.observe("doubling", ctx.records_inputs):
+        found.append(repr(await ctx.step("double", double, price)))
     found.append(await ctx.step(Step("flaky", retries=1, backoff=0.001, retry_on=lambda error: error.code == 1), flaky))
     try:
         await ctx.step("fail", fail)
@@ -161,7 +162,8 @@ def everything_sync(ctx, price: Price):
     found = [ctx.in_main_flow, actonce.current_context() is ctx]
     found.append(ctx.step("thread", threading.get_ident) == threading.get_ident())
     found.append(repr(ctx.step(Step("double", timeout=60), double, price)))
-    found.append(ctx.step("post", lambda: ctx.post("room", 1)))
+    with ctx.observe("posting", ctx.records_inputs):
+        found.append(ctx.step("post", lambda: ctx.post("room", 1)))
     found.append(ctx.effect(Effect("key", lookup=lambda key: None), actonce.idempotency_key).removeprefix(ctx.task))
     found.append([type(ctx.now()).__name__, ctx.has_step("post")])
     found.append(ctx.step("outer", ctx.substep, "inner", lambda: asyncio.to_thread(abs, -5)))

@@ -27,6 +27,7 @@ from actonce.engine.status import (
 from actonce.engine.status import quotas as quota_report
 from actonce.engine.status import waits as wait_report
 from actonce.engine.status.blobs import show_value
+from actonce.engine.status.diagnostics import traceback_at, without_diagnostics
 from actonce.engine.status.health import refusals, troubles
 from actonce.engine.status.results import (
     AdmissionRow,
@@ -382,7 +383,8 @@ def explain(engine: Engine, task: str) -> Explanation | None:
         "waits": wait_reasons.waits(engine, task, state, first) if held is None else None,
         "waiting_for": wait_report.rows(engine, state),
         "views": wait_reasons.views(engine) if state.done is None and not engine.follow else [],
-        "story": [_story_line(record) for record in records if not is_bookkeeping(record)],
+        "story": [_story_line(record) for record in without_diagnostics(records) if not is_bookkeeping(record)],
+        "traceback": traceback_at(records, state.done or (state.tries if state.attempts else None)),
         "notes": [f"{moment(at)} {text}" for at, text in sorted([*notes, *quota_report.waits(engine, task)])],
     }
 

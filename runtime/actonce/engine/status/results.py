@@ -308,6 +308,7 @@ class Explanation(TypedDict):
     waiting_for: list[WaitRow]
     views: list[str]
     story: list[str]
+    traceback: str | None
     notes: list[str]
 
 

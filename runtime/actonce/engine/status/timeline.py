@@ -7,12 +7,14 @@ from typing import Any, NotRequired, TypedDict
 
 from actonce.engine.engine import Engine
 from actonce.engine.status.blobs import show_value
+from actonce.engine.status.diagnostics import Diagnoses, Diagnosis
 from actonce.engine.status.reporting import describe_record, task_state
 from actonce.engine.status.states import outcome_state
-from actonce.engine.status.steps import Steps
+from actonce.engine.status.steps import Steps, slices
 from actonce.features.conversations.api import NEXT_MESSAGE
 from actonce.features.conversations.taking import TAKE
 from actonce.features.endings.api import FAILURES
+from actonce.features.steps.errors import summary
 from actonce.features.steps.recorded import is_bookkeeping
 from actonce_crdt import (
     Cancel,
@@ -30,6 +32,7 @@ from actonce_crdt import (
     Task,
     Try,
     Waiting,
+    is_diagnostic,
     read_note,
     stamp_wall_s,
     value_size,
@@ -45,7 +48,11 @@ _RUNTIME_STEPS = "ctx."
 
 
 class TimelineEvent(TypedDict):
-    """One entry about a task. `replica` wrote it, except that a claim belongs to the replica that got the task."""
+    """One entry about a task. `replica` wrote it, except that a claim belongs to the replica that got the task.
+
+    A "call" is one without a recorded result: it runs, has failed, was interrupted, or is no step. A large `input` or
+    `traceback` is given only with a single event.
+    """
 
     id: str
     at_unix_s: float
@@ -56,6 +63,16 @@ class TimelineEvent(TypedDict):
     text: str
     value_bytes: NotRequired[int]
     value: NotRequired[Any]
+    input_bytes: NotRequired[int]
+    input: NotRequired[Any]
+    traceback_bytes: NotRequired[int]
+    traceback: NotRequired[str]
+    duration_s: NotRequired[float]
+    usage: NotRequired[dict[str, int]]
+    interrupted: NotRequired[bool]
+    error: NotRequired[str]
+    attempt: NotRequired[int]
+    sink: NotRequired[str]
 
 
 class Timeline(TypedDict):
@@ -83,7 +100,15 @@ def timeline(engine: Engine, task: str, *, only: str | None = None, whole: bool 
     if state.task is None:
         return None
     state_name = task_state(engine, task, state)
-    found = list(_classify([one for one in engine.ledger.view_of(task).history(task) if not is_bookkeeping(one)]))
+    records = [one for one in engine.ledger.view_of(task).history(task) if not is_bookkeeping(one)]
+    diagnoses = Diagnoses()
+    for some in slices(records):
+        for record in some:
+            diagnoses.add(record)
+        yield
+    explained = diagnoses.by_record()
+    shown = [one for one in records if not (isinstance(one, Step) and is_diagnostic(one)) or one in explained]
+    found = list(_classify(shown))
     if only is not None:
         found = [one for one in found if _event_id(one[0]) == only]
     omitted = 0 if whole else max(0, len(found) - EVENTS_MAX)
@@ -91,6 +116,8 @@ def timeline(engine: Engine, task: str, *, only: str | None = None, whole: bool 
     events = []
     for record, event_type, name in found:
         events.append(_event(record, event_type, name, whole=whole or only is not None))
+        if record in explained:
+            _add_diagnosis(events[-1], explained[record], whole=whole or only is not None)
         yield
     return Timeline(
         task=task,
@@ -138,6 +165,10 @@ def _type_and_name(record: Record) -> tuple[str, str | None]:
             note, label, _ = read_note(record)
             if note is None:
                 return "note" if label.startswith(_RUNTIME_STEPS) else "step", label
+            if note is Note.CALL_BEGAN:
+                return "call", label
+            if note is Note.TRACEBACK:  # compaction keeps only the latest `Try`
+                return "error", None
             has_raised = note in (Note.RAISED, Note.EFFECT_RAISED) and bool(record.result)
             return "error" if has_raised else "note", label
         case Try():
@@ -175,6 +206,15 @@ def _event(record: Record, event_type: str, name: str | None, *, whole: bool) ->
         name=name,
         text=f"{record.author} {describe_record(record)}",
     )
+    match record:
+        case Try():
+            event.update({"attempt": record.attempt, "error": record.error})
+        case Intent():
+            event["sink"] = record.sink
+        case Step() if is_diagnostic(record):
+            event["epoch"] = record.base_epoch
+        case Step() if event_type == "error":
+            event["error"] = summary(record.result)
     if stored := _stored_value(record, event_type):
         event["value_bytes"] = value_size(stored)
         if whole or event["value_bytes"] <= VALUE_BYTES_MAX:
@@ -182,6 +222,25 @@ def _event(record: Record, event_type: str, name: str | None, *, whole: bool) ->
             if isinstance(record, Step) and record.name.startswith((NEXT_MESSAGE, TAKE, FAILURES)):
                 event["value"] = _without_notes(event["value"])
     return event
+
+
+def _add_diagnosis(event: TimelineEvent, diagnosis: Diagnosis, *, whole: bool) -> None:
+    if diagnosis.input:
+        event["input_bytes"] = len(diagnosis.input)
+        if whole or event["input_bytes"] <= VALUE_BYTES_MAX:
+            event["input"] = show_value(diagnosis.input)
+    if diagnosis.traceback:
+        event["traceback_bytes"] = len(diagnosis.traceback.encode())
+        if whole or event["traceback_bytes"] <= VALUE_BYTES_MAX:
+            event["traceback"] = diagnosis.traceback
+    if diagnosis.duration_s is not None:
+        event["duration_s"] = diagnosis.duration_s
+    if diagnosis.usage:
+        event["usage"] = diagnosis.usage
+    if diagnosis.error:
+        event["error"] = diagnosis.error
+    if diagnosis.is_interrupted:
+        event["interrupted"] = True
 
 
 def _without_notes(value: object) -> object:

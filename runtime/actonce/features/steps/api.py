@@ -18,12 +18,14 @@ from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import has_model, unpack_typed
 from actonce.core.world import RunAsync, nothing
 from actonce.features.steps.calls import Call, OpenCalls, current_task, is_on_loop, origin
+from actonce.features.steps.diagnostics import UNOBSERVED, Began, CallLog, Observation
 from actonce.features.steps.errors import is_control, is_non_retryable, pack_error, rebuild_error, related
 from actonce.features.steps.functions import call as call
 from actonce.features.steps.functions import check_has_position, result_type
 from actonce.features.steps.functions import inside as inside
 from actonce.features.steps.functions import within as within
 from actonce.features.steps.history import EFFECT, STEP, Group
+from actonce.features.steps.inputs import arguments, capture
 from actonce.features.steps.labels import PLAIN, LabelForecast, Signature
 from actonce.features.steps.options import Step, keyed_name, wants_retry
 from actonce.features.steps.recorded import (
@@ -49,7 +51,7 @@ from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.values import Hold, Values, check_reads
-from actonce_crdt import Json
+from actonce_crdt import Json, Note
 
 log = logging.getLogger("actonce.handlers")
 
@@ -72,6 +74,8 @@ class StepServices(ThreadBridge):
     """Called on the handler loop with a step that has no recorded outcome, just before it runs."""
     before_new: Callable[[Run], Coroutine[Any, Any, None]] | None = None
     """Awaited before any operation without a record, and before the task succeeds. A dry run ends there."""
+    keeps_tracebacks: bool = True
+    """Off in the simulator: they hold paths, and a seed must give the same entries on every machine."""
 
 
 class StepRunner:
@@ -107,6 +111,7 @@ class StepRunner:
         self._resumed = ResumedTimers(self.replay.history.recorded, retried_stamp=run.retried_stamp)
         self._errors: list[tuple[BaseException, Callable[[], None]]] = []
         """Errors that steps raised, and what the engine does if one ends the attempt."""
+        self.call_log = CallLog(services.world.now, self._write_note) if run.records_inputs else None
 
     # Order
 
@@ -307,6 +312,7 @@ class StepRunner:
             caller=self.replay.caller(has_site=has_site),
             is_effect=is_effect,
             is_per_branch=is_draw,
+            relayed=origin.get(),
         )
         self._calls.add(made, is_ordered=is_ordered)
         if has_site and is_ordered and not made.is_identified:
@@ -332,7 +338,9 @@ class StepRunner:
             retries = 0
             while True:
                 try:
-                    value = await self._call(step)
+                    with self._observe(step) as observation:
+                        value = await self._call(step)
+                        observation.returned(value)
                     break
                 except BaseException as error:
                     if not self._is_retried(step, error, retries):
@@ -354,10 +362,12 @@ class StepRunner:
             retries = 0
             while True:
                 try:
-                    with within(step.label):
-                        value = step.fn(*step.args, **step.kwargs)
-                    if isinstance(value, Awaitable):
-                        value = run_async(partial(awaited, step.label, value))
+                    with self._observe(step) as observation:
+                        with within(step.label):
+                            value = step.fn(*step.args, **step.kwargs)
+                        if isinstance(value, Awaitable):
+                            value = run_async(partial(awaited, step.label, value))
+                        observation.returned(value)
                     break
                 except BaseException as error:
                     if not self._is_retried(step, error, retries):
@@ -367,6 +377,15 @@ class StepRunner:
                 retries += 1
                 run_async(partial(self._back_off, step, retries))
             return run_async(lambda: self.remember(step, value, step.returns))
+
+    def _observe(self, step: Call) -> Observation:
+        if self.call_log is None or step.name.startswith(BUILT_IN):
+            return UNOBSERVED
+        shown = step.relayed.input if step.relayed else capture(partial(arguments, step.fn, step.args, step.kwargs))
+        return Observation(self.call_log.report, Began(step.label, step.label, is_step=True, input=shown))
+
+    def _write_note(self, note: Note, subject: str, packed: bytes) -> None:
+        self.services.tell(partial(self.services.steps.write_note, self.run, note, subject, packed))
 
     @contextmanager
     def under_way(self, step: Call) -> Iterator[None]:

@@ -31,6 +31,8 @@ class Origin:
     is_handling_error: bool = False
     has_timer: bool = False
     """The handler has put a time limit of its own around the call."""
+    input: Any = None
+    """The captured arguments of a step, if inputs are recorded."""
 
 
 origin: ContextVar[Origin | None] = ContextVar("actonce_origin", default=None)
@@ -73,6 +75,7 @@ class Call:
     is_effect: bool = False
     is_per_branch: bool = False
     """Calls from different tasks or threads are different calls, even with equal arguments."""
+    relayed: Origin | None = None
     label: str = ""
     """Known once it has begun."""
     refusal: ActonceError | None = None

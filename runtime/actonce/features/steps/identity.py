@@ -23,7 +23,7 @@ DEPTH_MAX = 12
 VALUES_MAX = 20_000
 """Values that one digest covers, which bounds its cost. The rest count by their class."""
 
-_SCALARS = (str, bytes, int, float, UUID, Decimal, date, time, timedelta, PurePath)
+SCALARS = (str, bytes, int, float, UUID, Decimal, date, time, timedelta, PurePath)
 
 renames: dict[str, Callable[[str], str]] = {}
 """Module -> the name that digests hold in place of the qualified name of each of its classes and functions."""
@@ -95,7 +95,7 @@ class _Digest:
             self._write("None")
         elif isinstance(value, Enum):
             self._write(f"{type(value).__qualname__}.{value.name}")
-        elif isinstance(value, _SCALARS):
+        elif isinstance(value, SCALARS):
             self._write(hex(value) if isinstance(value, int) else value)
         elif depth < DEPTH_MAX and self._left > 0 and (parts := self._parts(value, reach)) is not None:
             self._write(f"{type(value).__qualname__}(")
@@ -178,4 +178,4 @@ def _field_names(value: Any) -> Iterable[str] | None:
 
 
 def _sort_key(value: object) -> str:
-    return str(value) if isinstance(value, (*_SCALARS, tuple, Enum)) else type(value).__qualname__
+    return str(value) if isinstance(value, (*SCALARS, tuple, Enum)) else type(value).__qualname__

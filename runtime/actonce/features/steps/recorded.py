@@ -241,5 +241,11 @@ def describe_step(step: Step) -> str:
             return "asked the user"
         case Note.REPLIED:
             return "took a chat message as the answer to an approval"
+        case Note.CALL_BEGAN:
+            return f"called {label!r}"
+        case Note.CALL_ENDED:
+            return f"ended the call of {label!r}"
+        case Note.TRACEBACK:
+            return f"failed attempt {label}"
         case Note.UNKNOWN:
             return f"wrote a note on step {label!r} that this version does not know"

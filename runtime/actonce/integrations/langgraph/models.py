@@ -22,6 +22,7 @@ from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import BaseMessage, convert_to_messages
 from langchain_core.outputs import ChatGeneration, LLMResult
 
+from actonce import Observation
 from actonce.integrations.langgraph.calls import answer_key, current_node
 from actonce.integrations.langgraph.playback import Playback
 from actonce.integrations.langgraph.records import Call
@@ -30,6 +31,7 @@ from actonce.integrations.langgraph.values import digest
 _MESSAGE_FIELDS = ("type", "role", "name", "content", "tool_calls", "tool_call_id")
 """Without `id`, which is random."""
 _TRACING_OPTIONS = ("tags", "metadata", "run_name", "run_id")
+_ROLES = {"human": "user", "ai": "assistant", "AIMessageChunk": "assistant"}
 
 _Prompts = Sequence[Sequence[BaseMessage]]
 
@@ -54,6 +56,8 @@ class _ModelCall:
         self._run = run
         self._checkpoints: dict[str, str] = config["configurable"]["checkpoint_map"]
         self._key = answer_key(run, config, request)
+        self._node = config.get("metadata", {}).get("langgraph_node")
+        self._observation = Observation()
         self.recorded: LLMResult | None = None
         with run.session.lock:
             record = run.thread.calls.get(self._key)
@@ -70,9 +74,16 @@ class _ModelCall:
         if self._run.is_behind and not self._run.is_on_loop():
             self._run.context.from_thread(self._run.flush)
 
+    def observe(self, prompts: _Prompts) -> Observation:
+        """The block around the request and `finish`, which shows the call in the dashboard."""
+        self._observation = self._run.context.observe("model", lambda: {"node": self._node, **_shown(prompts)})
+        return self._observation
+
     def finish(self, result: LLMResult) -> None:
         """Record the answer, unless the graph's serializer refuses it: the node may need only a part of it."""
         run = self._run
+        if run.context.records_inputs:
+            self._observation.used(**_usage(result))
         with run.session.lock, suppress(TypeError):
             ref = run.session.values.add(_pack(result), run.serde)
             record = Call(thread=run.thread.id, checkpoint=self._checkpoints[""], key=self._key, result=ref)
@@ -103,6 +114,22 @@ def _is_recorded(model: BaseChatModel) -> bool:
 def _messages(input: Any) -> list[BaseMessage]:
     messages: list[BaseMessage] = convert_to_messages([input] if isinstance(input, str) else input)
     return messages
+
+
+def _shown(prompts: _Prompts) -> dict[str, Any]:
+    shown = [list(map(_shown_message, prompt)) for prompt in prompts]
+    return {"messages": shown[0]} if len(shown) == 1 else {"prompts": shown}
+
+
+def _shown_message(message: BaseMessage) -> dict[str, Any]:
+    details = {name: value for name in ("role", "name", "tool_calls") if (value := getattr(message, name, None))}
+    return {"role": _ROLES.get(message.type, message.type), "content": message.content, **details}
+
+
+def _usage(result: Any) -> dict[str, int]:
+    """Each choice for a prompt states the usage of the whole request."""
+    usages = [getattr(choices[0].message, "usage_metadata", None) or {} for choices in result.generations if choices]
+    return {name: sum(usage.get(name) or 0 for usage in usages) for name in ("input_tokens", "output_tokens")}
 
 
 def _request(method: str, model: BaseChatModel, prompts: _Prompts, options: dict[str, Any]) -> bytes:
@@ -148,8 +175,9 @@ def _recording_generate(generate: Callable[..., Any]) -> Callable[..., Any]:
                 options.pop("run_id", None)
             return call.recorded
         call.begin_blocking()
-        result = generate(self, messages, stop, callbacks, **options)
-        call.finish(result)
+        with call.observe(messages):
+            result = generate(self, messages, stop, callbacks, **options)
+            call.finish(result)
         return result
 
     return recording
@@ -167,8 +195,9 @@ def _recording_agenerate(agenerate: Callable[..., Any]) -> Callable[..., Any]:
                 options.pop("run_id", None)
             return call.recorded
         await call.begin()
-        result = await agenerate(self, messages, stop, callbacks, **options)
-        call.finish(result)
+        with call.observe(messages):
+            result = await agenerate(self, messages, stop, callbacks, **options)
+            call.finish(result)
         return result
 
     return recording
@@ -180,17 +209,18 @@ def _recording_stream(stream: Callable[..., Any]) -> Callable[..., Any]:
         if not _is_recorded(self):
             yield from stream(self, input, config, **options)
             return
-        call = _ModelCall(_request("stream", self, [_messages(input)], options))
+        prompts = [_messages(input)]
+        call = _ModelCall(_request("stream", self, prompts, options))
         if call.recorded is not None:
             yield from stream(call.playbacks(self)[0], input, config, **options)
             return
         call.begin_blocking()
         seen = []
-        with closing(stream(self, input, config, **options)) as chunks:
+        with call.observe(prompts), closing(stream(self, input, config, **options)) as chunks:
             for chunk in chunks:
                 seen.append(chunk)
                 yield chunk
-        call.finish_stream(seen)
+            call.finish_stream(seen)
 
     return recording
 
@@ -201,18 +231,20 @@ def _recording_astream(astream: Callable[..., Any]) -> Callable[..., Any]:
         model = self
         live: _ModelCall | None = None
         if _is_recorded(self):
-            call = _ModelCall(_request("stream", self, [_messages(input)], options))
+            prompts = [_messages(input)]
+            call = _ModelCall(_request("stream", self, prompts, options))
             if call.recorded is None:
                 live = call
                 await call.begin()
             else:
                 model = call.playbacks(self)[0]
         seen = []
-        async with aclosing(astream(model, input, config, **options)) as chunks:
-            async for chunk in chunks:
-                seen.append(chunk)
-                yield chunk
-        if live is not None:
-            live.finish_stream(seen)
+        with Observation() if live is None else live.observe(prompts):
+            async with aclosing(astream(model, input, config, **options)) as chunks:
+                async for chunk in chunks:
+                    seen.append(chunk)
+                    yield chunk
+            if live is not None:
+                live.finish_stream(seen)
 
     return recording

@@ -21,6 +21,7 @@ from actonce import mask_url_keys
 from actonce.integrations.openai_agents.errors import control_error
 from actonce.integrations.openai_agents.metered import MeteredModel
 from actonce.integrations.openai_agents.models import recorded_response, recorded_stream
+from actonce.integrations.openai_agents.observed import ObservedModel
 from actonce.integrations.openai_agents.runner import ScopingRunner
 from actonce.integrations.openai_agents.scopes import GuardrailCall, Scope, current_scope, entered
 from actonce.integrations.openai_agents.tools import check_tools, recorded_invocation
@@ -62,6 +63,8 @@ def _in_scope(original: Callable[..., Any], durable: Callable[..., Any]) -> Call
 def _get_model(scope: Scope, original: Callable[..., Any], agent: Any, *args: Any, **kwargs: Any) -> Any:
     check_tools(scope, agent)
     model = original(agent, *args, **kwargs)
+    if scope.context.records_inputs:
+        model = ObservedModel(model, scope.context)
     return model if scope.quota is None else MeteredModel(model, scope.quota)
 
 

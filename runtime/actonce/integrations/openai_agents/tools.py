@@ -73,7 +73,8 @@ async def recorded_invocation(
 
     async def call_tool() -> str:
         before = snapshot(tool_context.context)
-        with entered(replace(scope, keys=keys, recording_tool=tool.name)):
+        observation = scope.context.observe("tool", lambda: json.loads(tool_context.tool_arguments or "{}"))
+        with entered(replace(scope, keys=keys, recording_tool=tool.name)), observation:
             invocation = await invoke()
         changes = scope.changes.since(before, tool_context.context)
         return to_text(_dump(invocation, tool, tool_context) | {"context": changes})

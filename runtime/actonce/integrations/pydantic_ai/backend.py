@@ -20,6 +20,7 @@ from actonce import Step
 from actonce.integrations.pydantic_ai.inner_runs import run_substep
 from actonce.integrations.pydantic_ai.keys import current_attempt, outer_call, running_context, shortened
 from actonce.integrations.pydantic_ai.loops import bound_to_this_loop, on_handler_loop
+from actonce.integrations.pydantic_ai.observed import observe, response_in
 
 NAME_BYTES_MAX = 160
 
@@ -93,10 +94,10 @@ class StepBackend(JournalCallableOperationBackend[Any]):
             call_id = getattr(params.event, "tool_call_id", None)
         key = current_attempt().next_key(run, name, call_id=call_id)
         # A model's connection pool is shared by all tasks, so it must stay on one loop: that of async handlers.
-        return await run_step(name, key, body if config.is_model_call else bound_to_this_loop(body))
+        return await run_step(name, key, body if config.is_model_call else bound_to_this_loop(body), params=params)
 
 
-async def run_step(name: str, key: str, body: Body) -> Any:
+async def run_step(name: str, key: str, body: Body, *, params: Any = None) -> Any:
     """The recorded result of this step, or else that of `body`, which runs on the handler loop."""
     step = Step(shortened(name, NAME_BYTES_MAX), key=key, returns=Any)
     has_run = False
@@ -104,7 +105,10 @@ async def run_step(name: str, key: str, body: Body) -> Any:
     async def call() -> Any:
         nonlocal has_run
         has_run = True
-        return await body()
+        with observe(params) as observation:
+            result = await body()
+            observation.returned(response_in(params, result))
+        return result
 
     try:
         return await on_handler_loop(lambda ctx: ctx.step(step, call))

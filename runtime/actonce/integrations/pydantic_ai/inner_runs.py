@@ -14,6 +14,7 @@ from pydantic_ai import FunctionToolset, RunContext
 
 from actonce.integrations.pydantic_ai.keys import current_attempt, digest
 from actonce.integrations.pydantic_ai.loops import bound_to_this_loop, on_handler_loop
+from actonce.integrations.pydantic_ai.observed import observe, response_in
 from actonce.integrations.twins import state_of, traits_of
 
 _ANY = TypeAdapter[Any](Any, config=ConfigDict(ser_json_bytes="base64"))
@@ -31,7 +32,9 @@ async def run_substep(
 
     async def call() -> str | None:
         before = state_of(run.deps, function)
-        live.append(await body())
+        with observe(params) as observation:
+            live.append(await body())
+            observation.returned(response_in(params, live[0]))
         return json.dumps(live[0]) if state_of(run.deps, function) == before else None
 
     bound = bound_to_this_loop(call)

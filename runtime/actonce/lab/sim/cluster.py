@@ -262,7 +262,7 @@ class Cluster:
         pid = world.process.pid
         self.history.add("begin", pid, world.name, run.task, run.epoch, run.attempt)
         try:
-            watched = replace(services.for_steps, watch=watching.steps(self.history, world))
+            watched = replace(services.for_steps, watch=watching.steps(self.history, world), keeps_tracebacks=False)
             await run_handler(replace(services, for_steps=watched), run)
         finally:
             if not world.dead:

@@ -20,7 +20,7 @@ from actonce.core.errors import GateClosed, WorkerCrashed
 from actonce.core.logs import log_scope
 from actonce.core.trace_context import current_trace_context
 from actonce.core.values.typed import Packed
-from actonce.engine.calling import WORKER_TRACEBACK, ReplayAttempt
+from actonce.engine.calling import ReplayAttempt
 from actonce.engine.context import handling
 from actonce.engine.context_calls import Calls
 from actonce.features.steps.calls import Origin, origin
@@ -130,6 +130,7 @@ class ProcessAttempt:
                 epoch=run.epoch,
                 fence=run.fence,
                 turn=run.turn,
+                records_inputs=run.records_inputs,
                 log_levels=_log_levels(),
                 log_scope=log_scope.get(),
                 trace=current_trace_context(),
@@ -163,9 +164,7 @@ class ProcessAttempt:
         for number in ended.causes:
             if (cause := self._errors.get(number)) is not None:
                 self._calls.steps.attempt_failed(cause)
-        error = self._errors.receive(ended.error)
-        vars(error)[WORKER_TRACEBACK] = ended.error.traceback
-        raise error
+        raise self._errors.receive(ended.error)
 
     async def _clean_up(self, worker: WorkerProcess) -> None:
         """Returns once nothing of this attempt can act any more, so that the next one does not overlap with it."""

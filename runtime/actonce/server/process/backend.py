@@ -27,6 +27,7 @@ from actonce.features.quotas.api import Spending
 from actonce.features.steps import identity
 from actonce.features.steps.calls import current_task, is_on_loop
 from actonce.features.steps.functions import inside, result_type
+from actonce.features.steps.inputs import arguments, capture
 from actonce.features.steps.options import Step, keyed_name, wants_retry
 from actonce.features.waits.api import Until
 from actonce.model.run import Run
@@ -165,6 +166,7 @@ class WorkerBackend:
             kwargs=kwargs,
             pack=partial(pack_payload, what, fits=returns),
             wants_retry=partial(_wants_retry, options),
+            sends_traceback=self.run.records_inputs,
         )
         number = self._link.declare(
             "step",
@@ -172,6 +174,7 @@ class WorkerBackend:
             _without_code(options),
             _identify(fn, args, kwargs),
             retries_timeout=_retries_timeout(options),
+            input=capture(partial(arguments, fn, args, kwargs)) if self.run.records_inputs else None,
         )
         convert = partial(_restore, annotation=returns, what=what)
         has_timeout = options.timeout_s is not None

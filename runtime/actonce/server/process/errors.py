@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from itertools import count
 
+from actonce.features.steps.diagnostics import WORKER_TRACEBACK
 from actonce.features.steps.errors import RECORD, pack_error, rebuild_error, related
 
 
@@ -42,6 +43,8 @@ class ErrorTable:
             error = rebuild_error(sent.record, self._home).error
             vars(error)[RECORD] = sent.record
             self._add(sent.number, error)
+        if sent.traceback:
+            vars(error)[WORKER_TRACEBACK] = sent.traceback
         return error
 
     def causes(self, error: BaseException) -> tuple[int, ...]:

@@ -24,6 +24,7 @@ from actonce.features.effects.function_sink import with_idempotency_key
 from actonce.features.steps import identity
 from actonce.features.steps.api import awaited
 from actonce.features.steps.calls import current_task, is_on_loop
+from actonce.features.steps.diagnostics import traceback_of
 from actonce.features.steps.functions import inside, skippable, within
 from actonce.features.steps.sites import Site, current_site
 from actonce.features.steps.timers import Timers
@@ -48,6 +49,7 @@ class Callback:
     args: tuple[Any, ...] = ()
     kwargs: Mapping[str, Any] | None = None
     wants_retry: Callable[[Exception], bool] = lambda error: False
+    sends_traceback: bool = False
 
     def call(self, invoke: Invoke) -> Any:
         """Raises `SinkRefused` instead if the gate has closed since the replica passed it."""
@@ -284,7 +286,7 @@ class Link:
             with continuing_trace(invoke.trace), within(invoke.step), with_idempotency_key(invoke.effect_key):
                 yield lambda value: self._tell(Returned(number=invoke.number, value=callback.pack(value)))
         except Exception as error:
-            sent = self.errors.send(error)
+            sent = self.errors.send(error, traceback=traceback_of(error) if callback.sends_traceback else "")
             self._tell(Returned(number=invoke.number, error=sent, wants_retry=callback.wants_retry(error)))
         finally:
             _invocation.reset(invocation)

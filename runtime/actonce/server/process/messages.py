@@ -83,6 +83,7 @@ class Begin:
     epoch: int
     fence: int
     turn: Turn | None
+    records_inputs: bool
     log_levels: Mapping[str, int]
     log_scope: LogScope | None
     trace: TraceContext | None

@@ -54,11 +54,11 @@ class Operations:
 
     # Steps and effects
 
-    def step(self, options: Step, identity: tuple[str, list[int]], *, retries_timeout: bool) -> _Pending:
+    def step(self, options: Step, identity: tuple[str, list[int]], *, retries_timeout: bool, input: Any) -> _Pending:
         async def function() -> Any:
             return await self._invoker.invoke(Function.MAIN)
 
-        self._identify(*identity)
+        self._identify(*identity, input=input)
         options.retry_on = lambda error: self._invoker.wants_retry(error, on_timeout=retries_timeout)
         return self._calls.step(options, function)
 
@@ -75,12 +75,12 @@ class Operations:
         described: Any = unpack_value(call)
         return self._calls.effects.declare(options, function, tuple(described["args"]), described["kwargs"])
 
-    def _identify(self, digest: str, opaque: list[int]) -> None:
+    def _identify(self, digest: str, opaque: list[int], *, input: Any = None) -> None:
         """Each object that the digest does not cover has a stand-in here, by its id in the worker."""
         place: Origin | None = origin.get()
         assert place is not None
         stand_ins = tuple(self._opaque.setdefault(number, object()) for number in opaque)
-        origin.set(replace(place, identity=Identity(digest=digest, opaque=stand_ins)))
+        origin.set(replace(place, identity=Identity(digest=digest, opaque=stand_ins), input=input))
 
     # Typed waits
 

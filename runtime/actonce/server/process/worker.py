@@ -137,6 +137,7 @@ async def _call_handler(link: Link, begin: Begin, spec: TaskSpec) -> Any:
         claimed_at=0.0,
         fence=begin.fence,
         turn=begin.turn,
+        records_inputs=begin.records_inputs,
     )
     payload = unpack_typed(begin.payload, spec.payload_type, what="the payload")
     backend = WorkerBackend(link, run)

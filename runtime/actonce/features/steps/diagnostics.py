@@ -1,0 +1,146 @@
+"""What is recorded only for people: the input, duration and token usage of calls, and tracebacks.
+
+They are loose notes, so they are replicated, archived and erased with their task. No run inherits them, and nothing
+waits for them. An input is written when its call begins, since that call may hang or end its process.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from typing import Any, NamedTuple, Self
+
+from actonce.core.errors import storable, told
+from actonce.core.values.typed import Packed
+from actonce.features.steps.errors import is_control
+from actonce.features.steps.inputs import INPUT_BYTES_MAX, cut_text, shrink
+from actonce_crdt import Note, pack_value, unpack_value
+
+TRACEBACK_BYTES_MAX = 8_192
+TRACEBACK_ATTEMPTS_MAX = 10
+"""Of the attempts after these, only one that ends the task keeps its traceback."""
+RUN_BYTES = 262_144
+SHORT_BYTES_MAX = 2_048
+"""The limit of each input and traceback once a run has recorded `RUN_BYTES`."""
+WORKER_TRACEBACK = "_actonce_worker_traceback"
+"""The attribute in which an error from a worker process has its traceback, as text."""
+
+_ERROR_BYTES_MAX = 500
+_PACKAGE = re.escape(str(Path(__file__).parents[2]))
+_RUNTIME_FRAME = re.compile(rf'^  File "{_PACKAGE}.(?:core|engine|features|server)\b.*\n(?:    .*\n)*', re.MULTILINE)
+_USAGE_NAMES = (("input_tokens", "output_tokens"), ("prompt_tokens", "completion_tokens"))
+
+
+class Began(NamedTuple):
+    """The beginning of a call."""
+
+    name: str
+    step: str
+    """The label of the step in which it runs, or ""."""
+    is_step: bool
+    """It is the call of that step's own function."""
+    input: Any
+
+
+class Ended(NamedTuple):
+    """The end of a call."""
+
+    usage: dict[str, int] | None
+    error: str
+    traceback: str
+    is_interrupted: bool
+
+
+class Observation:
+    """The `with` block of `Context.observe`. One that is made without arguments records nothing."""
+
+    __slots__ = ("_began", "_report", "_usage")
+
+    def __init__(
+        self, report: Callable[[object, Began | Ended], None] | None = None, began: Began | None = None
+    ) -> None:
+        self._report = report
+        self._began = began
+        self._usage: dict[str, int] | None = None
+
+    def __enter__(self) -> Self:
+        if self._report is not None and self._began is not None:
+            self._report((os.getpid(), id(self)), self._began)
+        return self
+
+    def used(self, *, input_tokens: int | None = None, output_tokens: int | None = None) -> None:
+        """State the call's token usage. What is not a count is ignored."""
+        if self._report is not None:
+            stated = {"input_tokens": input_tokens, "output_tokens": output_tokens}
+            counts = {name: one for name, one in stated.items() if type(one) is int and 0 < one < 2**53}
+            self._usage = counts or self._usage
+
+    def returned(self, response: object) -> None:
+        """Take the token usage from the `usage` or `usage_metadata` of a model's response, if it has any."""
+        if self._report is None:
+            return
+        with suppress(Exception):
+            plain = unpack_value(response.data) if isinstance(response, Packed) else response
+            usage = _member(plain, "usage") or _member(plain, "usage_metadata")
+            for read, written in _USAGE_NAMES:
+                self.used(input_tokens=_member(usage, read), output_tokens=_member(usage, written))
+
+    def __exit__(self, kind: object, error: BaseException | None, frames: object) -> None:
+        if self._report is None or isinstance(error, GeneratorExit):  # it is being collected, in any thread
+            return
+        if error is None or is_control(error):
+            ended = Ended(self._usage, "", "", is_interrupted=error is not None)
+        else:
+            text = cut_text(told(error), _ERROR_BYTES_MAX)
+            ended = Ended(self._usage, text, traceback_of(error), is_interrupted=False)
+        self._report((os.getpid(), id(self)), ended)
+
+
+UNOBSERVED = Observation()
+
+
+def _member(value: object, name: str) -> Any:
+    return value.get(name) if isinstance(value, dict) else getattr(value, name, None)
+
+
+class CallLog:
+    """Times the observed calls of one run, and writes their notes. Any thread."""
+
+    def __init__(self, now: Callable[[], float], write: Callable[[Note, str, bytes], None]) -> None:
+        self._now = now
+        self._write = write
+        self._numbers = count(1)
+        self._open: dict[object, tuple[int, str, float]] = {}
+        self._bytes = 0
+
+    def report(self, call: object, event: Began | Ended) -> None:
+        """`call` is equal for the two events of one call."""
+        room = INPUT_BYTES_MAX if self._bytes < RUN_BYTES else SHORT_BYTES_MAX
+        if isinstance(event, Began):
+            number = next(self._numbers)
+            packed = b"" if event.input is None else pack_value(shrink(event.input, room))
+            self._note(Note.CALL_BEGAN, event.name, [number, event.step, event.is_step, packed])
+            self._open[call] = (number, event.name, self._now())
+        elif call in self._open:
+            number, name, began_at = self._open.pop(call)
+            failure = [event.error, cut_text(event.traceback, room), event.is_interrupted]
+            self._note(Note.CALL_ENDED, name, [number, self._now() - began_at, event.usage, *failure])
+
+    def _note(self, note: Note, name: str, fields: list[Any]) -> None:
+        packed = pack_value(fields)
+        self._bytes += len(packed)
+        self._write(note, name, packed)
+
+
+def traceback_of(error: BaseException) -> str:
+    """As it is stored: without the runtime's own frames and the keys in URLs. Empty if it cannot be formatted."""
+    try:
+        text = vars(error).get(WORKER_TRACEBACK) or "".join(traceback.format_exception(error))
+        return cut_text(storable(_RUNTIME_FRAME.sub("", text)), TRACEBACK_BYTES_MAX)
+    except Exception:
+        return ""

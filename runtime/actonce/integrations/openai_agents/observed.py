@@ -1,0 +1,51 @@
+"""Shows the requests of an SDK model in the dashboard."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import ExitStack
+from functools import partial
+from typing import Any
+
+from actonce import Context
+
+
+class ObservedModel:
+    """Stands in for a `Model` during one call, if inputs are recorded. All else is the model's own."""
+
+    def __init__(self, model: Any, context: Context) -> None:
+        self._model = model
+        self._context = context
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._model, name)
+
+    async def get_response(self, *args: Any, **kwargs: Any) -> Any:
+        """As `Model.get_response`."""
+        with self._context.observe("model", partial(_request, *args, **kwargs)) as observation:
+            response = await self._model.get_response(*args, **kwargs)
+            observation.returned(response)
+        return response
+
+    async def stream_response(self, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
+        """As `Model.stream_response`."""
+        with ExitStack() as observing:
+            observation = observing.enter_context(self._context.observe("model", partial(_request, *args, **kwargs)))
+            stream = self._model.stream_response(*args, **kwargs)
+            try:
+                async for event in stream:
+                    if event.type == "response.completed":  # the SDK may not read on
+                        observation.returned(event.response)
+                        observing.close()
+                    yield event
+            finally:
+                if hasattr(stream, "aclose"):
+                    await stream.aclose()
+
+
+def _request(
+    system_instructions: str | None, input: Any, model_settings: Any, tools: list[Any], *args: Any, **kwargs: Any
+) -> dict[str, Any]:
+    system = [{"role": "system", "content": system_instructions}] if system_instructions else []
+    items = [{"role": "user", "content": input}] if isinstance(input, str) else input
+    return {"messages": [*system, *items], "tools": [tool.name for tool in tools]}

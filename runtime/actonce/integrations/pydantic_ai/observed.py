@@ -1,0 +1,46 @@
+"""Shows PydanticAI's model requests and tool calls in the dashboard."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+from pydantic_ai import ModelMessage, ModelResponse
+
+from actonce import Observation
+from actonce.integrations.pydantic_ai.keys import running_context
+
+_ROLES = {"system-prompt": "system", "user-prompt": "user", "tool-return": "tool", "retry-prompt": "retry"}
+
+
+def observe(params: Any) -> Observation:
+    """The block around a durable operation with these parameters."""
+    if hasattr(params, "tool_args"):
+        return running_context().observe("tool", params.tool_args)
+    if hasattr(params, "messages"):
+        return running_context().observe("model", partial(_request, params))
+    return Observation()
+
+
+def response_in(params: Any, result: Any) -> Any:
+    """The model's response in the serialized result of an operation, if there is one. A stream's may be wrapped."""
+    return result.get("response", result) if hasattr(params, "messages") and isinstance(result, dict) else None
+
+
+def _request(params: Any) -> dict[str, Any]:
+    options = params.model_request_parameters
+    return {
+        "messages": list(_messages(params.messages)),
+        "tools": [tool.name for tool in (*options.function_tools, *options.output_tools)],
+    }
+
+
+def _messages(messages: list[ModelMessage]) -> Iterator[dict[str, Any]]:
+    if instructions := getattr(messages[-1], "instructions", None):
+        yield {"role": "system", "content": instructions}
+    for message in messages:
+        for part in message.parts:
+            role = "assistant" if isinstance(message, ModelResponse) else _ROLES.get(part.part_kind, part.part_kind)
+            details = {name: value for name in ("tool_name", "args") if (value := getattr(part, name, None))}
+            yield {"role": role, "content": getattr(part, "content", None), **details}

@@ -1,0 +1,115 @@
+"""Inputs, durations, token usage and tracebacks, as the HTTP API shows them."""
+
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import httpx
+import pytest
+from tests.runtime.features.steps.observed_agent import KINDS, agent
+
+from actonce import LAN, Agent, Replica, TaskFailed
+from actonce.features.steps import api
+from actonce.features.steps.diagnostics import TRACEBACK_ATTEMPTS_MAX, TRACEBACK_BYTES_MAX
+from actonce.mesh.blobs.service import Blobs
+
+pytestmark = pytest.mark.anyio
+
+WAIT_S = 90
+PROMPT = "a very private question"
+
+
+@asynccontextmanager
+async def started(folder, declared=agent, *, name="a", join=(), record_inputs=True):
+    settings = replace(LAN, retry_wait_max_s=0.001, record_inputs=record_inputs)
+    is_new = not join and not (folder / name).exists()
+    options = {"data": folder / name, "listen": "127.0.0.1:0", "join": join, "new": is_new, "settings": settings}
+    async with (
+        Replica(declared, name=name, **options) as replica,
+        httpx.AsyncClient(base_url=f"http://{replica.address}", trust_env=False, timeout=WAIT_S) as http,
+    ):
+        yield replica, http
+
+
+async def fail(replica, kind):
+    handle = await replica.submit(kind, PROMPT, key="1")
+    with pytest.raises(TaskFailed):
+        await handle.result(WAIT_S)
+    return f"{kind}/1"
+
+
+async def events(http, task):
+    path = f"/timeline/{task}"
+    listed = [one for one in (await http.get(path)).json()["events"] if one["type"] not in ("note", "submit", "claim")]
+    return [(await http.get(path, params={"event": one["id"]})).json()["events"][0] for one in listed]
+
+
+@pytest.mark.parametrize("kind", [*KINDS[:2], *(pytest.param(kind, marks=pytest.mark.slow) for kind in KINDS[2:])])
+async def test_each_call_shows_its_input_once_and_each_failure_its_traceback(tmp_path, kind):
+    async with started(tmp_path) as (replica, http):
+        task = await fail(replica, kind)
+        found = await events(http, task)
+        explained = (await http.get(f"/explain/{task}")).json()
+    ask, model, search, *failures = found
+    assert (ask["type"], ask["input"]) == ("step", {"messages": [PROMPT], "api_key": "[hidden]"})
+    assert ask["usage"] == {"input_tokens": 7, "output_tokens": 3}
+    assert (model["type"], model["input"], model["usage"]) == ("call", f"all about {PROMPT}", {"input_tokens": 5})
+    assert search["duration_s"] >= model["duration_s"]
+    assert [one["type"] for one in failures] == ["call", "call", "error", "call", "call", "outcome"]
+    for one in failures:
+        assert "in refuse\n    raise ConnectionError" in one["traceback"]
+        assert "steps/api.py" not in one["traceback"]
+        assert one.get("input") == ({"text": PROMPT} if one["type"] == "call" else None)
+    assert explained["traceback"] == failures[-1]["traceback"]
+    assert "s3cr3ts3cr3t" not in str(found)
+
+
+async def test_they_outlast_a_restart_reach_other_replicas_and_are_erased(tmp_path):
+    async with started(tmp_path) as (replica, http):
+        task = await fail(replica, "async")
+        before = await events(http, task)
+    async with (
+        started(tmp_path) as (replica, _),
+        started(tmp_path, name="b", join=[replica.address], record_inputs=False) as (_, http),
+    ):
+        await http.get(f"/result/{task}?wait=60")
+        assert await events(http, task) == before
+        assert f"all about {PROMPT}" in (await http.get("/exports/async/ada")).text
+        (await http.post("/erasures/async/ada", json={})).raise_for_status()
+        while (await http.get("/erasures/async/ada")).json()["pending"]:
+            pass
+        assert [one["name"] for one in await events(http, task)] == ["erased"]
+    assert not [path for path in tmp_path.rglob("*") if path.is_file() and PROMPT.encode() in path.read_bytes()]
+
+
+async def test_by_default_no_input_is_read_and_only_tracebacks_are_kept(tmp_path, monkeypatch):
+    monkeypatch.delattr(api, "capture")
+    async with started(tmp_path, record_inputs=LAN.record_inputs) as (replica, http):
+        found = await events(http, await fail(replica, "async"))
+    assert [one["type"] for one in found] == ["step", "step", "error", "outcome"]
+    assert "in refuse" in found[-1]["traceback"]
+    assert PROMPT not in str(found)
+
+
+async def test_nothing_is_written_that_an_earlier_release_would_take_for_a_step(tmp_path, monkeypatch):
+    monkeypatch.setattr(Blobs, "keeps_notes", False)
+    async with started(tmp_path) as (replica, http):
+        found = await events(http, await fail(replica, "async"))
+    assert [one.keys() & {"input", "traceback"} for one in found] == [set()] * 4
+
+
+async def test_tracebacks_are_limited_and_no_run_inherits_a_note(tmp_path):
+    stubborn = Agent("stubborn")
+    inherited = []
+
+    @stubborn.task("retry", retries=TRACEBACK_ATTEMPTS_MAX + 2)
+    async def retry(ctx, text):
+        inherited.extend(ctx._run.steps)
+        with ctx.observe("model", text):
+            raise ValueError(text * 1_000)
+
+    async with started(tmp_path, stubborn) as (replica, http):
+        found = await events(http, await fail(replica, "retry"))
+    kept = ["traceback" in one for one in found if one["type"] != "call"]
+    assert kept == [True] * TRACEBACK_ATTEMPTS_MAX + [False, False, True]
+    assert max(one.get("traceback_bytes", 0) for one in found) <= TRACEBACK_BYTES_MAX
+    assert inherited == []
