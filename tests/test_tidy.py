@@ -62,6 +62,7 @@ IMPORT_NAMES = {
     "opentelemetry-api": "opentelemetry",
     "python-telegram-bot": "telegram",
     "openai-agents": "agents",
+    "ag-ui-protocol": "ag_ui",
     "pydantic-ai-slim": "pydantic_ai",
 }
 

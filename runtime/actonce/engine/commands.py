@@ -184,6 +184,10 @@ class Commands:
         """Call `changed` whenever a turn may have changed. Returns a function that ends the watch."""
         return self._engine.chats.watch(task, changed)
 
+    def when_wait_is_known(self, task: str, reply: Callable[[None], None]) -> None:
+        """Reply once every member has read what a turn waits for, and so would recognize the answer."""
+        self._engine.chats.when_wait_is_known(task, lambda: reply(None))
+
     def record_reply(self, task: str, message_key: str, reply: questions.Reply) -> None:
         """Note that a message answers an approval. The signal that follows makes the note durable."""
         self._engine.chats.record_reply(task, message_key, reply)

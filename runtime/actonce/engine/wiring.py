@@ -563,7 +563,7 @@ class Parts:
             inbox=self.inbox,
             waits=self.waits,
         )
-        self.chats = Chats(ledger=self.ledger, steps=self.steps)
+        self.chats = Chats(ledger=self.ledger, steps=self.steps, intake=self.turn_intake)
         self.tokens = Tokens(
             wall=self.world.wall, ledger=self.ledger, readers=self.turn_intake, webhooks=self.agent.webhooks
         )

@@ -44,6 +44,8 @@ def request(line, body=None, headers=None):
 
 
 SUBMISSION = {"kind": "echo", "payload": {"a": [1, "b"]}, "key": "k", "priority": 1, "first_counts": True}
+SAID = {"id": "1", "role": "user", "content": [{"type": "text", "text": "yes"}]}
+RESUME = {"interruptId": "chat/open#1", "status": "resolved", "payload": {"approved": True}}
 REQUESTS = [
     *map(request, ("GET /status", "GET /metrics", "GET /schedules", "GET /quota", "GET /roster", "GET /upgrade")),
     *map(request, ("GET /report", "GET /control", "GET /healthz", "GET /readyz", "GET /whoami", "GET /tokens")),
@@ -102,6 +104,11 @@ REQUESTS = [
     request("POST /chat/echo/ada", {"text": "hello", "key": "k"}),
     request(f"GET /chat/chat/c?limit=2&cursor={CURSOR}"),
     request("GET /chat-stream/chat/open", headers={"last-event-id": "delta"}),
+    *map(request, ("GET /v1/models", "GET /v1/models/echo")),
+    request("POST /v1/chat/completions", {"model": "echo", "messages": [SAID], "user": "a"}, {"idempotency-key": "k"}),
+    request("POST /v1/chat/completions", {"model": "echo", "messages": [SAID], "stream": True}),
+    request("POST /ag-ui/echo", {"threadId": "ada", "runId": "1", "messages": [SAID]}),
+    request("POST /ag-ui/chat", {"threadId": "c", "runId": "2", "messages": [], "resume": [RESUME]}),
     request("GET /exports/chat/c"),
     request("GET /tasks?conversation=chat/c"),
     request("POST /erasures/chat/gone", {}),

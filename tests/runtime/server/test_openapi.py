@@ -23,7 +23,7 @@ SELECTIONS = {
 }
 CONFIG = """
 [[operations]]
-include-operation-id = "stream"  # each unknown task is awaited for two seconds
+include-operation-id = ["stream", "streamTurn"]  # each unknown task is awaited for two seconds
 generation.max-examples = 3
 phases.coverage.enabled = false
 
@@ -48,6 +48,7 @@ def make_agent():
     """Its tasks give every listing a row. The names are the examples of the description."""
     agent = Agent("described")
     agent.quota("llm", 1000, "1m")
+    agent.chat("reply")
     agent.webhook("github", kind="reply", id_field="id")
 
     async def publish(body, key):

@@ -88,6 +88,11 @@ class User:
     async def follow(self, task, until=None):
         return await read_events(await self.request(f"GET /chat-stream/{task}"), until)
 
+    async def become_end_user(self, **fields):
+        self.token = http_token(SECRET)
+        minted = await self.ask("POST /conversation-tokens", {"kind": "reply", "conversation": "ada", **fields})
+        self.token = minted["token"]
+
     def avoid_owner(self, task):
         """Turn to another replica than the task's owner, and return the owner."""
         owner = self.lab.engine(self.at).ledger.task(task).claim.claimant[0]

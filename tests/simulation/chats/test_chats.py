@@ -39,7 +39,8 @@ def test_keys_count_within_their_conversation():
         ([{"type": "delta", "text": "Hm"}, {"type": "message", "text": "Hm."}, CALL, "It is 5"], "Hm.\n\nIt is 5", 0),
         (["Hm.", CALL], "Hm.\n\nIt is 5", 0),
         (["It is 55"], "It is 5", 1),
-        (["Wrong: It is 5"], "It is 5", 1),
+        (["Not It is 5"], "It is 5", 1),
+        (["Let me see.", "It is 5"], "Let me see.It is 5", 0),
     ],
 )
 def test_the_stream_ends_with_the_answer(emitted, shown, resets):

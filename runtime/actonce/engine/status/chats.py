@@ -37,10 +37,13 @@ class ChatTurn:
     done: Done | None
     merged_into: str | None
     """The turn that has taken this message, and answers it."""
+    follows: int
+    """The number of questions which that turn had asked before this message."""
     pending: list[Question]
     asked: list[Question]
     replies: dict[str, Reply]
     """By the key of the message."""
+    signal_keys: set[str]
 
     @property
     def approvals(self) -> list[Question]:
@@ -93,6 +96,8 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
     if not engine.agent.chats[state.task.kind].approvals:
         pending = [question for question in pending if not question.signal]
     taker = taker_of(engine.ledger, task)
+    host = taker or _asker_of(state)
+    earlier = read_notes(engine.ledger.view_of(host), host, Question, before=state.task.stamp) if host else []
     return ChatTurn(
         task=task,
         stamp=state.task.stamp,
@@ -100,10 +105,12 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
         state="waiting" if pending else _state(state if taker is None else engine.ledger.task(taker)),
         payload=state.task.payload if was_said(state) else None,
         done=state.done,
-        merged_into=taker or _asker_of(state),
+        merged_into=host,
+        follows=max((question.number for _, question in earlier), default=0),
         pending=pending,
         asked=[question for _, question in asked],
         replies=dict(read_notes(view, task, Reply)),
+        signal_keys={signal.id[1:] for signal in view.signals_of(task) if signal.keyed},
     )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import re
 from hashlib import blake2b
 from typing import TypeVar
@@ -69,7 +70,8 @@ def pack_note(noted: Question | Reply) -> bytes:
     return pack_value(msgspec.to_builtins(noted))
 
 
-def read_notes(view: State, task: str, kind: type[_Noted]) -> list[tuple[str, _Noted]]:
-    """A turn's questions or replies with their subjects, oldest first."""
-    steps = sorted((one for one in view.steps_of(task) if read_note(one)[0] is _NOTES[kind]), key=lambda one: one.stamp)
+def read_notes(view: State, task: str, kind: type[_Noted], *, before: float = math.inf) -> list[tuple[str, _Noted]]:
+    """A turn's questions or replies with their subjects, oldest first. `before` is a stamp."""
+    steps = [step for step in view.steps_of(task) if read_note(step)[0] is _NOTES[kind] and step.stamp < before]
+    steps.sort(key=lambda step: step.stamp)
     return [(read_note(step)[1], msgspec.convert(unpack_value(step.result), kind)) for step in steps]

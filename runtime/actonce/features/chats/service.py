@@ -11,14 +11,17 @@ from actonce.features.chats.questions import Question, Reply, pack_note, questio
 from actonce.features.steps.service import Steps
 from actonce.features.waits.service import OpenWait
 from actonce.model.run import Run
+from actonce.storage.archive_rows import NO_CLIENT
 from actonce.storage.ledger import Ledger
+from actonce.tasks.turn_intake import TurnIntake
 from actonce_crdt import Note
 
 
 class Chats:
     """Serves the chats of one replica."""
 
-    def __init__(self, *, ledger: Ledger, steps: Steps) -> None:
+    def __init__(self, *, ledger: Ledger, steps: Steps, intake: TurnIntake) -> None:
+        self._intake = intake
         self._ledger = ledger
         self._steps = steps
         self._watchers: dict[str, list[Callable[[], None]]] = {}
@@ -34,6 +37,15 @@ class Chats:
         """Call it before the signal is sent, so that whoever sees the turn go on knows the message's key."""
         self._ledger.check_writes()
         self._steps.write_outside_note(task, Note.REPLIED, message_key, pack_note(reply))
+
+    def when_wait_is_known(self, task: str, reply: Callable[[], None]) -> None:
+        """Reply once every member has read what the task waits for."""
+        waiting = self._ledger.task(task).waiting
+        for (client, clock), record in self._ledger.view_of(task).entries_of_task(task).items():
+            if record == waiting and client != NO_CLIENT:
+                self._intake.when_read_by_all(client, clock + 1, reply)
+                return
+        reply()
 
     def watch(self, task: str, changed: Callable[[], None]) -> Callable[[], None]:
         """Call `changed` when the task or its steps get an entry. Returns a function that ends the watch."""

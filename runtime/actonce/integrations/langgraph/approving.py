@@ -9,12 +9,15 @@ from typing import Any
 
 from langgraph.types import Command, Interrupt, StateSnapshot
 
-from actonce import WaitTimeout
+from actonce import WaitTimeout, current_context
 from actonce.integrations.approvals import ApprovalRequest, Approver, ask
 from actonce.integrations.handler_loop import run_blocking
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.langgraph.tools import asking_tool
 from actonce.integrations.langgraph.values import digest
+
+ARGUMENTS_CHARS_MAX = 60_000
+"""Keeps an event below its limit of 256 KiB, at four bytes a character."""
 
 
 class Questions:
@@ -28,14 +31,18 @@ class Questions:
         """The input that resumes the graph, or None if it asks nothing."""
         answers = {}
         for interrupt, requests in self._asked:
-            answers[interrupt.id] = _resume_value(interrupt, [await ask(approve, request) for request in requests])
+            answers[interrupt.id] = _resume_value(
+                interrupt, [await ask(approve, _announce(request)) for request in requests]
+            )
         return Command(resume=answers) if answers else None
 
     def answer_blocking(self, approve: Approver) -> Command[Any] | None:
         """As `answer`."""
         answers = {}
         for interrupt, requests in self._asked:
-            answers[interrupt.id] = _resume_value(interrupt, [_ask_blocking(approve, request) for request in requests])
+            answers[interrupt.id] = _resume_value(
+                interrupt, [_ask_blocking(approve, _announce(request)) for request in requests]
+            )
         return Command(resume=answers) if answers else None
 
 
@@ -45,6 +52,15 @@ def is_question(chunk: Any) -> bool:
     if isinstance(payload, dict) and payload.keys() >= {"type", "ns", "data"}:  # version="v2"
         return bool(payload.get("interrupts")) or is_question(payload["data"])
     return isinstance(payload, dict) and bool(payload.get("__interrupt__"))
+
+
+def _announce(request: ApprovalRequest) -> ApprovalRequest:
+    """Tell the readers of the task's stream, as the other adapters do."""
+    if (context := current_context()) is not None:
+        arguments = request.arguments[:ARGUMENTS_CHARS_MAX].encode(errors="replace").decode()
+        cut = {"truncated": True} if len(request.arguments) > ARGUMENTS_CHARS_MAX else {}
+        context.emit({"type": "approval", "signal": request.signal, "name": request.tool, "arguments": arguments} | cut)
+    return request
 
 
 def _ask_blocking(approve: Approver, request: ApprovalRequest) -> Any:

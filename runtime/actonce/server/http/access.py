@@ -33,7 +33,7 @@ from actonce.engine.status.tokens import iso_time
 from actonce.model.webhooks import Webhook
 from actonce.server.http.origins import Origins, is_cross_origin
 from actonce.server.http.responses import error_response
-from actonce.server.http.route import RouteTable
+from actonce.server.http.route import ErrorShape, RouteTable
 from actonce.server.http.webhooks import hook_token
 from actonce_crdt import Token
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse
@@ -83,7 +83,11 @@ class Access:
         """The transport's guard: the refusal of a request whose body is still to come, or None."""
         verdict = self.admit(request)
         refusal = verdict if isinstance(verdict, HttpResponse) else _refuse_size(request, verdict)
-        return None if refusal is None else self.origins.share(request, refusal)
+        return None if refusal is None else self.present(request, refusal)
+
+    def present(self, request: HttpRequest, refusal: HttpResponse) -> HttpResponse:
+        """A refusal that does not pass through `HttpApi`, in a form that its client can read."""
+        return self.origins.share(request, self._table.shaped(request, refusal))
 
     def admit(self, request: HttpRequest) -> Caller | HttpResponse:
         """The caller, or the refusal."""
@@ -116,7 +120,9 @@ class Access:
         """The webhook at the request's path, if there is one."""
         return self._queries.webhooks().get(request.path.removeprefix(HOOK)) if request.path.startswith(HOOK) else None
 
-    async def while_valid(self, caller: Caller, respond: Callable[[], Awaitable[HttpResponse]]) -> HttpResponse:
+    async def while_valid(
+        self, caller: Caller, respond: Callable[[], Awaitable[HttpResponse]], errors: ErrorShape | None = None
+    ) -> HttpResponse:
         """Answer a request that may wait or stream, and end it when the caller's token expires or is revoked."""
         if caller.token is None and caller.grant is None:
             return await respond()
@@ -126,17 +132,19 @@ class Access:
                 watch.callback(self._commands.watch_token(caller.token.key, valid.cancel))
             response = await respond()
             if response.stream is not None:
-                return replace(response, stream=self._parts_while_valid(caller, response.stream))
+                return replace(response, stream=self._parts_while_valid(caller, response.stream, errors))
             return self._refuse_ended(caller) or response
         return self._refuse_ended(caller) or _expired(caller)
 
     async def _parts_while_valid(
-        self, caller: Caller, parts: AsyncGenerator[bytes, None]
+        self, caller: Caller, parts: AsyncGenerator[bytes, None], errors: ErrorShape | None
     ) -> AsyncGenerator[bytes, None]:
         """An idle stream ends at its next keep-alive. The client then resumes it, and is told the reason."""
         async with aclosing(parts):
             async for part in parts:
-                if self._refuse_ended(caller) is not None:
+                if (refusal := self._refuse_ended(caller)) is not None:
+                    if errors is not None:
+                        yield errors.event(refusal)
                     return
                 yield part
 

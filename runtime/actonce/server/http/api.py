@@ -44,7 +44,9 @@ class HttpApi:
 
     async def __call__(self, request: HttpRequest) -> HttpResponse:
         origins = self.access.origins
-        return origins.share(request, origins.preflight(request) or await self._answer(request))
+        return origins.share(
+            request, origins.preflight(request) or self._table.shaped(request, await self._answer(request))
+        )
 
     async def _answer(self, request: HttpRequest) -> HttpResponse:
         route = self._table.find("GET" if request.path in HEALTH_PATHS else request.method, request.path)
@@ -58,7 +60,8 @@ class HttpApi:
             return error_response(404, self._table.no_such_page())
         try:
             if request.method == "GET" or route.reach is not None:
-                return await self.access.while_valid(caller, partial(self._handle, request, route, caller))
+                respond = partial(self._handle, request, route, caller)
+                return await self.access.while_valid(caller, respond, route.errors)
             return await self._handle(request, route, caller)
         except ActonceError as error:
             return response_to(error)

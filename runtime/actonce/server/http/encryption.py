@@ -32,4 +32,4 @@ class TlsFront:
         is_probe = request.method == "GET" and request.path in HEALTH_PATHS and "authorization" not in request.headers
         if request.encrypted or is_probe or not self._tls_required:
             return None
-        return error_response(403, TLS_REQUIRED)
+        return self._access.present(request, error_response(403, TLS_REQUIRED))

@@ -114,6 +114,8 @@ def _operation(route: Route, schemas: _Schemas) -> dict[str, Any]:
     ]
     errors = ERRORS | (BODY_ERRORS if route.method == "POST" else {})
     responses = {status: {"$ref": f"#/components/responses/Error{status}"} for status in errors}
+    if route.errors is not None:
+        responses = {"default": _response(Answer("An error.", route.errors.type), schemas)}
     responses |= {str(status): _response(answer, schemas) for status, answer in route.answers.items()}
     described: dict[str, Any] = {
         "operationId": re.sub("_(.)", lambda found: found[1].upper(), route.handler.__name__),

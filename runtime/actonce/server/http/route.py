@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import inspect
+import json
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, get_type_hints
 
-from actonce.core.http_protocol import JSON, MSGPACK
+from actonce.core.http_protocol import ERROR_HEADER, JSON, MSGPACK
+from actonce_transports import HttpRequest, HttpResponse
 
 ANY_TOKEN = ()
 NO_TOKEN = None
@@ -37,6 +39,23 @@ class Answer:
     type: Any = None
     media_types: tuple[str, ...] = (JSON,)
     headers: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class ErrorShape:
+    """The errors of another protocol. `make` builds a `type` from the status, the reason and the exception's name."""
+
+    type: Any
+    make: Callable[[int, str, str | None], object]
+
+    def body(self, refusal: HttpResponse) -> bytes:
+        """In place of the body of one of our own refusals."""
+        reason = json.loads(refusal.body)["error"]
+        return json.dumps(self.make(refusal.status, reason, refusal.headers.get(ERROR_HEADER))).encode()
+
+    def event(self, refusal: HttpResponse) -> bytes:
+        """The same as the last event of a stream, whose clients would take a plain end for success."""
+        return b"data: " + self.body(refusal) + b"\n\n"
 
 
 @dataclass(eq=False)
@@ -72,6 +91,8 @@ class Route:
     """Accept a scoped token even though this replica may have missed its revocation."""
     is_open: bool = False
     """Answer anybody, on any host. `scope` then only says who may send a body, and whom `Access.admit` accepts."""
+    errors: ErrorShape | None = None
+    """Applies to all paths with the same first segment."""
     is_listed: bool = True
     """The manual and the answer to an unknown path name it."""
 
@@ -105,6 +126,7 @@ class RouteTable:
 
     def __init__(self, routes: Iterable[Route]) -> None:
         self.routes = tuple(routes)
+        self._shapes = {_family("", one.path): one.errors for one in self.routes if one.errors is not None}
         self._families: dict[tuple[str, str], list[Route]] = {}
         for route in sorted(self.routes, key=lambda one: -len(_PLACEHOLDER.sub("", one.path))):  # the most specific
             family = self._families.setdefault(_family(route.method, route.path), [])
@@ -122,6 +144,11 @@ class RouteTable:
         So a caller who mistypes the rest of a path is told 404, and not that it lacks a scope.
         """
         return self.find(method, path) or next(reversed(self._families.get(_family(method, path), ())), None)
+
+    def shaped(self, request: HttpRequest, response: HttpResponse) -> HttpResponse:
+        """The response; if it is an error, in the shape of the protocol at the request's path."""
+        shape = self._shapes.get(_family("", request.path)) if response.status >= 400 else None
+        return response if shape is None else replace(response, body=shape.body(response))
 
     def no_such_page(self) -> str:
         """The message for an unknown path. Clients recognize its first words."""

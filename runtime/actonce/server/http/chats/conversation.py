@@ -12,12 +12,15 @@ from actonce.core.trace_context import read_trace_headers
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
 from actonce.engine.status.chats import ChatTurn, TurnState
+from actonce.engine.status.selection import Cursor
+from actonce.engine.status.steps import paced
 from actonce.features.chats.events import as_text
 from actonce.features.chats.questions import Question, digest
 from actonce.model.chats import ChatSpec
 from actonce.model.conversations import call_payload_function, conversation_id, split_conversation
 from actonce.server.http.call import Call
 from actonce.server.http.responses import Refused
+from actonce.server.large_values import REPORT_BYTES_MAX
 from actonce.tasks.inbox import Submitted
 from actonce.tasks.readiness import Terms
 from actonce_crdt import unpack_value
@@ -50,6 +53,13 @@ class TurnRow(TypedDict):
     merged_into: str | None
 
 
+class Transcript(TypedDict):
+    """The latest turns, oldest first. `earlier` is the cursor of the page before, if there is one."""
+
+    turns: list[TurnRow]
+    earlier: str | None
+
+
 @dataclass(frozen=True, slots=True)
 class Message:
     """What the user wrote, ready to be submitted."""
@@ -73,6 +83,19 @@ def find_chat(call: Call, kind: str) -> ChatSpec:
     if kind not in chats:
         raise UnknownKind(f"{kind[:80]!r} is not declared with agent.chat; the chats are: {', '.join(chats) or 'none'}")
     return chats[kind]
+
+
+def header_text(call: Call, name: str) -> str:
+    """A header's value without quotes, or "". Browsers send Latin-1, and other clients UTF-8."""
+    value = call.request.headers.get(name.lower(), "").strip('"')
+    try:
+        return value.encode("latin-1").decode()
+    except UnicodeError:
+        return value
+
+
+def row_size(row: TurnRow) -> int:
+    return len(row["text"] or "") + len(row["answer"] or "")
 
 
 def approval_row(question: Question) -> Approval:
@@ -166,7 +189,21 @@ class Conversation:
 
     # Reading
 
-    async def row(self, turn: ChatTurn) -> TurnRow:
+    async def transcript(self, *, limit: int, cursor: Cursor | None = None) -> Transcript:
+        """A page, which ends early if its texts are large."""
+        page = await paced(self.call.queries.chat_turns(self.id, limit=limit, cursor=cursor))
+        rows = []
+        size = 0
+        earlier = page.next
+        for turn in page.rows:
+            rows.append(await self._row(turn))
+            size += row_size(rows[-1])
+            if size > REPORT_BYTES_MAX:
+                earlier = Cursor(turn.stamp, turn.task)
+                break
+        return Transcript(turns=rows[::-1], earlier=earlier.encode() if earlier is not None else None)
+
+    async def _row(self, turn: ChatTurn) -> TurnRow:
         """A turn for the transcript. If one of the chat's functions fails on it, `error` says so."""
         row = TurnRow(
             task=turn.task,

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import json
 import math
+import re
 from collections.abc import AsyncGenerator, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 
 import anyio
@@ -24,6 +25,7 @@ from actonce_crdt import unpack_value
 
 STREAM_LAG_S = 0.5
 """How long a question or an outcome waits for the events before it. Their replica may be dead."""
+_SENTENCE_END = re.compile(r"(^|\n|\D[.!?:。])\s*$")
 KEEP_ALIVE = b": keep-alive\n\n"
 
 
@@ -56,20 +58,27 @@ class TurnFollower:
         self._draft = Draft()
         self._marker = 0
         self._lag_ends_at = math.inf
+        self._watches = ExitStack()
+        self._woken = anyio.Event()
+        self._is_stale = True
 
     async def events(self, *, until_question: bool) -> AsyncGenerator[ChatEvent | None, None]:
         """Yields None when it is time for a keep-alive. The last event is always an "end"."""
         try:
+            self._watch()
             keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
             while True:
-                self._refresh()
-                if self._has_due_news():
-                    if self.turn.done is not None:
-                        events = await self._ending()
-                    else:
-                        events = list(self._questions(ends=until_question))
-                else:
+                if self._is_stale:
+                    self._refresh()
+                if not self._has_due_news():
                     events = await self._take(await self._read(min(keep_alive_at, self._lag_ends_at)))
+                elif self.turn.done is not None:
+                    events = await self._ending()
+                elif until_question:
+                    await self._spread_question()
+                    events = [*self._questions(), self._end("waiting")]
+                else:
+                    events = list(self._questions())
                 for event in events:
                     yield event
                     if event["type"] == "end":
@@ -79,15 +88,26 @@ class TurnFollower:
                     keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
         except (ActonceError, Refused) as error:
             yield self._end("failed", error=self._conversation.disclose(str(error)))
+        finally:
+            self._watches.close()
+
+    def _watch(self) -> None:
+        def changed() -> None:
+            self._is_stale = True
+            self._woken.set()
+
+        self._watches.callback(self._commands.watch_turn(self.turn.task, changed))
 
     def _refresh(self) -> None:
+        self._is_stale = False
         self.turn = self._conversation.turn(self.turn.task)
         if self.turn.merged_into is not None:
+            self._after = self.turn.follows
             self.turn = self._conversation.turn(self.turn.merged_into)
-            self._position = Position()
-            self._is_complete = False
-            self._draft = Draft()
-            self._marker = 0
+            self._watch()
+            if self._position is None:  # else what it has read is the other turn's stream already
+                self._position = Position()
+                self._is_complete = False
 
     def _has_due_news(self) -> bool:
         """Whether there is an outcome or a new question, and no reason to wait for the stream any longer."""
@@ -104,7 +124,7 @@ class TurnFollower:
 
     async def _read(self, deadline: float) -> Reading | None:
         """The next part of the stream; None if the turn changes or the deadline comes first."""
-        woken = anyio.Event()
+        self._woken = woken = anyio.Event()
         readings: list[Reading] = []
 
         def reply(reading: Reading) -> None:
@@ -112,7 +132,6 @@ class TurnFollower:
             woken.set()
 
         with ExitStack() as waits, anyio.CancelScope(deadline=deadline):
-            waits.callback(self._commands.watch_turn(self.turn.task, woken.set))
             if self._position is not None:
                 waits.callback(self._commands.read_stream(self.turn.task, self._position, reply, allow_gaps=False))
             await woken.wait()
@@ -121,7 +140,10 @@ class TurnFollower:
     async def _take(self, reading: Reading | None) -> list[ChatEvent]:
         if isinstance(reading, Batch):
             self._position = reading.position
+            if reading.events and self.turn.done is not None:
+                self._lag_ends_at = math.inf
             return list(self._apply(await self._decode(reading), is_reset=reading.reset is not None))
+        self._is_stale = True
         if reading is not None:
             self._position = None
             self._is_complete = isinstance(reading, Ended)
@@ -178,7 +200,12 @@ class TurnFollower:
 
     # The replicated state
 
-    def _questions(self, *, ends: bool) -> Iterator[ChatEvent]:
+    async def _spread_question(self) -> None:
+        """The reply may go to any replica, and one that lacks the question would take it for a new message."""
+        with suppress(Refused):
+            await self._conversation.call.command(partial(self._commands.when_wait_is_known, self.turn.task))
+
+    def _questions(self) -> Iterator[ChatEvent]:
         first = self.turn.pending[0]
         text = self._draft.text if self._marker >= first.number else ""
         yield from self._show(text or first.said)
@@ -186,8 +213,6 @@ class TurnFollower:
             if question.key not in self._announced:
                 yield {"type": "approval", "task": self.turn.task, **approval_row(question)}
         self._announced.update(question.key for question in self.turn.pending)
-        if ends:
-            yield self._end("waiting")
 
     async def _ending(self) -> list[ChatEvent]:
         await self._conversation.call.command(partial(self._commands.result, self.turn.task))  # until it is on disk
@@ -198,10 +223,20 @@ class TurnFollower:
             return [self._end(turn.state, error=await self._conversation.error(turn))]
         answer = await self._conversation.answer(turn)
         text = self._draft.text if self._is_complete else ""
-        if answer and not (PARAGRAPH + text.strip()).endswith(PARAGRAPH + answer.strip()):
+        if self.shown and not self._is_complete and not answer:
+            return [self._end("failed", error="the rest of the text is lost, and the turn has returned no answer")]
+        if answer and not _ends_with(text, answer):
             follows = text and not self._draft.is_open and not answer.startswith(text)
             text = text + PARAGRAPH + answer if follows else answer
         return [*self._show(text), self._end("done", answer=answer)]
 
     def _end(self, state: str, *, answer: str | None = None, error: str | None = None) -> ChatEvent:
         return {"type": "end", "task": self.turn.task, "state": state, "answer": answer, "error": error}
+
+
+def _ends_with(text: str, answer: str) -> bool:
+    """Whether the answer is the text apart from its spacing, or the last sentences of it."""
+    text, answer = text.strip(), answer.strip()
+    if text.endswith(answer):
+        return _SENTENCE_END.search(text.removesuffix(answer)[-20:]) is not None
+    return text.replace(PARAGRAPH, "") == answer.replace(PARAGRAPH, "")

@@ -9,9 +9,8 @@ from msgspec import Meta, Struct
 
 from actonce.core.auth.tokens import Scope
 from actonce.engine.status.selection import Cursor
-from actonce.engine.status.steps import paced
 from actonce.server.http.call import Call
-from actonce.server.http.chats.conversation import Conversation, TurnRow, visible_chats
+from actonce.server.http.chats.conversation import Conversation, Transcript, header_text, row_size, visible_chats
 from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower, data_line
 from actonce.server.http.pages import LIMIT, read_limit
 from actonce.server.http.reach import named_in_path, own_conversation, turn_in_path
@@ -19,7 +18,6 @@ from actonce.server.http.responses import Refused, json_response
 from actonce.server.http.route import Answer, Parameter, Route
 from actonce.server.http.routes.tasks import ACCEPTED, CROWDED, IDEMPOTENCY_KEY, KEY, Submitted, TaskPath
 from actonce.server.http.streams import END_ID, HEADERS
-from actonce.server.large_values import REPORT_BYTES_MAX
 from actonce_transports import HttpResponse
 
 ChatKind = Annotated[str, Meta(description="A kind that is declared with agent.chat.", examples=["reply"])]
@@ -62,21 +60,14 @@ class ChatMessage(Struct):
 async def send_message(call: Call, kind: ChatKind, conversation: ConversationKey, body: ChatMessage) -> HttpResponse:
     """Send a message to a chat."""
     chat = Conversation(call, kind, conversation)
-    key = call.request.headers.get("idempotency-key", "").strip('"') or None if body.key is None else body.key
+    key = body.key if body.key is not None else header_text(call, "idempotency-key") or None
     submitted = await chat.submit(await chat.prepare(body.text), chat.task_key(key))
     return json_response(202 if submitted.new else 200, Submitted(task=submitted.task, new=submitted.new))
 
 
-class Transcript(TypedDict):
-    """The latest turns, oldest first. `earlier` is the cursor of the page before, if there is one."""
-
-    turns: list[TurnRow]
-    earlier: str | None
-
-
 @Route(
     "GET /chat/{kind}/{conversation}",
-    scope=Scope.READ,
+    scope=(Scope.READ, Scope.SUBMIT),
     reach=named_in_path,
     answer={200: Answer("One page. An unknown conversation has no turns.", Transcript)},
     parameters=(LIMIT, Parameter("cursor", "The `earlier` of another page.")),
@@ -88,16 +79,8 @@ async def get_transcript(call: Call, kind: ChatKind, conversation: ConversationK
     chat = Conversation(call, kind, conversation)
     cursor = Cursor.decode(call.query["cursor"]) if "cursor" in call.query else None
     await chat.catch_up()
-    page = await paced(call.queries.chat_turns(chat.id, limit=read_limit(call), cursor=cursor))
-    rows, size, earlier = [], 0, page.next
-    for turn in page.rows:
-        row = await chat.row(turn)
-        rows.append(row)
-        size += len(row["text"] or "") + len(row["answer"] or "")
-        if size > REPORT_BYTES_MAX:
-            earlier = Cursor(turn.stamp, turn.task)
-            break
-    transcript = Transcript(turns=rows[::-1], earlier=earlier.encode() if earlier is not None else None)
+    transcript = await chat.transcript(limit=read_limit(call), cursor=cursor)
+    size = sum(map(row_size, transcript["turns"]))
     return await call.values.run(size, partial(json_response, 200, transcript))
 
 

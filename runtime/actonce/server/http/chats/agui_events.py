@@ -1,0 +1,148 @@
+"""Writes the events of a turn as those of an AG-UI run. Needs the extra `ag-ui`."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Iterable, Iterator
+from contextlib import aclosing
+from functools import partial
+from itertools import count
+
+from ag_ui import core as ag
+from ag_ui.encoder import EventEncoder
+
+from actonce.core.errors import ActonceError
+from actonce.engine.status.chats import ChatTurn
+from actonce.features.chats.events import PARAGRAPH, ChatEvent
+from actonce.features.chats.questions import Question, digest
+from actonce.server.http.call import Call
+from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower
+
+RESPONSE_SCHEMA = {
+    "type": "object",
+    "properties": {"approved": {"type": "boolean"}},
+    "required": ["approved"],
+    "additionalProperties": False,
+}
+
+
+def split_interrupt_id(interrupt_id: str) -> tuple[str, str]:
+    """The task, and the key of its question."""
+    task, _, key = interrupt_id.rpartition("#")
+    return task, key
+
+
+def _encode(events: Iterable[ag.BaseEvent]) -> bytes:
+    return "".join(map(EventEncoder().encode, events)).encode()
+
+
+def _call_id(turn: ChatTurn, given: str) -> str:
+    """Some models use the same ids in every turn."""
+    return f"{digest(turn.task, size=4)}-{given}"
+
+
+class RunWriter:
+    """One run. The ids of its messages begin alike in every repeat, which so replaces what the client has of them."""
+
+    def __init__(self, call: Call, run: ag.RunAgentInput) -> None:
+        self._call = call
+        self._run = run
+        self._started = ag.RunStartedEvent(thread_id=run.thread_id, run_id=run.run_id)
+        self._finished = partial(ag.RunFinishedEvent, thread_id=run.thread_id, run_id=run.run_id)
+        prefix = digest(run.thread_id, sorted(entry.interrupt_id for entry in run.resume or ()) or run.run_id, size=6)
+        attempt = call.queries.new_id()
+        self._ids = (f"{prefix}-{attempt}-{number}" for number in count())
+        self._history = [message for message in run.messages if not message.id.startswith(prefix)]
+        self._open_message: str | None = None
+        self._has_result: dict[str, bool] = {}
+        """For each tool call that the client knows."""
+
+    async def refuse(self, error: ActonceError) -> AsyncGenerator[bytes, None]:
+        """A run that has done nothing."""
+        yield _encode([self._started, ag.RunErrorEvent(message=str(error), code=type(error).__name__)])
+
+    async def write(
+        self, follower: TurnFollower | None, history: list[ag.Message] | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        """The whole run. `history` replaces the client's messages."""
+        self._history = self._history if history is None else history
+        self._forget_own_calls()
+        yield _encode([self._started])
+        if history is not None or len(self._history) < len(self._run.messages):
+            yield await self._snapshot()
+        if follower is None:
+            yield _encode([self._finished(outcome=ag.RunFinishedSuccessOutcome())])
+            return
+        async with aclosing(follower.events(until_question=True)) as events:
+            async for event in events:
+                yield KEEP_ALIVE if event is None else _encode(self._translate(event, follower.turn))
+                if event is not None and event["type"] == "reset":
+                    self._forget_own_calls()
+                    yield await self._snapshot()
+
+    async def _snapshot(self) -> bytes:
+        return await self._call.work_on_body(lambda: _encode([ag.MessagesSnapshotEvent(messages=self._history)]))
+
+    def _forget_own_calls(self) -> None:
+        self._has_result = {}
+        for message in self._history:
+            if isinstance(message, ag.AssistantMessage):
+                self._has_result.update((call.id, False) for call in message.tool_calls or ())
+            elif isinstance(message, ag.ToolMessage):
+                self._has_result[message.tool_call_id] = True
+
+    def _translate(self, event: ChatEvent, turn: ChatTurn) -> Iterator[ag.BaseEvent]:
+        if event["type"] == "delta":
+            yield from self._text(event["text"])
+            return
+        if self._open_message is not None:
+            yield ag.TextMessageEndEvent(message_id=self._open_message)
+            self._open_message = None
+        match event:
+            case {"type": "tool_call"}:
+                call_id = _call_id(turn, event.get("id") or next(self._ids))
+                yield from self._tool_call(call_id, event.get("name", ""), event.get("arguments", ""))
+            case {"type": "tool_result", "id": given} if self._has_result.get(_call_id(turn, given)) is False:
+                call_id = _call_id(turn, given)
+                self._has_result[call_id] = True
+                content = event.get("result", "")
+                yield ag.ToolCallResultEvent(message_id=next(self._ids), tool_call_id=call_id, content=content)
+            case {"type": "end", "state": "failed", "error": error}:
+                yield ag.RunErrorEvent(message=error, code="TaskFailed")
+            case {"type": "end", "state": "stopped"}:
+                yield self._finished(outcome=ag.RunFinishedCancelledOutcome())
+            case {"type": "end"} if turn.approvals:
+                yield from self._interrupt(turn)
+            case {"type": "end", "answer": answer}:
+                yield self._finished(outcome=ag.RunFinishedSuccessOutcome(), result=answer)
+
+    def _text(self, delta: str) -> Iterator[ag.BaseEvent]:
+        if self._open_message is None:
+            self._open_message = next(self._ids)
+            delta = delta.removeprefix(PARAGRAPH) or delta
+            yield ag.TextMessageStartEvent(message_id=self._open_message, role="assistant")
+        yield ag.TextMessageContentEvent(message_id=self._open_message, delta=delta)
+
+    def _tool_call(self, call_id: str, name: str, arguments: str) -> Iterator[ag.BaseEvent]:
+        if call_id not in self._has_result:
+            self._has_result[call_id] = False
+            parent = next(self._ids)
+            yield ag.ToolCallStartEvent(tool_call_id=call_id, tool_call_name=name or "tool", parent_message_id=parent)
+            yield ag.ToolCallArgsEvent(tool_call_id=call_id, delta=arguments or "{}")
+            yield ag.ToolCallEndEvent(tool_call_id=call_id)
+
+    def _interrupt(self, turn: ChatTurn) -> Iterator[ag.BaseEvent]:
+        for question in turn.approvals:
+            if question.call_id:
+                yield from self._tool_call(_call_id(turn, question.call_id), question.tool, question.arguments)
+        interrupts = [_as_interrupt(turn, question) for question in turn.approvals]
+        yield self._finished(outcome=ag.RunFinishedInterruptOutcome(interrupts=interrupts))
+
+
+def _as_interrupt(turn: ChatTurn, question: Question) -> ag.Interrupt:
+    return ag.Interrupt(
+        id=f"{turn.task}#{question.key}",
+        reason="tool_call" if question.call_id else "confirmation",
+        message=question.question,
+        tool_call_id=_call_id(turn, question.call_id) if question.call_id else None,
+        response_schema=RESPONSE_SCHEMA,
+    )

@@ -1,0 +1,103 @@
+"""AG-UI's rules for interrupts and repeats. `tests/integrations/test_chat_clients.py` has the official client."""
+
+import asyncio
+import sys
+from contextlib import suppress
+
+from tests.runtime.harness import run
+from tests.simulation.chats.chatting import echo, read_events, refund, start
+
+from actonce import WaitTimeout
+from actonce.server.http.routes import agui
+
+
+async def run_agent(user, run_id, text=None, **fields):
+    messages = [] if text is None else [{"id": run_id, "role": "user", "content": text}]
+    body = {"threadId": "ada", "runId": run_id, "messages": messages, **fields}
+    return await read_events(await user.request("POST /ag-ui/reply", body))
+
+
+def answer(events, payload, status="resolved"):
+    return [{"interruptId": one["id"], "status": status, "payload": payload} for one in interrupts(events)]
+
+
+def interrupts(events):
+    return events[-1]["outcome"]["interrupts"]
+
+
+def test_an_interrupt_takes_one_clear_answer_from_its_own_thread():
+    async def scenario():
+        user = await start(refund, "abc")
+        first = await run_agent(user, "1", "refund")
+        assert [(one["reason"], one["message"]) for one in interrupts(first)] == [("confirmation", "Refund 5 euros?")]
+        unclear = [{"resume": answer(first, one)} for one in ("no", 1, None, {"approved": True, "editedArgs": {}})]
+        for fields in (*unclear, {"text": "hello?"}, {"resume": answer(first, True), "threadId": "bob"}):
+            assert (await run_agent(user, "2", **fields))[-1]["type"] == "RUN_ERROR"
+        assert interrupts(await run_agent(user, "1", "refund")) == interrupts(first)
+        for user.at in "bca":
+            second = await run_agent(user, user.at, resume=answer(first, {"approved": True}))
+            assert interrupts(second)[0]["toolCallId"] == second[1]["toolCallId"]
+        assert (await run_agent(user, "3", resume=answer(first, False)))[-1]["code"] == "KeyReused"
+        assert (await run_agent(user, "4", resume=answer(second, True, "cancelled")))[-1]["result"] == "True False"
+        assert await user.turns("state") == [("done",)]
+
+    run(scenario)
+
+
+def test_a_late_answer_does_not_reach_the_next_question():
+    async def handler(ctx, message):
+        with suppress(WaitTimeout):
+            await ctx.wait_for("approval", timeout=5)
+        return await ctx.wait_for("approval")
+
+    async def scenario():
+        user = await start(handler)
+        first = await run_agent(user, "1", "go")
+        await asyncio.sleep(10)
+        assert interrupts(await run_agent(user, "2", resume=answer(first, True))) != interrupts(first)
+        assert await user.turns("state") == [("waiting",)]
+
+    run(scenario)
+
+
+def test_a_run_without_messages_rejoins_the_thread():
+    async def scenario():
+        user = await start(refund)
+        await user.become_end_user()
+        assert (await run_agent(user, "0"))[-1]["outcome"] == {"type": "success"}
+        await run_agent(user, "1", "hi")
+        asked = await run_agent(user, "2", "refund")
+        events = await run_agent(user, "3", threadId="")
+        assert [one["content"] for one in events[1]["messages"]] == ["hi", "You said: hi", "refund"]
+        assert interrupts(events) == interrupts(asked)
+
+    run(scenario)
+
+
+def test_a_failed_turn_is_an_error_and_a_stopped_one_is_cancelled():
+    async def handler(ctx, message):
+        ctx.emit("So")
+        await asyncio.sleep(5)
+        raise ValueError("no")
+
+    async def scenario():
+        user = await start(handler)
+        await user.send("hi", "1")
+        assert (await run_agent(user, "2", "stop"))[-1]["message"] == "ValueError: no"
+        assert (await run_agent(user, "1", "hi"))[-1]["outcome"] == {"type": "cancelled"}
+        assert (await run_agent(user, "3"))[-1]["type"] == "RUN_ERROR"
+
+    run(scenario)
+
+
+def test_the_missing_extra_is_named(monkeypatch):
+    agui._load_runs.cache_clear()
+    monkeypatch.delitem(sys.modules, "actonce.server.http.chats.agui_runs", raising=False)
+    monkeypatch.setitem(sys.modules, "ag_ui.core", None)
+
+    async def scenario():
+        user = await start(echo)
+        response = await user.request("POST /ag-ui/reply", {"threadId": "a", "runId": "1", "messages": []})
+        assert (response.status, b".[ag-ui]" in response.body) == (501, True)
+
+    run(scenario)
