@@ -1,0 +1,104 @@
+"""Chats on one real replica: the adapters' approvals, worker processes, and functions that block."""
+
+import asyncio
+import threading
+from contextlib import asynccontextmanager
+
+import httpx
+import pytest
+from tests.integrations.test_channel_approvals import langgraph, openai_agents, pydantic_ai
+
+from actonce import Agent, Replica
+from actonce.server.large_values import USER_CODE_THREADS, LargeValues
+
+pytestmark = [pytest.mark.slow, pytest.mark.anyio]
+isolated = Agent("isolated")
+isolated.chat("reply")
+
+
+@isolated.task("reply", executor="process")
+def in_worker(ctx, message):
+    ctx.emit("Sure?")
+    return ctx.wait_for("approval")
+
+
+@asynccontextmanager
+async def chatting(agent, folder):
+    async with (
+        Replica(agent, name="a", data=folder, listen="127.0.0.1:0", new=True) as replica,
+        httpx.AsyncClient(base_url=f"http://{replica.address}", trust_env=False, timeout=90) as http,
+    ):
+
+        async def say(text):
+            body = {"model": "reply", "user": "ada", "messages": [{"role": "user", "content": text}]}
+            response = await http.post("/v1/chat/completions", json=body)
+            assert response.status_code == 200, response.text
+            return response.json()["choices"][0]["message"]["content"]
+
+        yield say
+
+
+@pytest.mark.parametrize("framework", [langgraph, openai_agents, pydantic_ai])
+async def test_the_approvals_of_an_adapter_need_no_mapping(framework, tmp_path):
+    paid = []
+
+    def pay(euros: int) -> str:
+        paid.append(euros)
+        return "paid"
+
+    run = framework(pay)
+    agent = Agent("bot")
+    agent.chat("reply")
+
+    @agent.task("reply", retries=0)
+    async def reply(ctx, message):
+        await run(lambda request: ctx.wait_for(request.signal), True)
+        return len(paid)
+
+    async with chatting(agent, tmp_path) as say:
+        await say("go")
+        assert await say("no") == "0"
+        question = await say("go")
+        assert question.startswith('Run pay with {"euros":')
+    async with chatting(agent, tmp_path) as say:
+        assert (await say("what?")).endswith(question)
+        assert await say("yes") == "1"
+
+
+async def test_a_sync_handler_in_a_worker_process_asks(tmp_path):
+    async with chatting(isolated, tmp_path) as say:
+        assert (await say("go")).startswith("Sure?\n\nReply")
+        assert await say("yes") == "true"
+
+
+async def test_a_function_that_blocks_holds_up_only_its_request(tmp_path):
+    entered, released = threading.Event(), threading.Event()
+
+    def payload(conversation, text):
+        if text == "slow":
+            entered.set()
+            assert released.wait(90)
+        return text
+
+    agent = Agent("bot")
+    agent.task("reply")(lambda ctx, text: text)
+    agent.chat("reply", payload=payload)
+    async with chatting(agent, tmp_path) as say:
+        slow = asyncio.create_task(say("slow"))
+        assert await asyncio.to_thread(entered.wait, 90)
+        assert await say("quick") == "quick"
+        released.set()
+        assert await slow == "slow"
+
+
+async def test_functions_that_never_return_get_a_bounded_number_of_threads():
+    values = LargeValues(None, threads=True)
+    released = threading.Event()
+    entered = []
+    try:
+        for _ in range(3 * USER_CODE_THREADS):
+            with pytest.raises(TimeoutError):
+                await values.run_user_code(lambda: entered.append(1) or released.wait(), limit_s=0.02)
+        assert 0 < len(entered) <= 2 * USER_CODE_THREADS
+    finally:
+        released.set()
