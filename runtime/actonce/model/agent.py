@@ -464,9 +464,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
 
         Args:
             payload: makes another payload from the conversation's key and the text.
-            text: finds the user's text in a payload. By default that is the payload if it is text, or else its "text",
-                or else its JSON.
-            answer: finds the answer in a result, with the same default.
+            text: finds the user's text in a payload. By default that is the payload if it is text, or else its "text".
+            answer: finds the answer in a result. By default it is found in the same way, or else is the result's JSON.
             event: turns an emitted value into text or another event that chats know, or into None to hide it.
             approvals: whether the user is asked for the turn's approvals. Pass False if somebody else gives them.
             conversation_header, key_header: where an OpenAI request names its conversation and its message.

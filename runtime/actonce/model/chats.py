@@ -32,9 +32,13 @@ class ChatSpec:
         _check_function("text", self.text, "payload")
         _check_function("answer", self.answer, "result")
         _check_function("event", self.event, "event")
-        for header in (self.conversation_header, self.key_header):
-            if not isinstance(header, str) or not _HEADER_NAME.fullmatch(header):
-                raise ConfigError(f"{header!r} is not the name of a header, such as 'X-Chat-Id'")
+        _check_header(self.conversation_header)
+        _check_header(self.key_header)
+
+
+def _check_header(header: object) -> None:
+    if not isinstance(header, str) or not _HEADER_NAME.fullmatch(header):
+        raise ConfigError(f"{header!r} is not the name of a header, such as 'X-Chat-Id'")
 
 
 def _check_function(option: str, function: object, *parameters: str) -> None:

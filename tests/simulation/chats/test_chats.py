@@ -182,6 +182,17 @@ def test_functions_map_payloads_results_and_events():
     run(scenario)
 
 
+def test_end_users_do_not_see_the_rest_of_a_payload():
+    async def scenario():
+        user = await start(rambling("a"), payload=lambda conversation, text: {"prompt": "private"})
+        await user.send("hi")
+        assert await user.turns("text") == [('{"prompt": "private"}',)]
+        await user.become_end_user()
+        assert await user.turns("text") == [(None,)]
+
+    run(scenario)
+
+
 def test_functions_that_raise():
     def broken(*values):
         raise SystemExit("oops")

@@ -79,6 +79,7 @@ def test_each_scope_opens_its_routes_and_no_others(secret):
         reads = {route for route in everything if route.startswith("GET")} - {"GET tokens"}
         submits = {"POST submit", "POST signal", "GET result", "GET stream", "GET whoami"}
         submits |= {"POST conversation-tokens"}
+        submits |= {"GET chats", "GET chat", "POST chat", "GET chat-stream", "GET v1", "POST v1", "POST ag-ui"}
         assert len(everything) > 30
         assert mesh.admitted(await mesh.create("admin")) == everything
         assert mesh.admitted(await mesh.create("read")) == reads

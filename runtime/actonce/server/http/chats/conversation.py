@@ -245,7 +245,8 @@ class Conversation:
     async def _read_text(self, option: str, stored: bytes, annotation: Any) -> str | None:
         function = getattr(self.chat, option)
         if function is None:
-            plain: str | None = await self.call.values.read(stored, lambda packed: _text_in(unpack_value(packed)))
+            is_private = option == "text" and self.call.caller.grant is not None  # a payload may hold more than text
+            plain: str | None = await self.call.values.read(stored, partial(_text_in, or_json=not is_private))
             return plain
         packed = await self.call.values.load(stored)
 
@@ -273,10 +274,8 @@ class Conversation:
         raise Refused(status, self.disclose(reason))
 
 
-def _text_in(value: object) -> str | None:
-    match value:
-        case None:
-            return None
-        case {"text": str(text)}:
+def _text_in(packed: bytes, *, or_json: bool) -> str | None:
+    match value := unpack_value(packed):
+        case str(text) | {"text": str(text)}:
             return text
-    return as_text(value)
+    return as_text(value) if or_json and value is not None else None
