@@ -13,6 +13,7 @@ from typing import Any
 import httpx
 import pytest
 from tests.docs.pages import DOCS, blocks, commands
+from tests.marks import require
 from tests.release.program import CURRENT
 
 from actonce import Agent, Replica
@@ -169,3 +170,15 @@ def test_the_fastapi_app_with_an_embedded_replica_answers_the_curl_command(monke
             return await client.request(method, url)
 
     assert asyncio.run(request()).json() == "You said: hello"
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+async def test_the_openai_client_gets_a_refund(capsys, monkeypatch) -> None:
+    require("openai")
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    _, code = blocks(GUIDES / "chat-ui.md")[2]
+    async with start(load("chat-ui")["agent"]) as replica:
+        await asyncio.to_thread(exec, code.replace("127.0.0.1:7420", replica.address), {})
+    lines = capsys.readouterr().out.splitlines()
+    assert (*lines[:2], lines[-1]) == ("You said: hello", "Refund 40 euros?", "Refunded.")
