@@ -17,7 +17,7 @@ import anyio
 import msgspec
 
 from actonce.channels.messages import Post
-from actonce.channels.questions import RANDOM_CHARS, Button, Question, record_step, signal_name, task_digest
+from actonce.channels.questions import RANDOM_CHARS, Button, Question, record_step, signal_name
 from actonce.channels.reception import Reception
 from actonce.channels.sink import ChatSink
 from actonce.core.errors import ActonceError, KeyReused, NoSuchTask, SinkError, WrongState, raise_if_error, told
@@ -126,7 +126,7 @@ class Clicks:
     async def _task_at(self, address: str) -> str:
         if address.startswith("/"):
             return self._kind + address
-        return await find_open_task(self._ctx, lambda task: task_digest(task) == address) or ""
+        return await find_open_task(self._ctx, address) or ""
 
 
 def _look_up(services: SourceServices, task: str, question: str) -> _Asked | Refusal:

@@ -23,6 +23,7 @@ from actonce.core.naming import Key, key_text
 from actonce.features.steps.functions import skippable
 from actonce.features.steps.options import Step
 from actonce.features.waits.api import Until
+from actonce.storage.open_tasks import task_digest
 
 OPTIONS_MAX = 25
 """Discord has five rows of five buttons."""
@@ -75,10 +76,6 @@ def signal_name(question: str) -> str:
 def record_step(question: str) -> Step:
     """The step that records the question with this id, or with this random part."""
     return Step("question", key=question[:RANDOM_CHARS])
-
-
-def task_digest(task: str) -> str:
-    return blake2b(task.encode(), digest_size=12).hexdigest()
 
 
 def read_options(options: object) -> list[str]:

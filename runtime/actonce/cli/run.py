@@ -228,7 +228,7 @@ def parse_slots(_context: click.Context, _option: click.Parameter, text: str | N
     default=LAN.waiting_bytes_max // MIB,
     show_default=True,
     metavar="MIB",
-    help="Refuse new tasks while those in a long wait, with their steps and posts, take this much.",
+    help="Refuse new tasks while those in a long wait that cannot leave RAM take this much.",
 )
 @click.option(
     "--max-pending",

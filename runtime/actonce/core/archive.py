@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from enum import IntEnum
+from enum import Enum, IntEnum
 from typing import NamedTuple, Protocol
 
 ARCHIVE_VERSION = 2
@@ -34,6 +34,43 @@ class RowFlag(IntEnum):
     """A memory key with concurrent values."""
 
 
+NEVER = 2**63 - 1
+"""The deadline of a wait that has none."""
+AWAITS_START = "start"
+AWAITS_SIGNAL = "signal"
+
+
+class OpenTask(NamedTuple):
+    """An entry of the index of open rows. `storage/open_tasks.py` derives it."""
+
+    asked: int
+    """The stamp of the submission, or of the latest retry."""
+    task: str
+    stamp: int
+    """That of the submission."""
+    kind: str
+    due_ms: int
+    """The unix time from which the task must be in RAM; 0 for always."""
+    awaits: str
+    """`AWAITS_START`, `AWAITS_SIGNAL`, or empty for anything else."""
+    conversation: str
+    """Empty unless it is a turn."""
+    digest: str
+
+
+class OpenOrder(Enum):
+    """The fields by which that index can be read."""
+
+    AGE = ("asked", "task")
+    DUE = ("kind", "due_ms", "asked", "task")
+    CONVERSATION = ("conversation", "asked", "task")
+    DIGEST = ("digest",)
+
+    def position(self, entry: OpenTask) -> tuple[int | str, ...]:
+        """The place of an entry in this order."""
+        return tuple(getattr(entry, name) for name in self.value)
+
+
 @dataclass(frozen=True, slots=True)
 class ArchiveRow:
     """All archived entries of one task or one memory key. Every field but `key` is derived from `data`."""
@@ -51,6 +88,8 @@ class ArchiveRow:
     data: bytes
     link: str = field(default="", compare=False)
     """Under what `ArchiveReader.linked` finds a task: see `link_of`. A row that was read from the disk lacks it."""
+    open_task: OpenTask | None = field(default=None, compare=False)
+    """The index entry of an open row. A row that was read from the disk lacks this too."""
 
 
 Position = tuple[int, str]
@@ -85,6 +124,8 @@ class ArchiveBatch:
     """The journal has at least this format afterwards. A format has the number of its mesh version."""
     links: tuple[ArchiveRow, ...] = ()
     """Rows that an earlier release has stored, of which only the link is to be written."""
+    open_tasks: tuple[OpenTask, ...] | None = None
+    """Replaces the whole index of open rows, before the other changes."""
 
 
 class ArchiveReader(Protocol):
@@ -116,6 +157,18 @@ class ArchiveReader(Protocol):
 
     def linked(self, link: str, after: Position | None, limit: int, *, reverse: bool) -> list[ArchiveRow]:
         """Rows with this link, ordered by position, starting behind `after`."""
+        ...
+
+    def open_tasks(self, order: OpenOrder, start: tuple[int | str, ...], limit: int) -> list[OpenTask]:
+        """The index of open rows, from the entry on whose first fields in this order are at least `start`."""
+        ...
+
+    def awaiting_signal(self, before: Position, limit: int) -> list[ArchiveRow]:
+        """Rows with `AWAITS_SIGNAL`, ordered by position in reverse, starting behind `before`."""
+        ...
+
+    def asked_of_open(self, skip: int) -> int | None:
+        """`OpenTask.asked` of the oldest open row but `skip`. It costs a little for each of those."""
         ...
 
     def live_rows(self, above: str, below: str, limit: int, *, reverse: bool) -> list[ArchiveRow]:

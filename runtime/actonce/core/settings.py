@@ -140,7 +140,7 @@ class Settings:
     """
 
     waiting_bytes_max: int = 128 * MIB
-    """New tasks are refused while the entries of the tasks that were unloaded during a wait have this many bytes."""
+    """New tasks are refused while the entries of the unloaded tasks that stay in RAM have this many bytes."""
 
     unload_after_s: float = 10.0
     """How long a handler that only waits stays in memory. After that it is replayed when its wait ends."""

@@ -104,6 +104,7 @@ from actonce.tasks.claims import Claims
 from actonce.tasks.commands import TaskCommands
 from actonce.tasks.control import Control
 from actonce.tasks.control_state import ActiveControls
+from actonce.tasks.dormancy import Dormancy
 from actonce.tasks.engine_stalls import EngineStalls
 from actonce.tasks.executor import Executor
 from actonce.tasks.inbox import Inbox
@@ -412,8 +413,16 @@ class Parts:
             executor=self.executor,
             note=self.note,
         )
+        self.dormancy = Dormancy(
+            world=self.world,
+            settings=self.settings,
+            ledger=self.ledger,
+            claims=self.claims,
+            executor=self.executor,
+            turns=self.turns,
+        )
         self.census = Census(ledger=self.ledger, sleepers=self.claims.sleepers, turns=self.turns, wall=self.world.wall)
-        self.throughput = Throughput(ledger=self.ledger, unfinished=self.claims.open, wall=self.world.wall)
+        self.throughput = Throughput(ledger=self.ledger, unfinished=self.dormancy.open_count, wall=self.world.wall)
         self.admission = Admission(
             world=self.world,
             settings=self.settings,
@@ -897,6 +906,7 @@ class Parts:
             self.electorate.changed()
         self.voting.changed(keys)
         self.claims.changed(keys)
+        self.dormancy.changed(keys)
         self.cancellations.changed(keys)
         self.majority.changed(keys)
         self.inbox.changed(keys)

@@ -6,7 +6,7 @@ absent for `forget_after_s` is truncated by the replica ranked first for it. Two
 only waste work.
 
 A log is processed in a *pass*: from its front, `FRONT` entries per turn, with live entries copied to the end of our own
-log. From mesh version 2 on, finished tasks, suspended tasks and memory are not copied: every replica archives them as
+log. From mesh version 2 on, finished tasks, waiting tasks and memory are not copied: every replica archives them as
 they leave its document.
 
 A pass starts when the log has doubled in entries or bytes since the last one, or `forget_after_s` after it. Each
@@ -33,6 +33,7 @@ from actonce.core.world import World
 from actonce.mesh.departed import retired_names
 from actonce.mesh.membership import Membership
 from actonce.storage.ledger import Ledger
+from actonce.storage.open_tasks import is_delayed
 from actonce.storage.retention import is_reclaim, to_stamp
 from actonce_crdt import (
     AUTHORS_MAX,
@@ -80,6 +81,11 @@ SNAPSHOT_BYTES_MIN = 4 * 1024 * 1024
 """Minimum journal growth since the last snapshot before another is taken."""
 SNAPSHOT_SHRINKAGE = 8
 """A snapshot is also taken when the document has shrunk by this factor since the last one."""
+QUIET_S = 1.0
+QUIET_BYTES_MIN = 512 * 1024
+"""A replica that has written nothing for `QUIET_S` sheds what its next start need not read, if that is this much."""
+DELAYED_VERSION = 3
+"""From this mesh version on, delayed tasks move to the archive too. Release 0.2.0 would hold them in RAM uncounted."""
 
 EXPIRED_BYTES_MIN = 4 * 1024 * 1024
 """Expired values are removed only once memory holds this much, half its limit."""
@@ -167,6 +173,13 @@ class Compactor:
         self._read_at = -math.inf
         self._silent_at = -math.inf
         """When a member last lingered in our view."""
+        self._journal_bytes = 0
+        self._written_at = world.now()
+        """When the journal was last seen to change."""
+        self._has_passed = False
+        """Whether a pass has ended since the last snapshot."""
+        self._slept_with = 0
+        """The number of sleepers at the last pass over our own log."""
         self.passes = 0
         self.forgotten = 0
         """Tasks whose last entries in a log went, by our own hand."""
@@ -189,6 +202,9 @@ class Compactor:
             self._scan_at = min(self._scan_at, now + PRESSED_REVIEW_S)
         if self._membership.view.lingering:
             self._silent_at = now
+        if self._journal_bytes != self._ledger.journal_bytes:
+            self._journal_bytes = self._ledger.journal_bytes
+            self._written_at = now
         if self._pass is not None:
             if not self._expects_return(self._pass, now) and self._may_remove(self._pass, now):
                 self._go_on(self._pass)
@@ -206,6 +222,7 @@ class Compactor:
             self._pass = self._erasing_pass(now, acting)
         self._ledger.expiry.step()
         if self._is_snapshot_due():
+            self._has_passed = False
             self._ledger.snapshot()
 
     def _is_snapshot_due(self) -> bool:
@@ -213,8 +230,15 @@ class Compactor:
         if ledger.journal_bytes > max(SNAPSHOT_BYTES_MIN, 2 * ledger.snapshot_bytes):
             return True
         # Archiving shrinks the document and hardly grows the journal, so every start would replay the large one.
+        stored_bytes = ledger.snapshot_bytes + ledger.journal_bytes
+        is_stale = stored_bytes > max(QUIET_BYTES_MIN, SNAPSHOT_SHRINKAGE * ledger.document_bytes)
+        if is_stale and self._has_passed and self._pass is None and self._is_quiet():
+            return True
         has_drained = ledger.document.entry_count * SNAPSHOT_SHRINKAGE < ledger.snapshot_entries
         return ledger.archives and has_drained and ledger.snapshot_bytes > SNAPSHOT_BYTES_MIN
+
+    def _is_quiet(self) -> bool:
+        return self._ledger.archives and self._world.now() - self._written_at >= QUIET_S
 
     def _time(self, now: float) -> float:
         """The replicas' common time in unix seconds. Call only while in contact; otherwise it is just our own clock.
@@ -232,8 +256,9 @@ class Compactor:
 
     def _raise_floor(self, time: float) -> None:
         if not self._is_ours("floor"):
+            self._ledger.dormant.holds_floor = False
             return
-        until = to_stamp(time - self._settings.forget_after_s)
+        until = self._ledger.dormant.floor_limit(to_stamp(time - self._settings.forget_after_s))
         if until < self._highest() + to_stamp(self._settings.forget_after_s / STEPS_A_FORGET):
             return
         if not self._is_anything_older(until):
@@ -245,7 +270,7 @@ class Compactor:
             author=ledger.name,
             keeper=self._keeper,
             until=until,
-            unfinished=ledger.state.unfinished.values(),
+            unfinished=[*ledger.state.unfinished.values(), *ledger.dormant.unfinished(until)],
             floors=ledger.state.floors,
         )
         for entry in [made] if isinstance(made, Floor) else made or ():
@@ -329,8 +354,16 @@ class Compactor:
             return True
         if self._pressure.needs_compaction and now - passed_at >= PRESSED_REVIEW_S and self._has_newly_finished():
             return True
+        if self._is_quiet() and self._has_fallen_asleep():
+            return True
         # Tasks that were copied forward can finish on other replicas, which does not make our log grow.
         return self._ledger.archives and now - passed_at >= REVIEW_S and self._has_many_finished()
+
+    def _has_fallen_asleep(self) -> bool:
+        """Whether the document is mostly sleepers, which the last pass may have had to copy."""
+        _, unfinished, sleeping = self._task_counts()
+        is_most = sleeping - len(self._ledger.residency.rows) > unfinished - sleeping
+        return is_most and sleeping != self._slept_with and self._ledger.document_bytes > QUIET_BYTES_MIN
 
     def _has_newly_finished(self) -> bool:
         resident, unfinished, sleeping = counts = self._task_counts()
@@ -349,6 +382,8 @@ class Compactor:
         self._passed[log] = (self.until, now)
         self._needed = frozenset(self._retention.dependencies(self._ledger.state.tasks.values()))
         self.passes += 1
+        if log == self._ledger.name:
+            self._slept_with = len(self._sleepers)
         if log == self._ledger.name and self._pressure.needs_compaction:
             self._pressed_with = self._task_counts()
         begun = Pass(log=log, left=count, seen=count, written=self._ledger.written_bytes, begun_at=now)
@@ -418,6 +453,7 @@ class Compactor:
 
     def _end_pass(self, ended: Pass) -> None:
         """The next pass is due when as much again has been added as this one had to keep."""
+        self._has_passed = True
         self._pass = None
         # Without an archive, the entries that came during the pass will be kept too.
         archives = self._ledger.archives
@@ -457,10 +493,17 @@ class Compactor:
         if not self._ledger.archives:
             return None
         ledger = self._ledger
+        far_ms = (self._world.wall() + self._settings.unload_after_s) * 1000
+
+        def is_far(task: str) -> bool:
+            state = ledger.state.tasks.get(task)
+            if state is None or state.task is None or ledger.mesh_version < DELAYED_VERSION:
+                return False
+            return is_delayed(state) and state.task.not_before_ms > far_ms and not state.task.after
 
         @cache
         def is_archivable(task: str) -> bool:
-            is_inactive = ledger.residency.is_finished(task) or ledger.residency.is_suspended(task)
+            is_inactive = ledger.residency.is_finished(task) or ledger.residency.is_suspended(task) or is_far(task)
             return is_inactive and not is_reclaim(task) and not ledger.is_blocked(task)
 
         return lambda record: isinstance(record, MemoryRecord) or is_archivable(ledger.state.task_of(record))

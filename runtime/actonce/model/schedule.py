@@ -27,6 +27,8 @@ from actonce_crdt import pack_value
 Missed = Literal["skip", "once", "all"]
 Overlap = Literal["skip", "queue", "allow"]
 
+STORED_MARK = "/schedule:"
+"""Follows the kind in the id of an occurrence of a schedule that was made at run time."""
 LINE_CHARS_MAX = 200
 YEAR_S = 366 * 86_400
 NEVER = 1 << 40

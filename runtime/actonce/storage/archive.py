@@ -6,16 +6,30 @@ row without entries, and is replaced by one, until a peer's row repairs it.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
-from actonce.core.archive import ARCHIVE_VERSION, LIVE, ArchiveBatch, ArchiveRow, Position, RowChange, RowFlag, RowWrite
+from actonce.core.archive import (
+    ARCHIVE_VERSION,
+    AWAITS_SIGNAL,
+    LIVE,
+    ArchiveBatch,
+    ArchiveRow,
+    OpenOrder,
+    OpenTask,
+    Position,
+    RowChange,
+    RowFlag,
+    RowWrite,
+)
 from actonce.core.errors import ActonceError
 from actonce.core.events import Event
 from actonce.core.world import World
 from actonce.storage.archive_head import ArchiveHead
 from actonce.storage.archive_rows import (
+    OPEN,
     Contents,
     erasure_in,
     is_intact,
@@ -23,7 +37,9 @@ from actonce.storage.archive_rows import (
     make_row,
     memory_key,
     read_contents,
+    subject,
 )
+from actonce.storage.open_tasks import task_digest
 from actonce.storage.retention import to_stamp
 from actonce_crdt import Erase
 from actonce_crdt.erasure.state import ERASE_PREFIX
@@ -32,6 +48,9 @@ PAGE_ROWS = 64
 """Rows that a listing reads from the disk at a time."""
 FIRST_PAGE_ROWS = 2
 """Pages start with this size and grow, because many readers want only the first row."""
+
+OPEN_PAGE_MAX = 512
+"""As `PAGE_ROWS`, for the index of open rows."""
 
 LINK_ROWS = 128
 """Rows of an earlier release that one turn adds to the index of links."""
@@ -67,7 +86,9 @@ class Archive:
         self._uncommitted: dict[str, _Uncommitted] = {}
         self._batch: dict[str, _Uncommitted] = {}
         self._links: list[ArchiveRow] = []
+        self._open_tasks: tuple[OpenTask, ...] | None = None
         self._last_old_number = self.head.number
+        self._is_open_indexed = self.head.open_indexed
         self.is_linked = self.head.linked
         """Whether `linked` finds every row."""
         self.erasing: dict[str, Erase] = {}
@@ -145,6 +166,48 @@ class Archive:
             after=after,
             reverse=reverse,
         )
+
+    def open_tasks(self, order: OpenOrder, start: tuple[int | str, ...]) -> Iterator[OpenTask]:
+        """As `ArchiveReader.open_tasks`, without a limit. It knows only committed rows."""
+        size = FIRST_PAGE_ROWS
+        while self._on_disk:
+            page = self._read(self._world.archive.open_tasks, order, start, size + 1)
+            yield from page[:size]
+            if len(page) <= size:
+                return
+            start = order.position(page[size])
+            size = min(4 * size, OPEN_PAGE_MAX)
+
+    def awaiting_signal(self, before: Position) -> Iterator[ArchiveRow]:
+        """The open rows of tasks that wait for a signal, newest first, starting behind `before`."""
+        return self._scan(
+            read_page=lambda start, size: self._world.archive.awaiting_signal(start, size),
+            matches=lambda row: row.open_task is not None and row.open_task.awaits == AWAITS_SIGNAL,
+            order=_position,
+            after=before,
+            reverse=True,
+        )
+
+    def open_task(self, digest: str) -> OpenTask | None:
+        """The index entry of the committed open row with this `task_digest`."""
+        found = self._read(self._world.archive.open_tasks, OpenOrder.DIGEST, (digest,), 1) if self._on_disk else []
+        return found[0] if found and found[0].digest == digest else None
+
+    def described(self, row: ArchiveRow) -> ArchiveRow:
+        """A row that `get` returned, with the `open_task` by which the totals count it, even if it is damaged."""
+        if row.state != OPEN or row.open_task is not None:
+            return row
+        if self._is_open_indexed:
+            return replace(row, open_task=self.open_task(task_digest(subject(row.key))))
+        return replace(row, open_task=make_row(row.key, read_contents(row.data)).open_task) if is_intact(row) else row
+
+    def asked_of_open(self, skip: int) -> int | None:
+        """See `ArchiveReader.asked_of_open`."""
+        return self._read(self._world.archive.asked_of_open, skip) if self._on_disk else None
+
+    def is_committed(self, key: str) -> bool:
+        """Whether the disk holds this row, and its place in the index of open rows, as `get` returns it."""
+        return self._is_open_indexed and key not in self._uncommitted
 
     def erasure(self, scope: str) -> Erase | None:
         """The join of all erasures of the conversation with this scope."""
@@ -280,7 +343,7 @@ class Archive:
     def put(self, row: ArchiveRow, *, replaces: ArchiveRow | None, blobs: tuple[bytes, ...] = ()) -> None:
         """Write a row in place of the one that `get` returned. It reaches the disk with the next batch."""
         if replaces is not None:
-            self.head.count(replaces, -1)
+            self.head.count(self.described(replaces), -1)
         self.head.count(row, 1)
         self.head.number = max(self.head.number, self._first_number) + 1
         if row.flags & RowFlag.INCOMPLETE:
@@ -291,7 +354,7 @@ class Archive:
 
     def delete(self, row: ArchiveRow) -> None:
         """Delete a row that `get` returned, with the next batch."""
-        self.head.count(row, -1)
+        self.head.count(self.described(row), -1)
         self.incomplete.discard(row.key)
         self._batch[row.key] = self._uncommitted[row.key] = _Uncommitted(None)
 
@@ -309,6 +372,12 @@ class Archive:
         if self.head.purged != purged:
             self.head.purged = purged
             self._head_changed = True
+
+    def index_open_rows(self, entries: Sequence[OpenTask]) -> None:
+        """Replace the index of open rows, with the next batch."""
+        self._open_tasks = tuple(entries)
+        self.head.awaiting = dict(Counter((entry.kind, entry.awaits) for entry in entries))
+        self.head.open_indexed = self._head_changed = True
 
     def link_old_rows(self) -> None:
         """Add a bounded number of the rows that an earlier release has stored to the index of links."""
@@ -330,6 +399,7 @@ class Archive:
             return None
         taken = self._batch
         number = self.head.number
+        is_open_indexed = self.head.open_indexed
         is_linked = self.head.linked
         self._batch = {}
         self._head_changed = False
@@ -340,13 +410,16 @@ class Archive:
             head=self.head.encode(),
             journal_format=self.journal_format,
             links=tuple(self._links),
+            open_tasks=self._open_tasks,
         )
+        self._open_tasks = None
         self._links = []
 
         def committed() -> None:
             self._on_disk = True  # first, or another thread would find the rows in neither place
             self.committed_number = number
             self.is_linked = is_linked
+            self._is_open_indexed = is_open_indexed
             for key, one in taken.items():
                 if self._uncommitted.get(key) is one:
                     del self._uncommitted[key]

@@ -59,6 +59,10 @@ class ArchiveHead(Struct):
     """As `writers`: no erasure covers a later entry of an author, so new entries need no lookup."""
     purged: bool = False
     """Whether nothing that the erasures cover is left on this disk."""
+    open_indexed: bool = False
+    """Whether the index of open rows is complete. Release 0.2.0 drops this field too."""
+    awaiting: dict[tuple[str, str], int] = field(default_factory=dict)
+    """The number of its entries by kind and `OpenTask.awaits`."""
 
     def count(self, row: ArchiveRow, sign: int) -> None:
         """Add a row to the totals (`sign` 1), or take it out (-1)."""
@@ -74,6 +78,9 @@ class ArchiveHead(Struct):
             self.effects[state] = self.effects.get(state, 0) + sign
             if self.effects[state] <= 0:
                 del self.effects[state]
+        if row.open_task is not None:
+            group = (row.open_task.kind, row.open_task.awaits)
+            self.awaiting[group] = self.awaiting.get(group, 0) + sign
         if row.state == ERASED:
             self.has_erasures = True
         if sign > 0 and not is_task_key(row.key):
@@ -127,7 +134,7 @@ class ArchiveHead(Struct):
     @classmethod
     def decode(cls, data: bytes) -> ArchiveHead:
         """The head in `Recovered.archive_head`; a new one for no bytes."""
-        return _decode(data) if data else cls(linked=True)
+        return _decode(data) if data else cls(linked=True, open_indexed=True)
 
 
 _encode = Encoder().encode

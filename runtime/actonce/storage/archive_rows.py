@@ -16,6 +16,7 @@ from msgspec import MsgspecError
 from msgspec.msgpack import Decoder, Encoder
 
 from actonce.core.archive import LIVE, ArchiveRow, RowFlag
+from actonce.storage.open_tasks import describe
 from actonce_crdt import (
     Cell,
     CellState,
@@ -60,7 +61,7 @@ TASK_PREFIX = "t"
 MEMORY_PREFIX = "m"
 
 OPEN = "open"
-"""The state of a task row that has no outcome yet, or an unresolved effect. Its task stays in RAM."""
+"""The state of a task row that has no outcome yet, or an unresolved effect."""
 PARTIAL = "partial"
 """The state of a task row that lacks the task's submission."""
 DONE = "done"
@@ -219,16 +220,22 @@ def _task_row(key: str, contents: Contents) -> ArchiveRow:
     if task.task is not None and (task.task.after or needs) and task.done is not None and not task.done.ok:
         flags |= RowFlag.PINS
     data = _pack([contents.damaged_at, *sorted(contents.entries)])
+    label = task_label(task, effects.values())
+    open_task = None
+    if label == OPEN:
+        is_whole = not contents.incomplete and len(records) == len(contents.entries)
+        open_task = describe(task, effects.values(), records, is_whole=is_whole)
     return ArchiveRow(
         key=key,
         kind=task.task.kind if task.task is not None else "",
-        state=task_label(task, effects.values()),
+        state=label,
         stamp=task.task.stamp if task.task is not None else contents.newest,
         flags=int(flags),
         effects=",".join(effect_label(effects[name]) for name in sorted(effects)),
         checksum=row_checksum(key, data),
         data=data,
         link=link_of(task),
+        open_task=open_task,
     )
 
 

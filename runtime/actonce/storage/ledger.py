@@ -23,6 +23,7 @@ from actonce.storage import gc_pause
 from actonce.storage.archive import Archive
 from actonce.storage.archive_rows import check_belongs, erasure_in, is_task_key, read_contents, subject
 from actonce.storage.batching import Batch
+from actonce.storage.dormant import DormantTasks
 from actonce.storage.eraser import Eraser
 from actonce.storage.expiry import Expiry
 from actonce.storage.residency import AllTasks, Residency
@@ -127,6 +128,7 @@ class Ledger:
         self.archive = archive
         self.retention = Retention(rules=rules, state=self.state)
         self.residency = Residency(state=self.state, archive=archive, retention=self.retention, wall=world.wall)
+        self.dormant = DormantTasks(state=self.state, archive=archive, residency=self.residency)
         self.expiry = Expiry(state=self.state, archive=archive, residency=self.residency, retention=self.retention)
         self.eraser = Eraser(state=self.state, archive=archive, residency=self.residency, now=world.now)
         self.erasure_read: Event[[]] = Event()
@@ -189,7 +191,7 @@ class Ledger:
         if self.archive.head.has_erasures or type(record) is Erase:
             self._unscreened.append(record)
         self.written.emit(record)
-        self.changed.emit([record.key, *self.state.take_flipped()])
+        self.changed.emit(self._with_loaded([record.key, *self.state.take_flipped()]))
         return self.next_clock
 
     def _add(self, record: Record, data: bytes) -> None:
@@ -300,6 +302,23 @@ class Ledger:
         self.persisted.emit(update)
         while self._waiting and self._waiting[0][0] <= clock:
             self._waiting.popleft()[1]()
+
+    # Dormant tasks
+
+    def _with_loaded(self, keys: list[str]) -> list[str]:
+        """The keys to announce for a change: first the dormant tasks that it has loaded, or whose queue it joins."""
+        residency = self.residency
+        if residency.has_dormant:
+            self.dormant.complete_conversations([*residency.loaded, *keys])
+        if not residency.loaded:
+            return keys
+        loaded, residency.loaded = residency.loaded, []
+        return list(dict.fromkeys([*loaded, *keys]))
+
+    def announce_loaded(self) -> None:
+        """Emit `changed` for the dormant tasks that were loaded without a new entry."""
+        if self.residency.loaded:
+            self.changed.emit(self._with_loaded([]))
 
     # Versions
 
@@ -420,7 +439,7 @@ class Ledger:
         self.next_clock += len(made.entries)
         keys = self._fold(change)
         self._keep(change)
-        if flipped := [key for key in keys if key not in self.state.tasks]:
+        if flipped := self._with_loaded([key for key in keys if key not in self.state.tasks]):
             self.changed.emit(flipped)
         return made.forgotten
 
@@ -460,6 +479,7 @@ class Ledger:
         self.document.warm()
         self.archive.recover()
         self.residency.recover()
+        self._with_loaded(list(self.state.tasks))
         self.eraser.recover()
         self.archive.commit()
 
@@ -488,7 +508,7 @@ class Ledger:
         self.clock.observe(max((contents.newest for _, contents in parsed), default=0), self._world.wall())
         self.archive.commit()
         self.archive.referenced.emit([digest for _, contents in parsed for digest in contents.blobs])
-        self.changed.emit(keys)
+        self.changed.emit(self._with_loaded(keys))
         if self.eraser.news:
             self.erasure_read.emit()
 
@@ -517,7 +537,7 @@ class Ledger:
         self.journal_bytes += len(change.update)
         self.forgotten += [entry.log for entry in change.added].count(self.name)
         self.integrated.emit(change.update, change.advanced)
-        self.changed.emit(keys)
+        self.changed.emit(self._with_loaded(keys))
         if self.eraser.news:
             self.erasure_read.emit()
 

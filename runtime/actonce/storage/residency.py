@@ -1,8 +1,9 @@
 """Moves entries between the state in RAM and the archive, so that the state is the join of document and archive.
 
-A task is *resident* while the document holds any of its entries, or while it is unfinished. The state then holds all
-of the task, including entries that only the archive still has; those get ids of `NO_CLIENT`. So no part of the engine
-ever sees a submission without the outcome that was archived before it. Every other task is read from its row.
+A task is *resident* while the document holds any of its entries, or while it is unfinished and not dormant (see
+`dormant.py`). The state then holds all of the task, including entries that only the archive still has; those get ids of
+`NO_CLIENT`. So no part of the engine ever sees a submission without the outcome that was archived before it. Every
+other task is read from its row.
 
 Memory has no residency: entries that leave the document are joined into their row, and readers join the two.
 """
@@ -12,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from itertools import count
 
-from actonce.core.archive import ArchiveRow
+from actonce.core.archive import ArchiveRow, OpenOrder, OpenTask
 from actonce.core.errors import ArchiveDamaged
 from actonce.storage.archive import Archive
 from actonce.storage.archive_rows import (
@@ -27,6 +28,7 @@ from actonce.storage.archive_rows import (
     task_key,
 )
 from actonce.storage.archived_memory import ArchivedMemory
+from actonce.storage.open_tasks import is_delayed
 from actonce.storage.resident_rows import ResidentRows
 from actonce.storage.retention import Retention
 from actonce_crdt import (
@@ -44,6 +46,7 @@ from actonce_crdt import (
     is_settled,
 )
 from actonce_crdt.erasure.stubs import stub
+from actonce_crdt.horizon.state import passes
 
 _MEMORY = MemoryRecord.__args__
 _NO_STATE = TaskState()
@@ -64,6 +67,12 @@ class Residency:
         self._ids = count()
         self._resubmitted: dict[str, None] = {}
         self._floors: tuple[Floor, ...] = ()
+        self.has_dormant = False
+        """False if no task was dormant since the start."""
+        self.loaded: list[str] = []
+        """The tasks that were dormant until now. The ledger announces and removes them."""
+        self.idle: dict[str, None] = {}
+        """Resident tasks that may have an `idle_entry`. Whoever has looked at one removes it."""
 
     # Reading
 
@@ -117,23 +126,62 @@ class Residency:
         return all(is_settled(state.effects[key]) for key in state.effects_of(task))
 
     def is_suspended(self, task: str) -> bool:
-        """Whether an open task was unloaded during a wait. Its entries then move to an open row, and stay resident."""
+        """Whether an open task was unloaded during a wait. Its entries then move to an open row."""
         known = self._state.tasks.get(task)
         return known is not None and known.task is not None and known.done is None and known.suspended is not None
+
+    def is_committed(self, task: str) -> bool:
+        """Whether the disk holds the task's row as it is."""
+        return self._archive.is_committed(task_key(task))
+
+    def idle_entry(self, task: str) -> OpenTask | None:
+        """The index entry of a resident task, if the state holds nothing of it that its committed row does not."""
+        row = self.rows.get(task)
+        if row is None or row.state != OPEN or not self.is_committed(task):
+            return None
+        if any(client != NO_CLIENT for client, _ in self._state.entries_about(task)):
+            return None
+        entry = row.open_task
+        return entry if entry is not None and passes(task, entry.stamp, entry.asked, self._state.floors) else None
 
     # Loading
 
     def recover(self) -> None:
-        """Load the rows of the tasks in the recovered document, and of the unfinished tasks outside it."""
-        if self._archive.is_empty:
-            return
-        for task in self._state.known_tasks():
+        """Load the rows of the tasks in the recovered document, and of the others that cannot be dormant."""
+        kinds = [kind for kind, label in self._archive.head.rows if label == OPEN]
+        for task in () if self._archive.is_empty else self._state.known_tasks():
             self._load(task)
-        for kind, label in list(self._archive.head.rows):
-            for row in self._archive.by_state(kind, label) if label == OPEN else ():
-                if subject(row.key) not in self.rows:
-                    self._adopt(row, read_contents(row.data))
+        if self._archive.head.open_indexed:
+            self.has_dormant = bool(kinds)
+            for kind in kinds:
+                self._load_awake(kind)
+        else:
+            self._index_open_rows(kinds)
         self.drop_superseded()
+
+    def _load_awake(self, kind: str) -> None:
+        for entry in self._archive.open_tasks(OpenOrder.DUE, (kind,)):
+            if entry.kind != kind or entry.due_ms:
+                return
+            self.load(entry.task)
+
+    def _index_open_rows(self, kinds: list[str]) -> None:
+        """An earlier release has written the archive. It held all open rows in RAM, so they fit once more."""
+        for kind in kinds:
+            for row in self._archive.by_state(kind, OPEN):
+                if subject(row.key) not in self.rows:
+                    self._add_archived(row, read_contents(row.data))
+        entries = (row.open_task for row in self.rows.values())
+        self._archive.index_open_rows([entry for entry in entries if entry is not None])
+
+    def load(self, task: str) -> bool:
+        """Make a task resident if it is dormant. Returns whether it was."""
+        row = None if self._state.knows(task) else self._archive.get(task_key(task))
+        if row is None or row.state != OPEN:
+            return False
+        self._add_archived(row, read_contents(row.data))
+        self.loaded.append(task)
+        return True
 
     def prepare(self, record: Record) -> None:
         """Make the task of a new entry resident. Call this before adding the entry to the state."""
@@ -154,6 +202,8 @@ class Residency:
         row = self._archive.get(task_key(task))
         if row is not None:
             self._add_archived(row, read_contents(row.data))
+            if row.state == OPEN:
+                self.loaded.append(task)
 
     def _adopt(self, row: ArchiveRow, contents: Contents) -> list[Record]:
         """Add the entries of a row to the state. Returns those that were new to it."""
@@ -163,7 +213,9 @@ class Residency:
 
     def _add_archived(self, row: ArchiveRow, contents: Contents, present: Container[Record] = ()) -> None:
         task = subject(row.key)
-        self.rows[task] = row
+        self.rows[task] = self._archive.described(row)
+        if row.state == OPEN:
+            self.idle[task] = None
         ids = self._archived_ids.setdefault(task, {})
         for record in contents.records:
             if record not in ids:
@@ -254,6 +306,7 @@ class Residency:
 
     def _extend(self, key: str, records: Iterable[Record]) -> ArchiveRow:
         """Join entries of our document into the row of a task."""
+        self.load(subject(key))
         before = self._archive.get(key)
         contents = read_contents(before.data) if before is not None else Contents()
         row = self._write(key, contents.with_records(records), before)
@@ -284,6 +337,8 @@ class Residency:
         if in_document or (row is not None and row.state == OPEN):
             for entry_id in gone:
                 state.remove(entry_id)
+            if not in_document:
+                self.idle[task] = None
         else:
             self._unload(task, present)
 
@@ -308,10 +363,10 @@ class Residency:
         return {one: record for one, record in gone.items() if one not in earlier}
 
     def _is_worth_archiving(self, task: str, lost: list[Record]) -> bool:
-        """Of a finished or suspended task we keep the history too; of any other only what its state depends on."""
+        """Of a finished or waiting task we keep the history too; of any other only what its state depends on."""
         if task in self._state.late:
             return False  # a late task is copied forward, unless the others have finished it and forgotten it
-        if self.is_finished(task) or self.is_suspended(task):
+        if self.is_finished(task) or self.is_suspended(task) or is_delayed(self._state.tasks.get(task, _NO_STATE)):
             return True
         return any(record in self._state.joined(record) for record in lost)
 
@@ -321,6 +376,11 @@ class Residency:
         row = self.rows[task] = self._write(task_key(task), contents, before)
         if stays or row.state == OPEN:
             self._add_archived(row, contents, present=records)
+
+    def make_dormant(self, task: str) -> None:
+        """Take a task that has an `idle_entry` out of the state."""
+        self.has_dormant = True
+        self._unload(task, self._state.entries_about(task))
 
     def _unload(self, task: str, present: Mapping[EntryId, Record]) -> None:
         self.rows.pop(task, None)

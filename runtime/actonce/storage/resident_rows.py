@@ -1,4 +1,4 @@
-"""The archive rows of the resident tasks, with their totals. Each sleeper has one, so a scan would be slow."""
+"""The archive rows of the resident tasks, with their totals. There may be too many to scan."""
 
 from __future__ import annotations
 
@@ -17,6 +17,8 @@ class ResidentRows(MutableMapping[str, ArchiveRow]):
         self._rows: dict[str, ArchiveRow] = {}
         self.groups: Counter[tuple[str, str]] = Counter()
         """The number of rows by kind and state."""
+        self.awaiting: Counter[tuple[str, str]] = Counter()
+        """The number of open rows by kind and `OpenTask.awaits`."""
         self.effects: Counter[str] = Counter()
         """The number of effects by state."""
         self.disputed: set[str] = set()
@@ -55,6 +57,8 @@ class ResidentRows(MutableMapping[str, ArchiveRow]):
 
     def _count(self, task: str, row: ArchiveRow, sign: int) -> None:
         self.groups[row.kind, row.state] += sign
+        if row.open_task is not None:
+            self.awaiting[row.open_task.kind, row.open_task.awaits] += sign
         for label in row.effects.split(",") if row.effects else ():
             self.effects[label] += sign
         if sign < 0:

@@ -287,6 +287,10 @@ class Claims:
         """How many tasks of ours wait only because this pool is full."""
         return len(self._queues[pool]) if self.enabled and not pool.free else 0
 
+    def is_barred(self, kind: str) -> bool:
+        """Whether this replica starts no task of a kind for now, even if it has room."""
+        return kind not in self._kinds or kind in self._barred or self._is_held(kind)
+
     def _is_ours(self, task: str, kind: str, state: TaskState) -> bool:
         """We own it, and nobody who may be alive has claimed it."""
         held = self._guards.of(kind).claimants(state) & self._membership.in_play()

@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from actonce.core.archive import AWAITS_START
 from actonce.core.errors import NoSuchTarget, NotSettled, PayloadInvalid, WrongState
 from actonce.core.ownership import Member
 from actonce.core.settings import Settings
@@ -282,7 +283,8 @@ class Control:
         if target.replica is not None:
             return sum(self._holds(target.replica, task) for task in sleepers.awake)
         counts = sleepers.awake_kinds.items()
-        return sum(count for kind, count in counts if target.kind in (None, kind) and not kind.startswith(POLLER))
+        awake = sum(count for kind, count in counts if target.kind in (None, kind) and not kind.startswith(POLLER))
+        return awake + self._ledger.dormant.awaiting(AWAITS_START, target.kind)
 
     def _holds(self, replica: str, task: str) -> bool:
         held: frozenset[Member] = self._claims.holders(self._ledger.state.tasks[task])

@@ -53,7 +53,7 @@ class Sleepers:
         self.awake: dict[str, str] = {}
         """Open task that is no sleeper -> its kind."""
         self.asleep: dict[str, str] = {}
-        """Sleeper -> its kind."""
+        """Resident sleeper -> its kind."""
         self.kinds: Counter[str] = Counter()
         """The number of open tasks of each kind, asleep or awake. Holds no zeros."""
         self.awake_kinds: Counter[str] = Counter()
@@ -61,11 +61,17 @@ class Sleepers:
         self.moved: Event[[str]] = Event()
         """This task has fallen asleep, or is no sleeper any more."""
         self.archived_bytes = 0
-        """The size of the sleepers' archive rows, which stay in RAM. A few seconds old."""
+        """The size of the resident sleepers' archive rows. A few seconds old."""
         self._row_bytes = 0
         self._alarms = Alarms[str]()
         self._measured_at = -math.inf
         self._measured = (0, 0)
+
+    def is_asleep(self, task: str, state: TaskState) -> bool:
+        """Whether a task is a sleeper, resident or dormant."""
+        if task in self._ledger.state.tasks:
+            return task in self.asleep
+        return state.task is not None and state.done is None and state.suspended is not None
 
     def holds(self, task: str, state: TaskState) -> bool:
         """Classify an open task. Returns whether it is a sleeper."""

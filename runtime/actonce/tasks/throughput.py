@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sized
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from actonce.storage.ledger import Ledger
@@ -29,7 +29,7 @@ class Throughput:
     of its author's earlier ones, and no task id has to be remembered.
     """
 
-    def __init__(self, *, ledger: Ledger, unfinished: Sized, wall: Callable[[], float]) -> None:
+    def __init__(self, *, ledger: Ledger, unfinished: Callable[[], int], wall: Callable[[], float]) -> None:
         self._ledger = ledger
         self._unfinished = unfinished
         self._wall = wall
@@ -64,7 +64,7 @@ class Throughput:
             self._current = current
             window = range(current - INTERVALS, current + 2)
             self._intervals = {number: one for number, one in self._intervals.items() if number in window}
-        self._interval(current).unfinished = len(self._unfinished)
+        self._interval(current).unfinished = self._unfinished()
 
     def history(self) -> tuple[int, list[Interval]]:
         """The last `INTERVALS` complete intervals, oldest first, and the unix time at which the last one ended."""

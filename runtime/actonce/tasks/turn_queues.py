@@ -7,7 +7,7 @@ claimed stands ahead of all that have not, so it keeps the head through takeover
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from enum import IntEnum
 from itertools import islice
@@ -132,13 +132,23 @@ class TurnQueues:
 
     @property
     def conversations(self) -> Collection[str]:
-        """The conversations with unfinished turns: a live view."""
+        """The conversations with unfinished turns that are not dormant: a live view."""
         return self._queues.keys()
 
     def turns(self, conversation: str) -> Collection[str]:
-        """The unfinished turns of a conversation, in the order of their arrival here: a live view."""
+        """The unfinished turns of a conversation, in the order of their arrival here. It may be a live view."""
         queue = self._queues.get(conversation)
-        return queue.places.keys() if queue is not None else ()
+        return queue.places.keys() if queue is not None else self._ledger.dormant.turns(conversation)
+
+    def dormant_conversations(self, start: str) -> Iterator[str]:
+        """The others, in order and once for each turn, from `start` on."""
+        return self._ledger.dormant.conversations(start)
+
+    def load(self, conversation: str) -> None:
+        """Give a conversation its queue again if its turns are dormant. Only `turns` sees them otherwise."""
+        if self._ledger.residency.has_dormant and conversation not in self._queues:
+            self._ledger.dormant.load_conversation(conversation)
+            self._ledger.announce_loaded()
 
     def resident_turns(self, conversation: str) -> list[str]:
         """The turns of a conversation that are in RAM, finished or not, in any order."""
@@ -194,6 +204,7 @@ class TurnQueues:
         """The `Policy.position` of a new turn; 0 for one that queues at the end."""
         if terms.goes_first and terms.conversation:
             return FRONT
+        self.load(terms.conversation)
         head = self._queues.get(terms.conversation, TurnHeap()).head if terms.interrupts else None
         if head is None or head.task == terms.parent or terms.not_before_ms or terms.after:
             return 0
@@ -210,6 +221,7 @@ class TurnQueues:
 
     def new_turn(self, task: str, conversation: str, stamp: int) -> Turn:
         """The entry that puts a task behind all turns that are known here, whatever our clock shows."""
+        self.load(conversation)
         queue = self._queues.get(conversation, TurnHeap())
         head = queue.head
         during = head.task if head is not None and head.stage is Stage.CLAIMED else ""

@@ -13,6 +13,7 @@ from types import FrameType, TracebackType
 import anyio
 
 import actonce
+from actonce.core.archive import NEVER, OpenTask
 from actonce.engine.engine import Engine
 from actonce.engine.status import reporting
 from actonce.testing.loop import awaited_frames
@@ -26,8 +27,14 @@ def is_at_rest(engine: Engine) -> bool:
     """Whether only a later time, a signal, a message or an operator can let any task continue."""
     if any(due <= engine.world.wall() for due in engine.due_schedules.times()) and not engine.admission.holds_sources:
         return False
+    if any(one.due_ms <= engine.world.wall() * 1000 for one in _dormant(engine)):
+        return False
     is_durable = engine.ledger.durable_clock == engine.ledger.next_clock
     return is_durable and all(_waits(engine, task) for task in [*engine.executor.running, *engine.claims.open])
+
+
+def _dormant(engine: Engine) -> Iterator[OpenTask]:
+    return (one for one in engine.ledger.dormant.entries() if one.due_ms != NEVER and one.kind in engine.agent.tasks)
 
 
 def _waits(engine: Engine, task: str) -> bool:
@@ -58,6 +65,7 @@ def _due_times(engine: Engine) -> Iterator[float]:
             yield state.task.not_before_ms / 1000
         if state.current_wait is not None:
             yield from (condition.until_ms / 1000 for condition in state.current_wait.waits)
+    yield from (one.due_ms / 1000 for one in _dormant(engine))
     for schedule in engine.agent.schedules.values():
         yield next(schedule.rhythm.slots(int(engine.world.wall())))
     yield from engine.due_schedules.times()

@@ -1,12 +1,24 @@
 """The contract of `ArchiveReader`, on SQLite and on the simulator's twin."""
 
 import threading
+from dataclasses import replace
 
 import pytest
 from tests.runtime.storage.archives import opened
 
-from actonce.core.archive import LIVE, ArchiveBatch, ArchiveRow, RowChange, RowWrite
+from actonce.core.archive import (
+    AWAITS_SIGNAL,
+    LIVE,
+    NEVER,
+    ArchiveBatch,
+    ArchiveRow,
+    OpenOrder,
+    OpenTask,
+    RowChange,
+    RowWrite,
+)
 from actonce.lab.sim.archive import SimArchive
+from actonce.storage.open_tasks import task_digest
 from actonce.storage.sqlite.archive import KEYS_PER_QUERY
 
 WAIT_S = 60
@@ -117,3 +129,29 @@ def test_blob_references_follow_their_rows(bench):
     assert (reader.refers_to(b"1"), reader.refers_to(b"3")) == (True, False)
     bench.commit(deletes=("b",))
     assert reader.blob_refs(b"", 9) == []
+
+
+def open_row(task, *, stamp, due_ms=NEVER, conversation="", awaits=AWAITS_SIGNAL):
+    entry = OpenTask(stamp, task, stamp, "reply", due_ms, awaits, conversation, task_digest(task))
+    return replace(row(f"t{task}", state="open", stamp=stamp), open_task=entry)
+
+
+def test_the_index_of_open_rows_follows_writes_and_deletions(bench):
+    def tasks(order, *start):
+        return "".join(one.task for one in bench.reader.open_tasks(order, start, 9))
+
+    rows = [
+        open_row("a", stamp=3, due_ms=5, awaits=""),
+        open_row("ü", stamp=2, conversation="x"),
+        open_row("c", stamp=2),
+    ]
+    bench.commit(*rows, row("td"))
+    assert bench.reader.open_tasks(OpenOrder.DIGEST, (task_digest("ü"),), 1) == [rows[1].open_task]
+    assert (tasks(OpenOrder.AGE, 0), tasks(OpenOrder.AGE, 2, "ü")) == ("cüa", "üa")
+    assert (tasks(OpenOrder.DUE, "reply"), tasks(OpenOrder.DUE, "reply", 6)) == ("acü", "cü")
+    assert tasks(OpenOrder.CONVERSATION, "\0") == "ü"
+    assert keys(bench.reader.awaiting_signal((9, "t"), 9)) == ["tü", "tc"]
+    assert keys(bench.reader.awaiting_signal((2, "tü"), 9)) == ["tc"]
+    assert [bench.reader.asked_of_open(skip) for skip in (0, 2, 3)] == [2, 3, None]
+    bench.commit(row("ta"), open_row("c", stamp=7), deletes=("tü",))
+    assert (tasks(OpenOrder.AGE, 0), bench.reader.asked_of_open(0)) == ("c", 7)

@@ -58,6 +58,7 @@ def recount(engine):
     states = Counter(reporting.task_state(engine, task, state) for task, state in tasks.items())
     archived = (Counter(engine.ledger.archive.head.rows) - groups).elements()
     states.update(ARCHIVED_STATES[label] for _, label in archived if label in ARCHIVED_STATES)
+    tasks = {**tasks, **{one.task: engine.ledger.task(one.task) for one in engine.ledger.dormant.entries()}}
     signals = {task for task in tasks if any(one.source == "signal" for one in waits.conditions(engine, tasks[task]))}
     effects = Counter(label for row in rows.values() if row.effects for label in row.effects.split(","))
     row_bytes = sum(len(row.data) for task, row in rows.items() if task in sleepers.asleep)
@@ -119,7 +120,7 @@ async def crowded(count):
     engine.control.issue(Target(kind="nap"), "pause", "", lambda ordered: None)
     for number in range(count):
         desk.put("nap", 1, key=f"k{number}")
-    await desk.sure(lambda: len(engine.claims.open) == 2 * count and engine.ledger.residency.rows)
+    await desk.sure(lambda: engine.dormancy.open_count() == 2 * count and engine.ledger.dormant)
     return desk
 
 

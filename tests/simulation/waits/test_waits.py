@@ -596,7 +596,7 @@ async def many_sleepers():
     for batch in range(3):
         tasks += [desk.put("approve", key=f"{batch}-{number}") for number in range(10)]
         await desk.asleep(*tasks)
-    await desk.sure(lambda: len(tasks) - len(desk.engine("a").ledger.residency.rows) < settings.compact_after_entries)
+    await desk.sure(lambda: len(tasks) - len(desk.engine("a").ledger.dormant) < settings.compact_after_entries)
     assert desk.engine("a").ledger.document.entry_count < 2 * len(tasks)
     desk.kill("a")
     desk.start("d")
@@ -617,9 +617,12 @@ test_sleepers_leave_the_document_and_are_not_claimed_at_a_takeover_join_or_resta
 
 
 @in_simulation
-async def test_sleepers_have_a_limit_of_their_own_that_signals_bypass():
+async def test_sleepers_that_stay_in_ram_have_a_limit_of_their_own_that_signals_bypass():
     desk = await Desk(names="a", settings=replace(ARCHIVING, waiting_bytes_max=100)).form()
-    tasks = [desk.put("approve", key=f"k{number}") for number in range(3)]
+    first = desk.put("nap", 0, "first")
+    tasks = [f"approve/k{number}" for number in range(3)]
+    for number in range(3):
+        desk.submit("a", "approve", None, f"k{number}", after=[first])
     await desk.asleep(*tasks)
     for number in range(20):  # so that the log is compacted
         await desk.outcome(desk.put("nap", 0, f"k{number}"))
@@ -651,7 +654,7 @@ async def longer_than_retention():
         await desk.sure(lambda: all("nap/short" not in engine.ledger.tasks for engine in desk.live()))
         await asyncio.sleep(3.0)
         await desk.restart_all()
-        assert [type(one) for one in desk.engine("b").ledger.state.signals_of(tasks[0])] == [Signal]
+        assert [type(one) for one in desk.engine("b").ledger.view_of(tasks[0]).signals_of(tasks[0])] == [Signal]
         for task in tasks:
             await desk.send(task, "yes")
             assert await desk.outcome(task) == "yes"

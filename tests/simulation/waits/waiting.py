@@ -100,7 +100,10 @@ class Desk(Lab):
 
     async def asleep(self, *tasks):
         def is_asleep(engine):
-            return all(task in engine.claims.sleepers.asleep and not engine.executor.has(task) for task in tasks)
+            sleepers = engine.claims.sleepers
+            return all(
+                sleepers.is_asleep(task, engine.ledger.task(task)) and not engine.executor.has(task) for task in tasks
+            )
 
         await self.sure(lambda: all(map(is_asleep, self.live())))
 

@@ -77,6 +77,7 @@ class DryRuns:
         self._limit_s = limit_s
         self._runs: dict[str, Run] = {}
         """Used on the engine."""
+        engine.dormancy.pinned = self._runs
         self._progress: dict[Run, _Progress] = {}
         self._calls: set[asyncio.Task[None]] = set()
         self._services = dry_services(
@@ -100,6 +101,7 @@ class DryRuns:
         """On the engine: the tasks that a handler would run, and their kinds."""
         states = self._engine.ledger.state.tasks.items()
         kinds = {task: state.task.kind for task, state in states if state.task is not None and _is_open(state)}
+        kinds.update((one.task, one.kind) for one in self._engine.ledger.dormant.entries())
         return {task: kind for task, kind in sorted(kinds.items()) if not task.startswith(NOT_HANDLERS)}
 
     async def check(self, task: str, kind: str) -> Finding | None:
@@ -129,6 +131,8 @@ class DryRuns:
 
     def _begin(self, task: str, spec: TaskSpec, reply: Callable[[tuple[Run, TaskState] | None], None]) -> None:
         """On the engine: the run that the task's next owner would begin."""
+        self._engine.ledger.residency.load(task)
+        self._engine.ledger.announce_loaded()
         state = self._engine.ledger.task(task)
         if state.task is None or not _is_open(state):
             reply(None)

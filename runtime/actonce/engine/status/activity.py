@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import chain
 from typing import TypedDict
 
+from actonce.core.archive import AWAITS_SIGNAL
 from actonce.engine.census import Category
 from actonce.engine.engine import Engine
 from actonce.engine.status import counts, waits
@@ -74,6 +75,7 @@ def _count_signal_waits(engine: Engine) -> Steps[int]:
     yield from engine.census.catch_up()
     groups = engine.census.groups()
     count = sum(len(members) for group, members in groups.items() if SIGNAL in group.sources)
+    count += engine.ledger.dormant.awaiting(AWAITS_SIGNAL)
     others = [engine.census.tasks_of(group) for group in groups if group.category is Category.OTHER]
     tasks = engine.ledger.state.tasks
     for some in slices(chain(*others)):

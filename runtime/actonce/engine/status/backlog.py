@@ -16,6 +16,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.status import counts
 from actonce.engine.status.states import ARCHIVED_STATES, DEAD, ended_state
 from actonce.engine.status.steps import Steps, slices
+from actonce.storage.archive_rows import OPEN
 from actonce.tasks.readiness import waits
 from actonce_crdt import TaskState
 
@@ -70,6 +71,8 @@ def backlog(engine: Engine) -> Steps[Backlog]:
     for (kind, row_state), count in archived.items():
         if ARCHIVED_STATES.get(row_state) in DEAD:
             found.dead[label(kind), ARCHIVED_STATES[row_state]] += count
+        elif row_state == OPEN:
+            found.open[label(kind), Phase.HELD] += count
     for (kind, outcome), count in scan.dead.items():
         found.dead[label(kind), outcome] += count
     for (kind, phase), count in scan.open.items():
@@ -93,7 +96,7 @@ class _Scan:
         task = state.task
         if task is None or state.done is not None:
             return
-        is_held = task.key in engine.claims.sleepers.asleep or engine.turns.blocker(task.key) is not None
+        is_held = engine.claims.sleepers.is_asleep(task.key, state) or engine.turns.blocker(task.key) is not None
         if state.standing is not None and (engine.follow or engine.claims.holders(state) & engine.membership.in_play()):
             self.open[task.kind, Phase.CLAIMED] += 1
         elif is_held or waits(state, engine.ledger.tasks, self._wall_ms) is not None:

@@ -64,7 +64,14 @@ def _ids(memory: Memory, queues: TurnQueues, *, prefix: str, after: str, limit: 
         if state.values(0):
             found.append(conversation)
         yield
-    busy = iter(list(queues.conversations))
+    dormant: dict[str, None] = {}
+    resident = list(queues.conversations)
+    for conversation in queues.dormant_conversations(max(after, prefix)):
+        if len(dormant) > limit or not conversation.startswith(prefix):
+            break
+        dormant[conversation] = None
+        yield
+    busy = iter({*resident, *dormant, *queues.conversations} if dormant else resident)
     while some := list(islice(busy, QUEUES_PER_STEP)):
         last = found[-1] if found and len(found) >= limit else None
         new = sorted(one for one in some if one > after and one.startswith(prefix) and (last is None or one < last))
@@ -77,6 +84,7 @@ def _ids(memory: Memory, queues: TurnQueues, *, prefix: str, after: str, limit: 
 def _row(memory: Memory, queues: TurnQueues, conversation: str) -> dict[str, Any]:
     kind, key = split_conversation(conversation)
     activity = memory.store.cell(place("m", CONVERSATION_INDEX, conversation), partial=True)
+    queues.load(conversation)
     active_ms = last_active_ms(activity)
     return {
         "conversation": conversation,

@@ -19,6 +19,7 @@ from actonce.mesh.views import Views
 from actonce.model.agent import Agent
 from actonce.model.schedule import slot_text
 from actonce.model.sources import POLLER
+from actonce.storage.dormant import KEPT_MAX
 from actonce.storage.ledger import Ledger
 from actonce.tasks.contenders import declared
 from actonce_crdt import State, stamp_wall_s
@@ -64,6 +65,7 @@ def troubles(engine: Engine) -> Iterator[str]:
     yield from blobs.warnings(engine)
     yield from copies.warnings(engine)
     yield from late(engine.ledger.state)
+    yield from held_floor(engine.ledger)
     yield from ids(engine.ledger)
     yield from memory(engine.ledger.state, engine.memory)
     yield from size(engine.ledger)
@@ -114,6 +116,15 @@ def late(state: State) -> Iterator[str]:
             f"{len(tasks)} tasks arrived after their outcomes may have been forgotten (submitted at {by}, "
             f"such as {min(tasks)}). They may have run already, so they do not start. Run it with `actonce "
             f"dead retry {shlex.quote(min(tasks))}`, or discard it with `actonce dead drop {shlex.quote(min(tasks))}`."
+        )
+
+
+def held_floor(ledger: Ledger) -> Iterator[str]:
+    """The compaction watermark cannot list all old waiting tasks, and so does not rise."""
+    if ledger.dormant.holds_floor:
+        yield (
+            f"more than {KEPT_MAX:,} tasks have waited for longer than forget_after_s. Finished tasks are kept beyond "
+            "their retention until fewer do. Watch the free disk space, or cancel the oldest."
         )
 
 
@@ -275,7 +286,7 @@ def handlers(engine: Engine) -> Iterator[str]:
     if engine.follow:
         return
     members = engine.membership.in_play()
-    for kind, count in sorted(engine.claims.sleepers.kinds.items()):
+    for kind, count in sorted((engine.claims.sleepers.kinds + engine.ledger.dormant.kinds()).items()):
         if not kind.startswith(POLLER) and not any(map(engine.membership.able(kind), members)):
             yield (
                 f"no live replica has a handler for kind {kind!r}. {count} tasks wait for one. Start a replica "

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
+from actonce.core.archive import AWAITS_SIGNAL
 from actonce.engine.census import Category, Census, Group
 from actonce.engine.engine import Engine
 from actonce.engine.status import counts, waits
@@ -31,6 +32,7 @@ from actonce.engine.status.steps import Steps
 from actonce.features.effects.doubts import Doubts
 from actonce.storage.archive_rows import PARTIAL, SKIPPED, conversation_link
 from actonce.storage.ledger import Ledger
+from actonce.tasks.sleepers import DEPLOY
 from actonce_crdt import EffectState, State, TaskState
 
 _Row = TypeVar("_Row")
@@ -62,6 +64,10 @@ def tasks(engine: Engine, selection: Selection) -> Steps[Page[TaskRow]]:
 
     read = search_page if selection.search else read_page
     source = _tasks_in(wanted, engine.census, selection, may_match)
+    if selection.waiting_for == DEPLOY:  # which is never dormant
+        source = replace(source, states=lambda label: False)
+    elif selection.waiting_for == AWAITS_SIGNAL and wanted:
+        source = replace(source, awaiting_signal=True)
     if selection.conversation is not None:
         source = replace(source, link=conversation_link(selection.conversation))
     return read(engine.ledger, selection, source, matches)

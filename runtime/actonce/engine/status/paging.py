@@ -69,6 +69,8 @@ class Source:
     """Selects rows that have this in `ArchiveRow.effects`."""
     link: str = ""
     """Selects the rows with this link, in place of `states`."""
+    awaiting_signal: bool = False
+    """Without a link, selects the rows of tasks that wait for a signal."""
 
 
 class _Candidate(NamedTuple):
@@ -176,6 +178,8 @@ def _scans(archive: Archive, selection: Selection, source: Source, after: Positi
     if source.link:
         check_linked(archive)
         return [archive.linked(source.link, after, reverse=True)]
+    if source.awaiting_signal:
+        return [archive.awaiting_signal(after)]
     if source.states is None:
         return [archive.flagged(RowFlag.DISPUTED, after, reverse=True)]
     groups = [(kind, state) for kind, state in archive.head.rows if selection.kind in (None, kind)]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from actonce.storage.archive_rows import DISMISSED, DONE, FAILED, POSTED, POSTED_AFTER_DOUBT
+from actonce.storage.archive_rows import DISMISSED, DONE, FAILED, OPEN, POSTED, POSTED_AFTER_DOUBT
 from actonce_crdt import Done, EffectState, is_dismissed, is_skipped
 
 HOWS = {how: how for how in ("cancelled", "dropped", "erased", "interrupted", "late", "merged", "skipped")}
@@ -15,8 +15,8 @@ attempt. The states after that have an outcome. Merged: taken by a turn that did
 """
 WAIT_TYPES = ("sleep", "signal", "message", "deploy")
 """What a handler can wait for."""
-ARCHIVED_STATES = {DONE: "done", FAILED: "failed"} | {how: name for how, name in HOWS.items() if how}
-"""The task state for each state of a finished task's archive row."""
+ARCHIVED_STATES = {DONE: "done", FAILED: "failed", OPEN: "held"} | {how: name for how, name in HOWS.items() if how}
+"""The task state for each state of the row of a task that is not resident."""
 
 EFFECT_WORDS = {"open": "in doubt", "skipped": "skipped", "posted": "posted", "refused": "refused"}
 EFFECT_STATES = ("posted", "under way", "skipped", "in doubt", "refused")

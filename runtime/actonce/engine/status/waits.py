@@ -17,7 +17,7 @@ def conditions(engine: Engine, state: TaskState) -> list[Condition]:
     waiting = state.current_wait
     if waiting is None or state.cancel is not None:
         return []
-    return [] if waiting.unloaded and waiting.key not in engine.claims.sleepers.asleep else waiting.waits
+    return [] if waiting.unloaded and not engine.claims.sleepers.is_asleep(waiting.key, state) else waiting.waits
 
 
 def rows(engine: Engine, state: TaskState) -> list[WaitRow]:

@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from actonce.features.schedules.store import HEADS, ScheduleStore, Stored
-from actonce.model.schedule import Schedule, slot_text
+from actonce.model.schedule import STORED_MARK, Schedule, slot_text
 from actonce.storage.ledger import Ledger
 from actonce.tasks.executor import Executor
 from actonce_crdt import place
@@ -17,8 +17,7 @@ from actonce_crdt import place
 NOT_BEFORE_MS = 1
 """Tells an occurrence from a user's message. Its real time would make it wait for an owner whose clock is behind."""
 
-_MARK = "/schedule:"
-_TASK = re.compile(rf"[^/:]+{_MARK}(\w{{20}}):(\w{{12}}):([\dT:-]{{19}}Z)")
+_TASK = re.compile(rf"[^/:]+{STORED_MARK}(\w{{20}}):(\w{{12}}):([\dT:-]{{19}}Z)")
 _HEAD = place("m", HEADS)
 
 
@@ -38,7 +37,7 @@ class StoredSchedule(Schedule):
         return self.stored.definition.kind
 
     def task(self, slot: int) -> str:
-        return f"{self.kind}{_MARK}{self.name}:{self.stored.head.generation}:{slot_text(slot)}"
+        return f"{self.kind}{STORED_MARK}{self.name}:{self.stored.head.generation}:{slot_text(slot)}"
 
     def payload(self, slot: int) -> bytes:
         return self.stored.definition.payload
@@ -53,7 +52,7 @@ class Occurrence(NamedTuple):
 
 
 def read_occurrence(task: str) -> Occurrence | None:
-    found = _TASK.fullmatch(task) if _MARK in task else None
+    found = _TASK.fullmatch(task) if STORED_MARK in task else None
     try:
         return Occurrence(found[1], found[2], int(datetime.fromisoformat(found[3]).timestamp())) if found else None
     except ValueError:  # a caller's key may look like anything
@@ -76,7 +75,7 @@ class Occurrences:
     def changed(self, keys: Iterable[str]) -> None:
         """Handle new entries. A handler stops in the turn that reads its deletion, so before that is acknowledged."""
         for key in keys:
-            if _MARK in key:
+            if STORED_MARK in key:
                 self._track(key)
             elif self._open and key.startswith(_HEAD):
                 self._stop_withdrawn(key.removeprefix(_HEAD))

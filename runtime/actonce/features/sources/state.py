@@ -12,6 +12,7 @@ from actonce.core.errors import raise_if_error
 from actonce.features.memory.edits import plan_edit
 from actonce.features.sources.listeners import SourceContext, services_of
 from actonce.model.run import Run
+from actonce.storage.open_tasks import task_digest
 from actonce_crdt import parse_ref, place, unpack_value
 
 BLOB_WAIT_S = 2.0
@@ -29,12 +30,17 @@ async def working_runs(ctx: SourceContext, kind: str) -> list[Run]:
     return await services.ask(lambda reply: reply(find()))
 
 
-async def find_open_task(ctx: SourceContext, matches: Callable[[str], bool]) -> str | None:
-    """The id of an open task. The search runs on the handler loop, newest first, and lets other work run."""
+async def find_open_task(ctx: SourceContext, digest: str) -> str | None:
+    """The open task with this `task_digest`. Resident ones are searched on the handler loop, newest first."""
     services = services_of(ctx)
-    tasks: list[str] = await services.ask(lambda reply: reply([*services.sleepers.asleep, *services.sleepers.awake]))
+
+    def candidates() -> list[str]:
+        stored = services.ledger.archive.open_task(digest)
+        return [stored.task] if stored else [*services.sleepers.asleep, *services.sleepers.awake]
+
+    tasks: list[str] = await services.ask(lambda reply: reply(candidates()))
     for number, task in enumerate(reversed(tasks), start=1):
-        if matches(task):
+        if task_digest(task) == digest:
             return task
         if number % TASKS_PER_PAUSE == 0:
             await anyio.lowlevel.checkpoint()

@@ -199,7 +199,7 @@ class Signals:
 
     def _write(self, request: _Request, state: TaskState, named: Sequence[Signal]) -> None:
         assert state.task is not None
-        if len(self._ledger.state.signals_of(request.task)) >= SIGNALS_MAX:
+        if len(self._ledger.view_of(request.task).signals_of(request.task)) >= SIGNALS_MAX:
             raise WrongState(f"task {request.task!r} has received {SIGNALS_MAX:,} signals, the limit for one task")
         signal_id = request.chosen_id
         if signal_id is None:  # equal on two replicas that get the same signal at once

@@ -6,7 +6,17 @@ import random
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from actonce.core.archive import LIVE, ArchiveBatch, ArchiveRow, Position, RowChange, RowWrite
+from actonce.core.archive import (
+    AWAITS_SIGNAL,
+    LIVE,
+    ArchiveBatch,
+    ArchiveRow,
+    OpenOrder,
+    OpenTask,
+    Position,
+    RowChange,
+    RowWrite,
+)
 from actonce.storage.archive_head import ArchiveHead
 from actonce_crdt import FIRST_VERSION
 
@@ -40,7 +50,7 @@ class SimArchive:
         """As the salvage of a damaged journal: some rows are lost, and the head says that it is incomplete."""
         if not self.head:
             return
-        head = ArchiveHead(number=ArchiveHead.decode(self.head).number, complete=False, linked=True)
+        head = ArchiveHead(number=ArchiveHead.decode(self.head).number, complete=False, linked=True, open_indexed=True)
         self.stored = {key: write for key, write in self.stored.items() if rng.random() < 0.5}
         for row in self.rows():
             head.count(row, 1)
@@ -75,6 +85,19 @@ class SimArchive:
 
     def linked(self, link: str, after: Position | None, limit: int, *, reverse: bool) -> list[ArchiveRow]:
         return _by_position((row for row in self.rows() if row.link == link), after, reverse=reverse)[:limit]
+
+    def open_tasks(self, order: OpenOrder, start: tuple[int | str, ...], limit: int) -> list[OpenTask]:
+        return sorted((one for one in self._open() if order.position(one) >= start), key=order.position)[:limit]
+
+    def awaiting_signal(self, before: Position, limit: int) -> list[ArchiveRow]:
+        matching = (row for row in self.rows() if row.open_task and row.open_task.awaits == AWAITS_SIGNAL)
+        return _by_position(matching, before, reverse=True)[:limit]
+
+    def asked_of_open(self, skip: int) -> int | None:
+        return min(sorted(one.asked for one in self._open())[skip:], default=None)
+
+    def _open(self) -> Iterator[OpenTask]:
+        return (row.open_task for row in self.rows() if row.open_task is not None)
 
     def live_rows(self, above: str, below: str, limit: int, *, reverse: bool) -> list[ArchiveRow]:
         matching = (row for row in self.rows() if row.state == LIVE and above < row.key < below)

@@ -44,13 +44,16 @@ def _fold(records: Iterable[Record]) -> State:
 
 
 def state_violations(engine: Engine) -> Iterator[str]:
-    """The state in RAM is the document, joined with the rows of its tasks and of all unfinished tasks."""
+    """The state in RAM is the document, joined with the rows of its tasks and of those that are not dormant."""
     name = engine.me.name
     records = _document_records(engine)
     in_document = _fold(records)
     rows = archived_rows(engine)
     resident = [
-        row for row in rows if is_task_key(row.key) and (row.state == OPEN or in_document.knows(subject(row.key)))
+        row
+        for row in rows
+        if is_task_key(row.key)
+        and (in_document.knows(subject(row.key)) or (row.state == OPEN and not _is_rightly_dormant(engine, row)))
     ]
     expected = _fold([*records, *_records_in(resident)]) if resident else in_document
     if expected.canonical() != engine.ledger.state.canonical():
@@ -61,6 +64,21 @@ def state_violations(engine: Engine) -> Iterator[str]:
     head = engine.ledger.archive.head
     if (recounted.fingerprint, recounted.rows, recounted.effects) != (head.fingerprint, head.rows, head.effects):
         yield f"{name}: the totals of its archive are not those of its rows"
+
+
+def _is_rightly_dormant(engine: Engine, row: ArchiveRow) -> bool:
+    """Whether an open task is out of RAM, and may be. It asks the engine's own rules, and not those of the index."""
+    task = subject(row.key)
+    if task in engine.ledger.state.tasks:
+        return False
+    state = engine.ledger.task(task)
+    if state.task is None or state.done or state.cancel or state.standing:
+        return False
+    if state.turn is not None and state.turn.conversation in engine.turns.conversations:
+        return False
+    if state.suspended is None:
+        return state.task.not_before_ms > 0
+    return not any(engine.waits.is_ready(task, condition) for condition in state.suspended.waits)
 
 
 class OutcomeWitness:

@@ -447,7 +447,7 @@ class Cluster:
 
         rested = await self.until(resting, REST_S)
         if rested:
-            self.history.sometimes["due later"] += len(self.live()[0].claims.open)
+            self.history.sometimes["due later"] += self.live()[0].dormancy.open_count()
         return rested
 
     def lacking_blobs(self) -> list[tuple[str, bytes]]:
@@ -474,9 +474,8 @@ class Cluster:
 
 def _due_later(engine: Engine, wall_ms: float) -> bool:
     """Whether something is open, and all of it waits for a time, or for what does."""
-    tasks = engine.ledger.state.tasks
-    left = engine.claims.open
-    found = [waits(tasks[task], engine.ledger.tasks, wall_ms) for task in left]
+    left = set(engine.dormancy.open_tasks())
+    found = [waits(engine.ledger.task(task), engine.ledger.tasks, wall_ms) for task in left]
     return bool(found) and all(wait is not None and (not wait.on or wait.on in left) for wait in found)
 
 

@@ -3,6 +3,7 @@
     archive(number, key, ..., data)     one row per task or memory key; `number` is its place in the change feed
     archive_blobs(digest, key)          the blobs that each row refers to
     archive_links(task, link, since)    the conversation or parent of each task that has one; 0.2.0 ignores it
+    archive_open(asked, task, ...)      an `OpenTask` for each open row; 0.2.0 ignores it
     archive_head(one, data, sum)        totals and cursors, replaced by every batch
 
 The journal's thread writes them. Readers use read-only connections of their own, which WAL mode never blocks.
@@ -16,9 +17,20 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from actonce.core.archive import LIVE, ArchiveBatch, ArchiveRow, Position, RowChange
+from actonce.core.archive import (
+    AWAITS_SIGNAL,
+    LIVE,
+    ArchiveBatch,
+    ArchiveRow,
+    OpenOrder,
+    OpenTask,
+    Position,
+    RowChange,
+)
 from actonce.core.errors import JournalFailed
 from actonce.core.journal import checksum
+from actonce.storage.archive_rows import TASK_PREFIX, is_task_key, subject
+from actonce.storage.open_tasks import task_digest
 from actonce.storage.sqlite import damage_marker
 from actonce.storage.sqlite.statements import insert_rows
 
@@ -34,9 +46,16 @@ SCHEMA = (
     "CREATE INDEX archive_blobs_by_key ON archive_blobs (key)",
     "CREATE TABLE archive_head (one INTEGER PRIMARY KEY, data BLOB NOT NULL, sum BLOB NOT NULL)",
 )
-LINKS_SCHEMA = (
+LATER_SCHEMA = (
     "CREATE TABLE IF NOT EXISTS archive_links (task BLOB PRIMARY KEY, link BLOB, since INTEGER) WITHOUT ROWID",
     "CREATE INDEX IF NOT EXISTS archive_by_link ON archive_links (link, since)",
+    """CREATE TABLE IF NOT EXISTS archive_open (
+        asked INTEGER, task TEXT, stamp INTEGER, kind TEXT, due_ms INTEGER, awaits TEXT, conversation TEXT,
+        digest TEXT UNIQUE, PRIMARY KEY (asked, task)
+    ) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS archive_open_due ON archive_open (kind, due_ms, asked, task)",
+    "CREATE INDEX IF NOT EXISTS archive_open_turns ON archive_open (conversation, asked, task)",
+    f"CREATE INDEX IF NOT EXISTS archive_open_signals ON archive_open (stamp, task) WHERE awaits = '{AWAITS_SIGNAL}'",
 )
 
 # Damage can change the type of a value. The casts turn that into a row that fails its checksum.
@@ -51,12 +70,12 @@ def create_tables(db: sqlite3.Connection) -> None:
     """Add the archive tables, inside the caller's transaction."""
     for statement in SCHEMA:
         db.execute(statement)
-    create_links(db)
+    create_later_tables(db)
 
 
-def create_links(db: sqlite3.Connection) -> None:
-    """Add the index of links, which an archive of release 0.2.0 lacks."""
-    for statement in LINKS_SCHEMA:
+def create_later_tables(db: sqlite3.Connection) -> None:
+    """Add the indexes of links and of open rows, which an archive of release 0.2.0 lacks."""
+    for statement in LATER_SCHEMA:
         db.execute(statement)
 
 
@@ -68,6 +87,7 @@ def write_batch(db: sqlite3.Connection, batch: ArchiveBatch) -> None:
     rows = [*batch.links, *(write.row for write in batch.writes)]
     links = [(row.key.encode(), row.link.encode(), row.stamp) for row in rows if row.link]
     insert_rows(db, "INSERT OR REPLACE INTO archive_links", links)
+    _index_open_rows(db, batch)
     if db.execute("SELECT 1 FROM archive_blobs LIMIT 1").fetchone():
         replaced = [(write.row.key.encode(),) for write in batch.writes]
         db.executemany("DELETE FROM archive_blobs WHERE key = ?", deleted + replaced)
@@ -85,6 +105,26 @@ def write_batch(db: sqlite3.Connection, batch: ArchiveBatch) -> None:
         [(digest, write.row.key.encode()) for write in batch.writes for digest in write.blobs],
     )
     db.execute("INSERT OR REPLACE INTO archive_head VALUES (1, ?, ?)", (batch.head, _head_checksum(batch.head)))
+
+
+def _index_open_rows(db: sqlite3.Connection, batch: ArchiveBatch) -> None:
+    if batch.open_tasks is not None:
+        db.execute("DELETE FROM archive_open")
+        insert_rows(db, "INSERT INTO archive_open", batch.open_tasks)
+    if db.execute("SELECT 1 FROM archive_open LIMIT 1").fetchone():
+        closed = [*batch.deletes, *(write.row.key for write in batch.writes if write.row.open_task is None)]
+        digests = [task_digest(subject(key)) for key in closed if is_task_key(key)]
+        for start in range(0, len(digests), KEYS_PER_QUERY):
+            chunk = digests[start : start + KEYS_PER_QUERY]
+            db.execute(f"DELETE FROM archive_open WHERE digest IN ({','.join('?' * len(chunk))})", chunk)
+    entries = [write.row.open_task for write in batch.writes if write.row.open_task is not None]
+    insert_rows(db, "INSERT OR REPLACE INTO archive_open", entries)
+
+
+def open_tasks_query(order: OpenOrder, fields: int) -> str:
+    """The statement of `ArchiveReader.open_tasks`, for a start of so many fields and a limit."""
+    condition = f"({', '.join(order.value[:fields])}) >= ({','.join('?' * fields)})"
+    return f"SELECT * FROM archive_open WHERE {condition} ORDER BY {', '.join(order.value)} LIMIT ?"
 
 
 def read_head(db: sqlite3.Connection) -> bytes | None:
@@ -166,6 +206,20 @@ class SqliteArchive:
             parameters += [after[0], after[1].encode()]
         sql = f"SELECT {COLUMNS} FROM {source} ORDER BY since {direction}, task {direction} LIMIT ?"
         return [to_row(values) for values in self._query(sql, [*parameters, limit])]
+
+    def open_tasks(self, order: OpenOrder, start: tuple[int | str, ...], limit: int) -> list[OpenTask]:
+        return list(map(OpenTask._make, self._query(open_tasks_query(order, len(start)), [*start, limit])))
+
+    def awaiting_signal(self, before: Position, limit: int) -> list[ArchiveRow]:
+        page = f"""SELECT task FROM archive_open INDEXED BY archive_open_signals
+            WHERE awaits = '{AWAITS_SIGNAL}' AND (stamp, task) < (?, ?) ORDER BY stamp DESC, task DESC LIMIT ?"""
+        source = f"({page}) CROSS JOIN archive ON key = CAST('{TASK_PREFIX}' || task AS BLOB)"
+        sql = f"SELECT {COLUMNS} FROM {source} ORDER BY stamp DESC, key DESC"
+        return [to_row(values) for values in self._query(sql, [before[0], subject(before[1]), limit])]
+
+    def asked_of_open(self, skip: int) -> int | None:
+        found = self._query("SELECT asked FROM archive_open ORDER BY asked LIMIT 1 OFFSET ?", [skip])
+        return int(found[0][0]) if found else None
 
     def _by_position(
         self, source: str, parameters: list[Any], after: Position | None, limit: int, *, reverse: bool

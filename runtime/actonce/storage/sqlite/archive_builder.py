@@ -29,7 +29,7 @@ class NewArchive:
 
 def build(db: sqlite3.Connection, source: NewArchive) -> ArchiveHead:
     """Write the rows into empty archive tables, in many small transactions. Returns the new head."""
-    head = ArchiveHead(complete=source.complete, linked=True)
+    head = ArchiveHead(complete=source.complete, linked=True, open_indexed=True)
     batch: dict[str, RowWrite] = {}
     written_bytes = 0
     for key, contents in source.rows:

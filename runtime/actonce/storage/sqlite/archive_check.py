@@ -6,10 +6,10 @@ import sqlite3
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from actonce.core.archive import LIVE, ArchiveRow
+from actonce.core.archive import LIVE, ArchiveRow, OpenOrder
 from actonce.storage.archive_head import ArchiveHead
-from actonce.storage.archive_rows import Contents, RowInvalid, is_intact, read_contents
-from actonce.storage.sqlite.archive import COLUMNS, to_row
+from actonce.storage.archive_rows import OPEN, Contents, RowInvalid, is_intact, make_row, read_contents
+from actonce.storage.sqlite.archive import COLUMNS, open_tasks_query, read_head, to_row
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +62,19 @@ def index_damage(db: sqlite3.Connection, found: ScannedRow) -> str:
     for digest in found.contents.blobs if found.contents is not None else ():
         if not db.execute("SELECT 1 FROM archive_blobs WHERE digest = ? AND key = ?", (digest, key)).fetchone():
             return f"a blob reference of the archived row {row.key!r} is missing from its index"
+    return _open_index_damage(db, found) if row.state == OPEN else ""
+
+
+def _open_index_damage(db: sqlite3.Connection, found: ScannedRow) -> str:
+    """A task that this index has lost would never wake."""
+    entry = make_row(found.row.key, found.contents).open_task if found.contents is not None else None
+    head = read_head(db)
+    if entry is None or not head or not ArchiveHead.decode(head).open_indexed:
+        return ""
+    for order in OpenOrder:
+        start = order.position(entry)
+        if db.execute(open_tasks_query(order, len(start)), (*start, 1)).fetchone() != entry:
+            return f"the archived row {found.row.key!r} is missing from the index of open tasks"
     return ""
 
 

@@ -89,7 +89,7 @@ class Store:
         self._file: int | None = None
         """Open until the database is closed: closing any descriptor of a file drops the process's locks on it."""
         if self._format >= ARCHIVE_FORMAT:
-            archive.create_links(self._db)
+            archive.create_later_tables(self._db)
 
     def append(self, rows: Sequence[Row], state: str = OPEN, batches: Sequence[ArchiveBatch] = ()) -> None:
         """Write `rows` and `batches` in one transaction, on disk when this returns. After an error, only `close`."""

@@ -1,0 +1,82 @@
+"""What the index of open tasks says of a row: above all, until when its task can stay out of RAM. Pure.
+
+It must follow from the row alone, because a replica that starts reads nothing else. So a task stays in RAM if anything
+can concern it other than its deadline, an entry of its own, or a turn of its conversation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from hashlib import blake2b
+
+from actonce.core.archive import AWAITS_SIGNAL, AWAITS_START, NEVER, OpenTask
+from actonce.model.failures import is_hook
+from actonce.model.schedule import STORED_MARK
+from actonce_crdt import Condition, EffectState, Record, Signal, TaskState, is_settled
+
+
+def task_digest(task: str) -> str:
+    """Names a task where its id may be too long, as in a button."""
+    return blake2b(task.encode(), digest_size=12).hexdigest()
+
+
+def is_delayed(state: TaskState) -> bool:
+    """Whether an open task has a start time, and has never been claimed."""
+    return state.task is not None and state.task.not_before_ms > 0 and state.done is None and not state.epoch
+
+
+def describe(
+    state: TaskState, effects: Iterable[EffectState], records: Iterable[Record], *, is_whole: bool
+) -> OpenTask:
+    """The index entry for an open row. `is_whole`: none of its entries is missing or unreadable."""
+    assert state.task is not None
+    may_leave = is_whole and all(map(is_settled, effects)) and not _is_tied(state)
+    return OpenTask(
+        asked=max(state.task.stamp, state.reopen.stamp if state.reopen is not None else 0),
+        task=state.task.key,
+        stamp=state.task.stamp,
+        kind=state.task.kind,
+        due_ms=min(_due_ms(state, records), NEVER) if may_leave else 0,
+        awaits=_awaits(state),
+        conversation=state.turn.conversation if state.turn is not None else "",
+        digest=task_digest(state.task.key),
+    )
+
+
+def _awaits(state: TaskState) -> str:
+    if is_delayed(state):
+        return AWAITS_START
+    conditions = state.suspended.waits if state.suspended is not None else []
+    return AWAITS_SIGNAL if any(condition.source == AWAITS_SIGNAL for condition in conditions) else ""
+
+
+def _is_tied(state: TaskState) -> bool:
+    """Whether the task pins others, follows its parent or its schedule, or counts towards a concurrency limit."""
+    task = state.task
+    assert task is not None
+    needs = state.waiting.needs if state.waiting is not None else ()
+    needs_only_children = all(one.partition("/")[2].startswith(f"{task.key}>") for one in needs)  # which it pins anyway
+    if task.after or is_hook(task.kind) or not needs_only_children:
+        return True
+    if STORED_MARK in task.key or (state.policy is not None and state.policy.with_parent):
+        return True
+    return state.ticket is not None and state.ticket.epoch >= state.epoch
+
+
+def _due_ms(state: TaskState, records: Iterable[Record]) -> int:
+    assert state.task is not None
+    if state.done is not None or state.cancel is not None:
+        return 0
+    if is_delayed(state):
+        return state.task.not_before_ms
+    signals = [one for one in records if type(one) is Signal and one.stamp > state.task.stamp]
+    conditions = state.suspended.waits if state.suspended is not None else []
+    if any(_may_have_ended(condition, signals) for condition in conditions):
+        return 0
+    return min((condition.until_ms or NEVER for condition in conditions), default=0)
+
+
+def _may_have_ended(condition: Condition, signals: list[Signal]) -> bool:
+    if condition.source == AWAITS_SIGNAL:
+        return len({one.id for one in signals if one.name == condition.name}) > condition.mark
+    return condition.source not in ("sleep", "message")
