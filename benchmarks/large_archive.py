@@ -5,7 +5,9 @@ from __future__ import annotations
 import secrets
 import sqlite3
 import time
+from collections.abc import Iterator
 from contextlib import closing
+from itertools import islice
 from pathlib import Path
 
 from msgspec.msgpack import Encoder
@@ -42,6 +44,18 @@ def write_journal(folder: Path, *, agent: str, replica: str, tasks: int, offset:
 
     One in a hundred has failed, and one in a hundred was taken over.
     """
+    rows = (_row(offset + number, stamp) for number, stamp in enumerate(past_stamps(tasks)))
+    write_rows(folder, rows, agent=agent, replica=replica)
+
+
+def past_stamps(count: int) -> Iterator[int]:
+    """Spread evenly over the last `SPAN_S`."""
+    now_s = time.time()
+    return (to_stamp(now_s - 60 - SPAN_S * (1 - number / count)) for number in range(count))
+
+
+def write_rows(folder: Path, rows: Iterator[ArchiveRow], *, agent: str, replica: str) -> None:
+    """Write a journal with an empty document and these rows."""
     folder.mkdir()
     now_s = time.time()
     head = quarantine.write_draft(
@@ -56,10 +70,9 @@ def write_journal(folder: Path, *, agent: str, replica: str, tasks: int, offset:
     with closing(sqlite3.connect(folder / quarantine.DRAFT)) as db:
         db.execute("PRAGMA synchronous = OFF")
         db.execute("PRAGMA cache_size = -262144")
-        for first in range(0, tasks, BATCH_ROWS):
+        while batch := list(islice(rows, BATCH_ROWS)):
             writes = []
-            for number in range(first, min(first + BATCH_ROWS, tasks)):
-                row = _row(offset + number, to_stamp(now_s - 60 - SPAN_S * (1 - number / tasks)))
+            for row in batch:
                 head.number += 1
                 head.count(row, 1)
                 writes.append(RowWrite(head.number, row))
