@@ -1,9 +1,7 @@
 """Between two threads: calls in order, jobs that can be cancelled, nothing left behind."""
 
 import asyncio
-import queue
 import threading
-import time
 import weakref
 from collections.abc import Callable
 from contextvars import ContextVar
@@ -251,14 +249,16 @@ async def test_a_call_that_raises_does_not_lose_those_after_it() -> None:
 
 
 async def test_batched_calls_keep_their_order_and_arrive_after_any_pause() -> None:
-    mailbox = Mailbox(asyncio.get_running_loop())
-    arrived = queue.SimpleQueue()
+    loop = asyncio.get_running_loop()
+    mailbox = Mailbox(loop)
+    arrived = asyncio.Queue()
 
-    def send() -> None:
-        for pause in range(30):
-            for number, put in enumerate([mailbox.put_batched, mailbox.put, mailbox.put_batched][pause % 3 :]):
-                put(partial(arrived.put, number))
-            assert [arrived.get(timeout=30) for _ in range(number + 1)] == list(range(number + 1))
-            time.sleep(pause * BATCH_S / 10)
+    def send(puts) -> None:
+        for number, put in enumerate(puts):
+            put(partial(arrived.put_nowait, number))
 
-    await asyncio.to_thread(send)
+    for pause in range(30):
+        puts = [mailbox.put_batched, mailbox.put, mailbox.put_batched][pause % 3 :]
+        loop.call_later(pause * BATCH_S / 10, send, puts)
+        async with asyncio.timeout(WAIT_S):
+            assert [await arrived.get() for _ in puts] == list(range(len(puts)))
