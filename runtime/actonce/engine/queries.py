@@ -277,10 +277,6 @@ class Queries:
         """Whether the task has ended. The outcome may not be durable yet: read it with `Commands.result`."""
         return self._engine.inbox.outcome(task) is not None
 
-    def has_signal(self, task: str, name: str, key: str) -> bool:
-        """Whether the task has received a signal with this name and key."""
-        return self._engine.signals.has_key(task, name, key)
-
     def stored_payload(self, kind: str, key: str) -> bytes | None:
         """The packed payload of the task with this kind and key, or the reference to it; None if there is no task.
 

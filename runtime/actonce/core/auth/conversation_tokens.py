@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import hmac
 from collections.abc import Sequence
+from typing import Annotated
 
 import msgspec
 
@@ -21,7 +22,7 @@ class Grant(msgspec.Struct, frozen=True, forbid_unknown_fields=True):  # a later
 
     kind: str
     key: str
-    expires_ms: int
+    expires_ms: Annotated[int, msgspec.Meta(gt=0)]
     issuer: str
     """The id of the scoped token that minted it; empty if a holder of the secret did."""
 

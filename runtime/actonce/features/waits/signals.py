@@ -132,10 +132,6 @@ class Signals:
         )
         self._attempt(request)
 
-    def has_key(self, task: str, name: str, key: str) -> bool:
-        """Whether the task has received a signal with this name and key."""
-        return any(one.id == f"={key}" for one in self._named(task, name))
-
     def _attempt(self, request: _Request, stored: bytes | ActonceError | None = None) -> None:
         try:
             if stored is not None:

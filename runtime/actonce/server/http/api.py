@@ -16,7 +16,7 @@ from actonce.server.http.access import ANYBODY, SAFE_METHODS, Access, Caller
 from actonce.server.http.bodies import read_body
 from actonce.server.http.call import Call, wait_for_reply
 from actonce.server.http.msgpack_body import sends_msgpack
-from actonce.server.http.reach import check_reach
+from actonce.server.http.reach import check_reach, for_end_user
 from actonce.server.http.responses import Refused, error_response, json_response, response_to
 from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.routes import load_table
@@ -53,6 +53,10 @@ class HttpApi:
         caller = ANYBODY if route is not None and route.is_open else await self._authorize(request)
         if isinstance(caller, HttpResponse):
             return caller
+        response = await self._dispatch(request, route, caller)
+        return response if caller.grant is None else for_end_user(response)
+
+    async def _dispatch(self, request: HttpRequest, route: Route | None, caller: Caller) -> HttpResponse:
         is_write = request.method == "POST" if route is None else route.method not in SAFE_METHODS
         if is_write and (refusal := self._refuse_write(request)) is not None:
             return refusal

@@ -1,12 +1,30 @@
-"""Confines a conversation token. These are the usual values of `Route.reach`, and the check that applies them."""
+"""Confines a conversation token: the usual values of `Route.reach`, their check, and the errors that it may see."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from typing import Any
 
+from actonce.core import errors
+from actonce.core.http_protocol import ERROR_HEADER
 from actonce.server.http.call import Call
-from actonce.server.http.responses import Refused
+from actonce.server.http.responses import Refused, json_response
+from actonce_transports import HttpResponse
+
+ABOUT_THE_REQUEST = frozenset(
+    error.__name__
+    for error in (
+        errors.KeyReused,
+        errors.NoSuchTask,
+        errors.PayloadInvalid,
+        errors.PayloadTooLarge,
+        errors.UnknownKind,
+        errors.WrongState,
+    )
+)
+"""Other errors describe the mesh: its load, its disks, or the addresses of its members."""
+UNAVAILABLE = "the agent cannot take this request here and now: try again later"
 
 
 def named_in_path(call: Call, kind: str, conversation: str, **_: object) -> str:
@@ -32,3 +50,11 @@ def check_reach(call: Call, arguments: Mapping[str, Any]) -> None:
     grant = call.caller.grant
     if grant is not None and (call.route.reach is None or call.route.reach(call, **arguments) != grant.conversation):
         raise Refused(403, f"this token opens only the conversation {grant.conversation!r} and its turns")
+
+
+def for_end_user(response: HttpResponse) -> HttpResponse:
+    """The response, without the message of an error that is meant for operators."""
+    error = response.headers.get(ERROR_HEADER)
+    if error is None or error in ABOUT_THE_REQUEST:
+        return response
+    return json_response(response.status, json.loads(response.body) | {"error": UNAVAILABLE}, response.headers)

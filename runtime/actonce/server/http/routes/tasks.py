@@ -166,9 +166,7 @@ def _approval_key(call: Call, body: Signal) -> str:
         raise PayloadInvalid("with a conversation token, the value of a signal is true or false")
     key = _key(call, body.key)
     if (turn := call.queries.chat_turn(body.task)) is not None:
-        answered = [
-            one for one in turn.asked if one.key == key and call.queries.has_signal(turn.task, one.signal, one.key)
-        ]
+        answered = [one for one in turn.asked if one.key == key and key in turn.signal_keys]
         for question in (*turn.approvals, *answered):
             if question.signal == body.name and key in (None, question.key):
                 return question.key
