@@ -1,14 +1,15 @@
-"""Scoped tokens on a real replica, through the command line, the client and plain HTTP."""
+"""Tokens on a real replica, through the command line, the client and plain HTTP."""
 
 import asyncio
 import json
+from datetime import timedelta
 
 import httpx
 import pytest
 from click.testing import CliRunner
 from tests.fuzz.mesh import make_agent
 
-from actonce import Client, ConfigError, Replica
+from actonce import Client, ConfigError, PayloadInvalid, Replica, SyncClient, UnknownKind
 from actonce.cli.main import commands
 from actonce.core.auth.secret_checks import exposed_file_warning, short_secret_warning
 from actonce.core.auth.tokens import token_id
@@ -80,6 +81,31 @@ async def test_a_client_with_a_submit_token(mesh):
             await handle.result()
     async with Client(mesh.address, token=http_token(SECRET)) as client:
         assert await client.cancel(handle.id) == "done"
+
+
+async def test_every_backend_mints_conversation_tokens(mesh):
+    backend = await create("--scope", "submit")
+    tokens = [(await actonce("token", "mint", "echo", 7, "--expires", "15m", ACTONCE_TOKEN=backend)).stdout.strip()]
+    with SyncClient(mesh.address, token=backend) as blocking:
+        tokens.append(await asyncio.to_thread(blocking.conversation_token, "echo", 7))
+    async with Client(mesh.address, token=backend) as client:
+        for minter in (client, mesh):
+            tokens.append(await minter.conversation_token("echo", 7, expires_in=timedelta(minutes=15)))
+            with pytest.raises(PayloadInvalid, match="at most 24h"):
+                await minter.conversation_token("echo", 7, expires_in="2d")
+            with pytest.raises(UnknownKind, match="the chats are: chat, echo"):
+                await minter.conversation_token("other", 7)
+
+    async def statuses(path):
+        async with httpx.AsyncClient(base_url=f"http://{mesh.address}", trust_env=False, timeout=60) as http:
+            return [(await http.get(path, headers={"Authorization": f"Bearer {one}"})).status_code for one in tokens]
+
+    assert await statuses("/chat/echo/7") == [200] * 4
+    assert await statuses("/chat/echo/8") == [403] * 4
+    assert "revoke the token that minted it" in (await actonce("token", "revoke", tokens[0])).stderr
+    assert "is an end user's" in (await actonce("status", ACTONCE_TOKEN=tokens[0])).stderr
+    await actonce("token", "revoke", backend)
+    assert await statuses("/chat/echo/7") == [401, 401, 401, 200]
 
 
 @pytest.mark.parametrize("options", [{"token": ""}, {"token": "Bearer x"}, {"token": 7}, {"token": "x", "secret": "s"}])
