@@ -1,5 +1,6 @@
 """The agent that the browser tests run. Whatever fails here fails on its first try only, on whichever replica."""
 
+import fcntl
 import os
 from pathlib import Path
 
@@ -74,6 +75,44 @@ async def changed(ctx, text):
         await ctx.step("old", echo, text)
         raise RuntimeError(text)
     return await ctx.step("new", echo, text)
+
+
+@agent.task("fetch", retries=1)
+async def fetch(ctx, failures):
+    if ctx.attempt <= failures:
+        raise ConnectionError("the service is down")
+
+
+def write(ctx, messages):
+    """After "slowly" it stops in mid-answer until the test lets it go on. Each draft names its process."""
+    text = messages[-1]["content"]
+    if text.startswith("fail") and is_first_try("write"):
+        raise ConnectionError(f"the model refused: {text}")
+    if text.startswith("slowly"):
+        ctx.emit(f"Draft of {os.getpid()}: {text}")
+        with (FOLDER / "model.lock").open() as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH)
+    return {"text": f"You said: {text}", "usage": {"input_tokens": 1200, "output_tokens": 34}}
+
+
+@agent.task("assistant", conversation=lambda message: message["chat"], retries=0)
+async def assistant(ctx, message):
+    text = await ctx.step("look up", echo, message["text"])
+    if text.startswith("pay"):
+        ctx.emit({"type": "tool_call", "id": "1", "name": text, "arguments": text})
+        answers = []
+        for question in (f"Shall I {text}?", "Are you sure?"):
+            ctx.emit({"type": "approval", "question": question})
+            answers.append(await ctx.wait_for("approval"))
+        return f"You answered {answers}"
+    history = ctx.conversation.list("history")
+    history.append({"role": "user", "content": text})
+    answer = await ctx.step("model", write, ctx, [{"role": "system", "content": "Be brief. " * 110}, *history])
+    history.append({"role": "assistant", "content": answer["text"]})
+    return answer["text"]
+
+
+agent.chat("assistant")
 
 
 @agent.cron("0 0 29 2 *")

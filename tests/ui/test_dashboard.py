@@ -18,7 +18,17 @@ SNOWFLAKE = 2**62 + 1
 FITS = (
     """[document.documentElement, document.querySelector("nav")].every((one) => one.scrollWidth <= one.clientWidth)"""
 )
-SECTIONS = ("Needs you", "Tasks", "Conversations", "Memory", "Schedules", "Quotas", "Partition report", "Overview")
+SECTIONS = (
+    "Chat",
+    "Needs you",
+    "Tasks",
+    "Conversations",
+    "Memory",
+    "Schedules",
+    "Quotas",
+    "Partition report",
+    "Overview",
+)
 
 
 def button(scope, name):
@@ -289,3 +299,15 @@ def test_an_operator_creates_pauses_and_deletes_a_schedule(page, expect, replica
     button(dialog, "Delete").click()
     expect(made).to_contain_text("No schedules")
     assert page.problems == []
+
+
+def test_every_page_counts_the_attempts_that_failed(page, expect, replicas):
+    replicas.start("a")
+    recovered, dead = (replicas.submit("fetch", str(failures), failures) for failures in (1, 2))
+    page.goto(f"{replicas.dashboards['a']}#/attention")
+    expect(page.get_by_role("region", name="Dead letters")).to_contain_text("2 failed attempts")
+    open_section(page, "Tasks")
+    expect(page.locator("tr", has_text=dead).locator(".tag")).to_have_text("2 failed attempts")
+    expect(page.locator("tr", has_text=recovered).locator(".tag")).to_have_text("1 failed attempt")
+    replicas.call(f"/drop/{dead}", {})
+    expect(page.locator("tr", has_text=dead).locator(".tag")).to_have_text("1 retry")

@@ -37,6 +37,13 @@ def test_the_page_outlives_every_fault_and_each_can_be_undone(page, expect, runn
     page.goto(f"{url}#/attention")
     for title in ("Approvals", "In-doubt effects", "Dead letters"):
         expect(page.get_by_role("region", name=title)).to_be_visible()
+    page.keyboard.type("gh")
+    page.get_by_role("textbox", name="Message").fill("Please cancel it")
+    with page.expect_response("**/chat-stream/*") as stream:  # which stays open while the turn waits
+        page.get_by_role("button", name="Send").click()
+    assert stream.value.ok
+    page.get_by_role("button", name="Approve").click()
+    expect(page.get_by_role("log")).to_contain_text("Your order is cancelled.")
     page.keyboard.type("go")
     whole = "a is active, b is active, c is active"
     sees(whole)

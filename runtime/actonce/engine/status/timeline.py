@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NotRequired, TypedDict
 
+import msgspec
+
 from actonce.engine.engine import Engine
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.diagnostics import Diagnoses, Diagnosis
 from actonce.engine.status.reporting import describe_record, task_state
 from actonce.engine.status.states import outcome_state
 from actonce.engine.status.steps import Steps, slices
+from actonce.features.chats.questions import Question
 from actonce.features.conversations.api import NEXT_MESSAGE
 from actonce.features.conversations.taking import TAKE
 from actonce.features.endings.api import FAILURES
@@ -73,6 +76,9 @@ class TimelineEvent(TypedDict):
     error: NotRequired[str]
     attempt: NotRequired[int]
     sink: NotRequired[str]
+    resolution: NotRequired[str]
+    question: NotRequired[str]
+    signal_key: NotRequired[str]
 
 
 class Timeline(TypedDict):
@@ -211,8 +217,13 @@ def _event(record: Record, event_type: str, name: str | None, *, whole: bool) ->
             event.update({"attempt": record.attempt, "error": record.error})
         case Intent():
             event["sink"] = record.sink
+        case Doubt() if event_type == "resolution":
+            event["resolution"] = record.settled
         case Step() if is_diagnostic(record):
             event["epoch"] = record.base_epoch
+        case Step() if read_note(record)[0] is Note.ASKED:
+            asked = msgspec.convert(show_value(record.result), Question)
+            event.update({"question": asked.question, "signal_key": asked.key})
         case Step() if event_type == "error":
             event["error"] = summary(record.result)
     if stored := _stored_value(record, event_type):

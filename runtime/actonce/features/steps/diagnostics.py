@@ -32,7 +32,9 @@ WORKER_TRACEBACK = "_actonce_worker_traceback"
 
 _ERROR_BYTES_MAX = 500
 _PACKAGE = re.escape(str(Path(__file__).parents[2]))
-_RUNTIME_FRAME = re.compile(rf'^  File "{_PACKAGE}.(?:core|engine|features|server)\b.*\n(?:    .*\n)*', re.MULTILINE)
+_RUNTIME_FILE = rf"{_PACKAGE}.(?:core|engine|features|server)\b|.*\banyio.(?:_backends|to_thread)\b"
+_NOISE = re.compile(rf'^  File "(?:{_RUNTIME_FILE}).*\n(?:    .*\n)*|^ +[~^]+\n', re.MULTILINE)
+"""The runtime's own frames, and the carets below a line, which point elsewhere once a page wraps it."""
 _USAGE_NAMES = (("input_tokens", "output_tokens"), ("prompt_tokens", "completion_tokens"))
 
 
@@ -141,6 +143,6 @@ def traceback_of(error: BaseException) -> str:
     """As it is stored: without the runtime's own frames and the keys in URLs. Empty if it cannot be formatted."""
     try:
         text = vars(error).get(WORKER_TRACEBACK) or "".join(traceback.format_exception(error))
-        return cut_text(storable(_RUNTIME_FRAME.sub("", text)), TRACEBACK_BYTES_MAX)
+        return cut_text(storable(_NOISE.sub("", text)), TRACEBACK_BYTES_MAX)
     except Exception:
         return ""

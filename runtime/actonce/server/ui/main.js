@@ -133,7 +133,7 @@ function content() {
   const page = pageOf(route);
   const title = error?.status === 404 ? "Not found" : "This page cannot be shown";
   const body = error ? card(null, {}, empty("warning", title, capitalize(error.message))) : page.view(data, route);
-  return page.frame ? page.frame(route, body) : body;
+  return page.frame ? page.frame(route, body, data) : body;
 }
 
 applyTheme();

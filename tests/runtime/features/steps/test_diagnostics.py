@@ -8,6 +8,7 @@ import pytest
 from tests.runtime.features.steps.observed_agent import KINDS, agent
 
 from actonce import LAN, Agent, Replica, TaskFailed
+from actonce.core.settings import EAGER_ARCHIVE
 from actonce.features.steps import api
 from actonce.features.steps.diagnostics import TRACEBACK_ATTEMPTS_MAX, TRACEBACK_BYTES_MAX
 from actonce.mesh.blobs.service import Blobs
@@ -19,8 +20,8 @@ PROMPT = "a very private question"
 
 
 @asynccontextmanager
-async def started(folder, declared=agent, *, name="a", join=(), record_inputs=True):
-    settings = replace(LAN, retry_wait_max_s=0.001, record_inputs=record_inputs)
+async def started(folder, declared=agent, *, name="a", join=(), record_inputs=True, preset=LAN):
+    settings = replace(preset, retry_wait_max_s=0.001, record_inputs=record_inputs)
     is_new = not join and not (folder / name).exists()
     options = {"data": folder / name, "listen": "127.0.0.1:0", "join": join, "new": is_new, "settings": settings}
     async with (
@@ -79,6 +80,16 @@ async def test_they_outlast_a_restart_reach_other_replicas_and_are_erased(tmp_pa
             pass
         assert [one["name"] for one in await events(http, task)] == ["erased"]
     assert not [path for path in tmp_path.rglob("*") if path.is_file() and PROMPT.encode() in path.read_bytes()]
+
+
+async def test_the_archive_keeps_them(tmp_path):
+    async with started(tmp_path, preset=EAGER_ARCHIVE) as (replica, http):
+        task = await fail(replica, "async")
+        while (await http.get("/status")).json()["archive"]["tasks"] < 3:
+            await http.get(f"/result/{(await replica.submit('sync', 'more entries')).id}?wait=60")
+        found = await events(http, task)
+    assert found[0]["input"]["messages"] == [PROMPT]
+    assert ["traceback" in one for one in found] == [False] * 3 + [True] * 6
 
 
 async def test_by_default_no_input_is_read_and_only_tracebacks_are_kept(tmp_path, monkeypatch):

@@ -22,7 +22,10 @@ ANSWERS = {
     "return": "You can return it within 30 days. I have sent you a label.",
     "invoice": "I have sent the invoice to your email address.",
     "thanks": "You are welcome!",
+    "cancel": "Shall I cancel your order?",
 }
+FALLBACK = "I can tell you where your order is, change its address, send the invoice, arrange a return, or cancel it."
+WORD_S = 0.06
 
 agent = Agent("shop")
 agent.sink("chat", FileSink(FOLDER / "chat.jsonl"))
@@ -35,7 +38,11 @@ async def ask_model(ctx: Context, text: str) -> str:
     async with ctx.quota("model", tokens=600) as spend:
         await anyio.sleep(random.uniform(0.2, 0.9))
         spend.used(tokens=random.randint(200, 600))
-    return next((answer for word, answer in ANSWERS.items() if word in text.lower()), "Let me look into that.")
+    answer = next((answer for word, answer in ANSWERS.items() if word in text.lower()), FALLBACK)
+    for word in answer.split():
+        ctx.emit(f"{word} ")
+        await anyio.sleep(WORD_S)
+    return answer
 
 
 async def work(seconds: float, result: dict[str, Any]) -> dict[str, Any]:
@@ -58,6 +65,8 @@ async def reply(ctx: Context, message: dict[str, str]) -> str:
     """Answer a customer. Each customer's messages run in order."""
     history = ctx.conversation.list("history")
     text: str = await ctx.step("model", ask_model, ctx, message["text"])
+    if text == ANSWERS["cancel"]:
+        text = "Your order is cancelled." if await ctx.wait_for("approval") else "Your order stays as it is."
     await ctx.post("chat", {"to": message["customer"], "text": text})
     history.append({"role": "user", "content": message["text"]})
     history.append({"role": "assistant", "content": text})
@@ -65,6 +74,9 @@ async def reply(ctx: Context, message: dict[str, str]) -> str:
     ctx.memory.counter("replies").add()
     ctx.memory.map("last-question")[message["customer"]] = message["text"]
     return text
+
+
+agent.chat("reply", payload=lambda customer, text: {"customer": customer, "text": text})
 
 
 @agent.task("research")

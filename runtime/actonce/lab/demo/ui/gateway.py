@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable
+from contextlib import aclosing, asynccontextmanager, suppress
 from importlib.resources import files
+from typing import TypeVar
 from urllib.parse import quote, urlencode
 
 import httpx
@@ -27,6 +28,8 @@ ANSWER_LIMIT_S = 60.0
 CHECK_EVERY_S = 0.1
 """How often a request that waits looks whether its replica was frozen."""
 RETURNED_HEADERS = ("content-type", "link", "retry-after")
+
+_Result = TypeVar("_Result")
 
 
 class Gateway:
@@ -85,26 +88,38 @@ class Gateway:
         """A change goes to a second replica only if it certainly did not reach the first."""
         for name in self._candidates():
             try:
-                answer = await self._ask(name, request)
+                answer = await self._ask(name, request, is_stream=request.path.startswith("/chat-stream/"))
             except httpx.TransportError as error:
                 if request.method == "GET" or isinstance(error, httpx.ConnectError):
                     continue
                 return _error(503, f"replica {name} did not answer: the action may have taken effect")
             headers = {key: answer.headers[key] for key in RETURNED_HEADERS if key in answer.headers}
+            if not answer.is_closed:
+                return HttpResponse(answer.status_code, headers=headers, stream=self._relay(name, answer))
             return HttpResponse(answer.status_code, answer.content, headers)
         return _error(503, "no replica is running. Restart or resume one.")
 
-    async def _ask(self, name: str, request: HttpRequest) -> httpx.Response:
+    async def _ask(self, name: str, request: HttpRequest, *, is_stream: bool) -> httpx.Response:
         path = quote(request.path.removeprefix("/"), safe="")  # with its slashes, since a key may hold "/../"
-        asking = asyncio.create_task(
-            self._client.request(
-                request.method,
-                f"http://{self._mesh.named(name).address}/{path}?{urlencode(request.query)}",
-                content=request.body,
-                headers={"content-type": "application/json"},
-                timeout=ANSWER_LIMIT_S,
-            )
+        sent = self._client.build_request(
+            request.method,
+            f"http://{self._mesh.named(name).address}/{path}?{urlencode(request.query)}",
+            content=request.body,
+            headers={"content-type": "application/json"},
+            timeout=ANSWER_LIMIT_S,
         )
+        return await self._while_running(name, self._client.send(sent, stream=is_stream))
+
+    async def _relay(self, name: str, answer: httpx.Response) -> AsyncGenerator[bytes, None]:
+        """It ends when its replica stops, and the page then connects again."""
+        parts = answer.aiter_bytes()
+        async with aclosing(answer):
+            with suppress(httpx.TransportError):
+                while part := await self._while_running(name, anext(parts, b"")):
+                    yield part
+
+    async def _while_running(self, name: str, work: Awaitable[_Result]) -> _Result:
+        asking = asyncio.ensure_future(work)
         try:
             while not asking.done():
                 if self._mesh.process(name) is not Process.RUNNING:

@@ -37,7 +37,8 @@ class FaultyMesh(Mesh):
     """A mesh with the faults of the demo's buttons."""
 
     def __init__(self, folder: Path, count: int) -> None:
-        super().__init__(folder, Network.local(count, cuttable=count), AGENT, {"ACTONCE_DEMO_FOLDER": str(folder)})
+        network = Network.local(count, cuttable=count)
+        super().__init__(folder, network, AGENT, {"ACTONCE_DEMO_FOLDER": str(folder)}, ["--record-inputs"])
         self._frozen: set[str] = set()
         self._changing = asyncio.Lock()
 

@@ -9,18 +9,19 @@ import { toast } from "./toast.js";
 const busy = new Set();
 
 /**
- * Buttons with the same `subject` are disabled together. `dialog()` gives the options of a dialog to show first.
- * `run(fields)` makes the request, and resolves to the message for its success.
+ * Buttons with the same `subject` are disabled together. `dialog()` resolves to the options of a dialog to show first.
+ * `run(fields)` makes the request, and resolves to the message for its success, if it needs one.
  */
 export function action({ label, subject, scope = "admin", tone, iconName, dialog, run }) {
   async function onclick(event) {
     if (event.detail > 1) return; // by the second click of a double click, another request may have moved up
-    const fields = dialog ? await ask({ confirm: label, ...dialog() }) : {};
+    const fields = dialog ? await confirm(label, dialog) : {};
     if (fields === null || busy.has(subject)) return;
     busy.add(subject);
     app.redraw();
     try {
-      toast("good", await run(fields));
+      const message = await run(fields);
+      if (message) toast("good", message);
     } catch (error) {
       toast("bad", error.message);
     }
@@ -30,5 +31,15 @@ export function action({ label, subject, scope = "admin", tone, iconName, dialog
   }
   const reason = refusal(scope);
   const disabled = reason !== null || busy.has(subject);
-  return h("button", { key: label, class: tone, disabled, title: reason, onclick }, iconName && icon(iconName), label);
+  const props = { key: label, type: "button", class: tone, disabled, title: reason, onclick };
+  return h("button", props, iconName && icon(iconName), label);
+}
+
+async function confirm(label, dialog) {
+  try {
+    return await ask({ confirm: label, ...(await dialog()) });
+  } catch (error) {
+    toast("bad", error.message);
+    return null;
+  }
 }

@@ -1,42 +1,46 @@
-// The events of a task as a list. Each opens to show its value; a large one is fetched only then.
+// The events of a task as a list. Each opens to show its input, value and traceback.
 
-import { get, pathOf } from "../lib/api.js";
-import { app } from "../lib/app.js";
 import { h } from "../lib/dom.js";
-import { absolute, bytes, capitalize, duration } from "../lib/format.js";
+import { absolute, bytes, capitalize, duration, number } from "../lib/format.js";
 import { toneOf } from "../lib/states.js";
+import { eventValue, prefetch } from "./event-values.js";
 import { icon } from "./icons.js";
-import { toast } from "./toast.js";
-import { preview, valueView } from "./value.js";
+import { preview } from "./value.js";
 import { replica } from "./widgets.js";
 
-const FETCHED_MAX = 20;
-const fetched = new Map();
+const INTERNAL = ["note", "wake", "unload"];
+const VALUE_TITLES = { submit: "Payload", step: "Result", post: "Body", receipt: "Receipt", outcome: "Outcome" };
 
 const KINDS = {
   submit: ["plain", () => "Submitted"],
-  claim: ["info", () => "Claimed"],
-  takeover: ["warn", (name) => `Took over from ${name}`],
-  step: ["accent", (name) => `Step ${name}`],
-  error: ["bad", (name) => (name ? `Error in ${name}` : "Attempt failed")],
-  post: ["teal", () => "Posting"],
+  claim: ["info", () => "Started"],
+  takeover: ["warn", ({ name }) => `Took over from ${name}`],
+  step: ["accent", ({ name }) => `Step ${name}`],
+  call: ["accent", ({ name, error }) => (error ? `Error in ${name}` : `Call ${name}`)],
+  error: ["bad", ({ name, attempt }) => (name ? `Recorded the error of ${name}` : `Attempt ${attempt ?? ""} failed`)],
+  post: ["teal", ({ sink }) => `Posting to ${sink}`],
   receipt: ["teal", () => "Posted"],
   doubt: ["warn", () => "Effect in doubt"],
   resolution: ["teal", () => "Effect resolved"],
-  wait: ["wait", (name) => `Waits for ${name}`],
+  wait: ["wait", ({ name }) => (name === "sleep" ? "Sleeps" : `Waits for ${name}`)],
   wake: ["wait", () => "Woke up"],
   unload: ["wait", () => "Unloaded"],
-  signal: ["wait", (name) => `Signal ${name}`],
+  signal: ["wait", ({ name }) => `Signal ${name}`],
   cancel: ["plain", () => "Cancel requested"],
   retry: ["info", () => "Retry requested"],
-  outcome: [null, capitalize],
+  outcome: [null, ({ name }) => capitalize(name)],
 };
 
+export function isInternal(event) {
+  return INTERNAL.includes(event.type);
+}
+
 export function eventTitle(event) {
-  return KINDS[event.type]?.[1](event.name) ?? "Note";
+  return KINDS[event.type]?.[1](event) ?? "Note";
 }
 
 export function eventTone(event) {
+  if (event.error) return "bad";
   return event.type === "outcome" ? toneOf(event.name) : (KINDS[event.type]?.[0] ?? "plain");
 }
 
@@ -46,55 +50,60 @@ export function revealEvent(id) {
   details.querySelector("summary").focus();
 }
 
-async function fetchValue(task, event) {
-  try {
-    const [whole] = (await get(pathOf("timeline", task), { event: event.id })).events;
-    if (fetched.size >= FETCHED_MAX) fetched.delete(fetched.keys().next().value);
-    if (whole) fetched.set(event.id, whole.value);
-    app.redraw();
-  } catch (error) {
-    toast("bad", error.message);
-  }
+export function usageText({ input_tokens = 0, output_tokens = 0 }) {
+  return `${number(input_tokens)} in, ${number(output_tokens)} out`;
 }
 
-/** The value of an event, or a button that fetches it. */
-export function eventValue(task, event) {
-  if ("value" in event) return valueView(event.value);
-  if (fetched.has(event.id)) return valueView(fetched.get(event.id));
-  if (!event.value_bytes) return null;
-  return h("button", { onclick: () => fetchValue(task, event) }, `Show the value (${bytes(event.value_bytes)})`);
+function detail(event) {
+  if (isInternal(event)) return event.text;
+  if (event.error) return event.error;
+  if (event.type === "call" && event.interrupted) return "interrupted";
+  if (event.type === "call") return "duration_s" in event ? null : "has not ended";
+  if (event.type === "doubt") return `${event.name} may or may not have happened`;
+  if (event.type === "resolution") return `${event.name}: ${event.resolution}`;
+  if ("value" in event) return event.value === null ? null : preview(event.value);
+  return event.value_bytes ? bytes(event.value_bytes) : null;
 }
 
-export function eventList(task, events) {
-  const start = events[0].at_unix_s;
+function more(task, event, { withInternals, actionOf }) {
+  const section = (title, content) =>
+    content && h("section", { key: title, "aria-label": title }, h("h3", null, title), content);
+  const remark = !event.value_bytes && !event.traceback_bytes && detail(event);
   return h(
-    "ol",
-    { class: "events" },
-    events.map((event) => {
-      const hasPreview = "value" in event && event.value !== null;
-      return h(
-        "li",
-        { key: event.id, "data-row": true },
-        h(
-          "details",
-          { id: `event-${event.id}` },
-          h(
-            "summary",
-            null,
-            h("span", { class: "offset" }, `+${duration(event.at_unix_s - start)}`),
-            replica(event.replica),
-            h("span", { class: `what ${eventTone(event)}` }, h("span", { class: "dot" }), eventTitle(event)),
-            h("span", { class: "detail" }, hasPreview ? preview(event.value) : event.text),
-            icon("chevron"),
-          ),
-          h(
-            "div",
-            { class: "more" },
-            h("p", { class: "muted" }, `${absolute(event.at_unix_s)}: ${event.text}`),
-            eventValue(task, event),
-          ),
-        ),
-      );
-    }),
+    "div",
+    { class: "more" },
+    h(
+      "p",
+      { class: "muted" },
+      [absolute(event.at_unix_s), withInternals ? event.text : remark].filter(Boolean).join(": "),
+    ),
+    section("Input", eventValue(task, event, "input")),
+    section(VALUE_TITLES[event.type] ?? "Value", eventValue(task, event)),
+    section("Traceback", eventValue(task, event, "traceback")),
+    actionOf(event),
   );
+}
+
+/** `options` are {withInternals, opened, actionOf(event)}. The event `opened` is open at first. */
+export function eventList(task, events, options) {
+  function row(event) {
+    const measures = [
+      event.usage && `tokens: ${usageText(event.usage)}`,
+      "duration_s" in event && duration(event.duration_s),
+    ];
+    const summary = h(
+      "summary",
+      null,
+      h("span", { class: "offset" }, `+${duration(event.at_unix_s - events[0].at_unix_s)}`),
+      replica(event.replica),
+      h("span", { class: `what ${eventTone(event)}` }, h("span", { class: "dot" }), eventTitle(event)),
+      h("span", { class: "detail" }, detail(event)),
+      h("span", { class: "measures" }, measures.filter(Boolean).join(" · ") || null),
+      icon("chevron"),
+    );
+    const ontoggle = ({ target }) => target.open && target.isConnected && prefetch(task, event);
+    const props = { id: `event-${event.id}`, open: event === options.opened, ontoggle };
+    return h("li", { key: event.id, "data-row": true }, h("details", props, summary, more(task, event, options)));
+  }
+  return h("ol", { class: "events" }, events.map(row));
 }

@@ -36,7 +36,7 @@ function search() {
 
 /** Call it once another page is drawn. */
 export function focusPage() {
-  const input = wantsSearch ? document.querySelector("input[type=search]") : null;
+  const input = document.querySelector(wantsSearch ? "input[type=search]" : ".composer textarea");
   wantsSearch = false;
   (input ?? document.querySelector("main"))?.focus({ preventScroll: true });
 }

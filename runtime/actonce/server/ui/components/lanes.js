@@ -6,7 +6,7 @@ import { spansOf } from "../lib/spans.js";
 import { eventTitle, eventTone, revealEvent } from "./events.js";
 import { replica } from "./widgets.js";
 
-const MARKED = ["submit", "takeover", "error", "doubt", "resolution", "signal", "cancel", "retry", "outcome"];
+const MARKED = ["submit", "takeover", "call", "error", "doubt", "resolution", "signal", "cancel", "retry", "outcome"];
 const LABELLED = ["submit", "takeover"];
 const TICK_DISTANCE_MIN = 13;
 const LEGEND = [
@@ -39,7 +39,7 @@ function captionsOf(marks) {
 }
 
 export function lanes(allEvents, isFinished) {
-  const events = allEvents.filter((event) => event.type !== "note");
+  const events = allEvents.filter((event) => event.type !== "note" && (event.type !== "call" || event.error));
   const times = events.map((event) => event.at_unix_s);
   if (!isFinished) times.push(Math.max(now(), times.at(-1)));
   const positions = positionsOf(times);
@@ -47,7 +47,7 @@ export function lanes(allEvents, isFinished) {
   const spans = spansOf(events, isFinished);
 
   function bar({ type, from, to, label, event }) {
-    const title = `${label}, ${duration(times[to] - times[from])}`;
+    const title = `${label}, ${duration(event.duration_s ?? times[to] - times[from])}`;
     const style = { left: percent(positions[from]), width: percent(positions[to] - positions[from]) };
     const onclick = () => revealEvent(event.id);
     return h("div", { class: `span ${type}`, style, title, onclick }, type !== "hold" && h("span", null, label));
@@ -56,7 +56,7 @@ export function lanes(allEvents, isFinished) {
   function marker({ event, position }) {
     const style = { left: percent(position) };
     const onclick = () => revealEvent(event.id);
-    return h("div", { class: `marker ${eventTone(event)}`, style, title: event.text, onclick });
+    return h("div", { class: `marker ${eventTone(event)}`, style, title: eventTitle(event), onclick });
   }
 
   function caption({ event, side, from, to }) {

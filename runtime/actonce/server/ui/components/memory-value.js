@@ -1,7 +1,8 @@
 // One name in memory: its conflicts, and its value in the form that suits its shape.
 
 import { h } from "../lib/dom.js";
-import { preview, SHOWN_CHARS_MAX, valueView } from "./value.js";
+import { isMessage, messageList } from "./messages.js";
+import { valueView } from "./value.js";
 import { badge, link, replica, table, time } from "./widgets.js";
 
 /** Concurrent values side by side. `values` have `value`, `at`, and `replica` or `by`. */
@@ -47,33 +48,13 @@ export function conflictBlocks(recalled) {
   );
 }
 
-function isMessage(item) {
-  return typeof item?.role === "string" && "content" in item;
-}
-
-function isShortText(content) {
-  return typeof content === "string" && content.length <= SHOWN_CHARS_MAX;
-}
-
-function chat(messages) {
-  return h(
-    "ol",
-    { class: "chat" },
-    messages.map(({ role, content, ...rest }) =>
-      h(
-        "li",
-        { class: role === "user" ? "user" : "other", key: preview(content) },
-        h("small", null, role),
-        isShortText(content) ? h("p", null, content) : content !== null && valueView(content),
-        Object.keys(rest).length > 0 && h("details", null, h("summary", null, "More"), valueView(rest)),
-      ),
-    ),
-  );
-}
-
 export function memoryValue(recalled) {
   const { shape, value, sources } = recalled;
-  if (shape === "list" && value.length > 0 && value.flat().every(isMessage)) return chat(value.flat());
+  if (shape === "list" && value.length > 0 && value.flat().every(isMessage)) {
+    const writers = Object.values(sources);
+    const tasks = value.flatMap((item, index) => [item].flat().map(() => writers[index]?.task));
+    return messageList(value.flat(), tasks);
+  }
   if (shape !== "map") return h("div", { class: "body" }, valueView(value));
   const columns = [
     { title: "Field", class: "lead", cell: (name) => h("span", { class: "id" }, name) },

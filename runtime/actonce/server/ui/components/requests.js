@@ -3,7 +3,8 @@
 
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
-import { eventValue } from "./events.js";
+import { setbacks } from "../lib/states.js";
+import { eventValue } from "./event-values.js";
 import { deadLetterButtons, doubtButtons, heldButton, signalButtons } from "./task-actions.js";
 import { valueView } from "./value.js";
 import { badge, link, replica, time } from "./widgets.js";
@@ -27,19 +28,24 @@ function block({ key, title, details, values, actions }) {
   );
 }
 
-/** One block for each signal that a row of `/tasks` waits for. `context` has [label, event] pairs that explain it. */
-export function signalRequests(row, context = []) {
+/**
+ * One block for each signal that a row of `/tasks` waits for. `context` has [label, event] pairs that explain it.
+ * A question among `events` is answered with the chat's key for it, so that only one answer counts.
+ */
+export function signalRequests(row, { context = [], events }) {
   return row.waiting_for
     .filter((wait) => wait.type === "signal")
-    .map((wait) =>
-      block({
+    .map((wait) => {
+      const asked = events.findLast((one) => one.signal_key && one.name === `${Date.parse(wait.since)} ${wait.name}`);
+      const values = context.map(([label, event]) => [label, eventValue(row.task, event)]);
+      return block({
         key: `${row.task} ${wait.name} ${wait.since}`,
         title: [link("tasks", row.task), badge(wait.name, "wait")],
         details: ["Asked ", time(wait.since), wait.until && [" · times out ", time(wait.until)]],
-        values: context.map(([label, event]) => [label, eventValue(row.task, event)]),
-        actions: signalButtons(row.task, wait),
-      }),
-    );
+        values: asked ? [["Question", valueView(asked.question)], ...values] : values,
+        actions: signalButtons(row.task, wait, asked?.signal_key),
+      });
+    });
 }
 
 /** A block if a row of `/tasks` waits for a deploy. */
@@ -80,11 +86,7 @@ export function doubtRequest(row) {
 
 export function deadLetterRequest(row) {
   const unposted = Object.keys(row.not_posted).length;
-  const details = [
-    row.retries > 0 && count(row.retries, "failed attempt"),
-    row.deaths > 0 && count(row.deaths, "process death"),
-    unposted > 0 && `${count(unposted, "effect")} not posted`,
-  ];
+  const details = [...setbacks(row), unposted > 0 && `${count(unposted, "effect")} not posted`];
   return block({
     key: row.task,
     title: [link("tasks", row.task), badge(row.state)],

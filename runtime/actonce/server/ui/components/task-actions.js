@@ -31,6 +31,37 @@ export function deadLetterButtons(task) {
   ];
 }
 
+/** Its dialog shows what a dry run says. */
+export function rewindButton(task, step) {
+  const path = pathOf("rewind", task);
+  let plan;
+  async function dialog() {
+    plan = await post(path, { step, void_answers: true, dry_run: true });
+    const made = (repeats) => plan.behind.filter((one) => one.repeats === repeats).map((one) => one.id);
+    const lists = [
+      ["Finished steps that run again", plan.steps],
+      ["Questions that are asked again, without their answers", plan.questions],
+      ["Posts that are sent again", made(true)],
+      ["Effects and children that are not repeated", made(false)],
+    ];
+    const item = (name) => h("p", { class: "id" }, name);
+    const body = lists.map(
+      ([title, names]) => names.length > 0 && h("div", null, h("h3", null, title), names.map(item)),
+    );
+    return { title: `Retry from step “${step}”?`, confirm: "Retry", body };
+  }
+  async function run() {
+    await post(path, { step, void_answers: plan.questions.length > 0 });
+    return `Retrying ${task} from step “${step}”.`;
+  }
+  return action({ label: "Retry from this step", subject: task, dialog, run });
+}
+
+/** For the step that has failed, which a plain retry runs again. */
+export function resumeButton(task) {
+  return action({ label: "Retry from this step", subject: task, run: command("retry", task, "Retrying") });
+}
+
 export function heldButton(task) {
   const consequence = "The deployed code runs its steps again, and makes new posts. Effects are not repeated.";
   const dialog = confirmation("Run this task anyway?", task, consequence);
@@ -38,10 +69,10 @@ export function heldButton(task) {
 }
 
 /** `wait` is an item of `waiting_for`. The key is that of this wait, so a second answer cannot reach a later one. */
-export function signalButtons(task, wait) {
+export function signalButtons(task, wait, key = `dashboard ${wait.since}`) {
   const common = { subject: `${task} ${wait.name}`, scope: "submit" };
   async function send(value, message) {
-    const answer = await post("signal", { task, name: wait.name, value, key: `dashboard ${wait.since}` });
+    const answer = await post("signal", { task, name: wait.name, value, key });
     return answer.new ? `${message} ${task}.` : `${task} already has this answer.`;
   }
   const input = () =>

@@ -1,20 +1,18 @@
 // Rows of `/tasks` as a table.
 
 import { h } from "../lib/dom.js";
-import { count, duration, seconds } from "../lib/format.js";
+import { duration, seconds } from "../lib/format.js";
+import { href } from "../lib/router.js";
+import { setbacks } from "../lib/states.js";
 import { preview } from "./value.js";
 import { badge, link, none, replica, table, time } from "./widgets.js";
 
 function detail(row) {
   const text = row.waits ?? (row.result === null ? null : preview(row.result));
-  const history = [
-    row.retries > 0 && count(row.retries, "failed attempt"),
-    row.deaths > 0 && count(row.deaths, "takeover"),
-  ];
   return h(
     "div",
     { class: "clip", title: text },
-    history.filter(Boolean).map((one) => [h("span", { class: "tag" }, one), " "]),
+    setbacks(row).map((one) => [h("span", { class: "tag" }, one), " "]),
     text,
   );
 }
@@ -34,4 +32,15 @@ const COLUMNS = [
 
 export function taskTable(rows) {
   return table(COLUMNS, rows, (row) => row.task);
+}
+
+/** `texts` has what the user wrote in each turn, where that is known. */
+export function turnTable(rows, texts) {
+  function cell({ task }) {
+    const text = texts.get(task);
+    return text
+      ? h("a", { class: "said", href: href("tasks", task), title: task }, preview(text))
+      : link("tasks", task);
+  }
+  return table([{ title: "Turn", class: "lead", cell }, ...COLUMNS.slice(1)], rows, (row) => row.task);
 }

@@ -23,6 +23,12 @@ export function pathOf(route, name) {
   return `${route}${isDotSegment ? "%2F" : "/"}${encodeURIComponent(name)}`;
 }
 
+/** The path of a chat's conversation, whose id is KIND/KEY. */
+export function chatPath(id) {
+  const [kind, ...key] = id.split("/");
+  return pathOf(pathOf("chat", kind), key.join("/"));
+}
+
 export async function get(path, query = {}) {
   return (await request("GET", path, { query })).body;
 }
@@ -38,13 +44,29 @@ export async function post(path, body = {}) {
   return (await request("POST", path, { body })).body;
 }
 
+/** Yields the values of server-sent events. `EventSource` would not do, since it cannot send the token's header. */
+export async function* readEvents(path, signal) {
+  const response = await fetch(new URL(path, BASE), { headers: authorization(), signal, cache: "no-store" });
+  if (!response.ok) throw new ApiError(response.status, "The stream was refused.");
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = "";
+  for (let part = await reader.read(); !part.done; part = await reader.read()) {
+    const lines = (rest + part.value).split("\n");
+    rest = lines.pop();
+    yield* lines.filter((line) => line.startsWith("data:")).map((line) => parseJson(line.slice("data:".length)));
+  }
+}
+
+function authorization() {
+  return token.get() ? { authorization: `Bearer ${token.get()}` } : {};
+}
+
 async function request(method, path, { query = {}, body }) {
   const url = new URL(path, BASE);
   for (const [name, value] of Object.entries(query)) {
     if (value !== null && value !== undefined && value !== "") url.searchParams.set(name, value);
   }
-  const headers = {};
-  if (token.get()) headers.authorization = `Bearer ${token.get()}`;
+  const headers = authorization();
   if (body !== undefined) headers["content-type"] = "application/json";
   const signal = AbortSignal.timeout(method === "GET" ? READ_TIMEOUT_MS : WRITE_TIMEOUT_MS);
   let response;

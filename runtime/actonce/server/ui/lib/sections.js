@@ -2,6 +2,7 @@
 
 export const SECTIONS = [
   { page: "overview", title: "Overview", key: "o" },
+  { page: "chat", title: "Chat", key: "h" },
   { page: "attention", title: "Needs you", key: "n" },
   { page: "tasks", title: "Tasks", key: "t" },
   { page: "conversations", title: "Conversations", key: "c" },

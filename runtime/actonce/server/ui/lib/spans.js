@@ -1,7 +1,19 @@
 // Turns the events of `/timeline` into spans of time: who held the task, its steps, its posts and its waits.
 
 const ENDS_WAIT = ["wait", "wake", "claim", "takeover", "outcome", "cancel"];
-const BY_THE_HANDLER = ["step", "post", "receipt", "error", "doubt", "wait", "wake", "unload", "outcome", "note"];
+const BY_THE_HANDLER = [
+  "step",
+  "call",
+  "post",
+  "receipt",
+  "error",
+  "doubt",
+  "wait",
+  "wake",
+  "unload",
+  "outcome",
+  "note",
+];
 
 /**
  * Each span is {type, replica, from, to, label, event}, where `from` and `to` are indexes into `events`. The index
@@ -21,7 +33,7 @@ export function spansOf(events, isFinished) {
       const { last, isEnded } = lastOfClaim(events, index);
       const taken = nextIndex(index, (one) => one.type === "takeover" && one.epoch > event.epoch);
       const isTaken = !isEnded && events[taken]?.type === "takeover" && taken > index;
-      span("hold", index, isEnded || isTaken ? last : end, `held by ${event.replica}, epoch ${event.epoch}`);
+      span("hold", index, isEnded || isTaken ? last : end, `on ${event.replica}`);
       if (isTaken && taken > last) span("interrupted", last, taken, "interrupted");
     } else if (event.type === "step") {
       span("step", previous.get(event.replica) ?? index, index, event.name);

@@ -1,5 +1,7 @@
 // The states of tasks and effects, and the colour of each.
 
+import { count } from "./format.js";
+
 export const UNFINISHED = ["open", "held", "running", "waiting"];
 export const DEAD = ["failed", "set aside", "cancelled", "late"];
 export const TASK_STATES = [...UNFINISHED, "done", "skipped", ...DEAD, "dropped", "interrupted", "merged", "erased"];
@@ -17,6 +19,13 @@ const TONES = {
 
 export function toneOf(state) {
   return TONES[state] ?? "plain";
+}
+
+/** What went wrong with a row of `/tasks` or `/dead`. Its `retries` lacks the attempt whose error is the outcome. */
+export function setbacks({ state, retries, deaths }) {
+  const attempts = count(state === "failed" ? retries + 1 : retries, "failed attempt");
+  const failures = state === "dropped" ? count(retries, "retry", "retries") : attempts; // it may have been cancelled
+  return [retries > 0 && failures, deaths > 0 && count(deaths, "process death")].filter(Boolean);
 }
 
 /** How many approvals, in-doubt effects, held tasks and dead letters wait for an operator. */

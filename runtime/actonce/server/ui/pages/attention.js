@@ -43,7 +43,8 @@ async function context(task) {
     ["Payload", events.find((event) => event.type === "submit")],
   ];
   const present = chosen.filter(([, event]) => event);
-  return Promise.all(present.map(async ([label, event]) => [label, await withValue(path, event)]));
+  const pairs = present.map(async ([label, event]) => [label, await withValue(path, event)]);
+  return { context: await Promise.all(pairs), events: events.filter((event) => event.signal_key) };
 }
 
 /** An event whose value is very large, or cannot be read now, stays without it, and gets a button that fetches it. */

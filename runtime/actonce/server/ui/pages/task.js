@@ -1,14 +1,15 @@
 // One task: its state, its timeline, its values, and what an operator can do about it.
 
-import { eventList, eventValue } from "../components/events.js";
+import { eventValue } from "../components/event-values.js";
+import { eventList, isInternal, usageText } from "../components/events.js";
 import { lanes } from "../components/lanes.js";
 import { doubtRequest, heldRequests, signalRequests } from "../components/requests.js";
-import { cancelButton, deadLetterButtons } from "../components/task-actions.js";
+import { cancelButton, deadLetterButtons, resumeButton, rewindButton } from "../components/task-actions.js";
 import { isPlaceholder, valueView } from "../components/value.js";
 import { badge, callout, card, facts, heading, link, prose, replica, time } from "../components/widgets.js";
 import { get, pathOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { capitalize, count, duration, now } from "../lib/format.js";
+import { capitalize, count, duration, now, sum } from "../lib/format.js";
 import { href, withParams } from "../lib/router.js";
 import { DEAD, UNFINISHED } from "../lib/states.js";
 
@@ -27,9 +28,10 @@ export function view({ explained, timeline, doubts }, route) {
   const outcome = isFinished
     ? timeline.events.findLast((one) => one.type === "outcome" && one.name === timeline.state)
     : null;
-  const requests = [...signalRequests(explained), ...heldRequests(explained), ...doubts.map(doubtRequest)];
+  const requests = [...signalRequests(explained, timeline), ...heldRequests(explained), ...doubts.map(doubtRequest)];
   const reason = explained.held ?? explained.waits;
   const notes = [...explained.guard, ...explained.notes];
+  const withInternals = Boolean(route.params.notes);
   const actions = DEAD.includes(state) ? deadLetterButtons(task) : UNFINISHED.includes(state) && cancelButton(task);
   const valueOf = (value, event) => (isPlaceholder(value) && event ? eventValue(task, event) : valueView(value));
   return [
@@ -55,8 +57,10 @@ export function view({ explained, timeline, doubts }, route) {
         isFinished ? valueOf(explained.result, outcome) : h("p", { class: "muted" }, "No outcome yet."),
       ),
     ),
-    history(timeline, Boolean(route.params.notes)),
-    notes.length > 0 &&
+    explained.traceback && card(isFinished ? "Traceback" : "Last failed attempt", {}, valueView(explained.traceback)),
+    history(timeline, { withInternals, canRewind: DEAD.includes(state) || heldRequests(explained).length > 0 }),
+    (withInternals || !isFinished) && // they may say why it is stuck
+      notes.length > 0 &&
       card(
         "Notes of this replica",
         {},
@@ -68,33 +72,53 @@ export function view({ explained, timeline, doubts }, route) {
 function summary(timeline, outcome) {
   const { events } = timeline;
   const claim = events.findLast((event) => event.type === "claim" || event.type === "takeover");
-  const total = (type) => events.filter((event) => event.type === type).length;
+  const ofType = (type) => events.filter((event) => event.type === type);
+  const total = (text) => (timeline.omitted > 0 ? `at least ${text}` : text);
+  const tokens = (name) => sum(events.map((event) => event.usage?.[name] ?? 0));
+  const usage = { input_tokens: tokens("input_tokens"), output_tokens: tokens("output_tokens") };
   return facts([
     ["Kind", h("a", { href: href("tasks", "", { kind: timeline.kind }) }, timeline.kind)],
     ["Submitted", time(events[0].at_unix_s)],
     [outcome ? "Duration" : "Open for", duration((outcome?.at_unix_s ?? now()) - events[0].at_unix_s)],
     ["Last replica", replica(claim?.replica)],
-    ["Steps", total("step")],
-    ["Takeovers", total("takeover")],
+    ["Finished steps", total(new Set(ofType("step").map((event) => event.name)).size)],
+    ["Takeovers", total(ofType("takeover").length)],
+    events.some((event) => event.usage) && ["Tokens", total(usageText(usage))],
     timeline.conversation && ["Conversation", link("conversations", timeline.conversation)],
     timeline.parent && ["Parent", link("tasks", timeline.parent)],
     timeline.after.length > 0 && ["Runs after", timeline.after.map((task) => h("div", null, link("tasks", task)))],
   ]);
 }
 
-function history(timeline, withNotes) {
-  const notes = timeline.events.filter((event) => event.type === "note").length;
-  const events = timeline.events.filter((event) => withNotes || event.type !== "note");
+/** Of a failed task: the call that raised last, unless a step has finished since. */
+function failureOf({ state, events }) {
+  if (state !== "failed") return null;
+  const last = events.findLast((event) => event.error || ["step", "claim", "takeover"].includes(event.type));
+  return last?.type === "call" ? last : null;
+}
+
+function history(timeline, { withInternals, canRewind }) {
+  const { task } = timeline;
+  const events = timeline.events.filter((event) => withInternals || !isInternal(event));
+  const steps = new Map(events.filter((event) => event.type === "step").map((event) => [event.name, event]));
+  const opened = failureOf(timeline);
+  function actionOf(event) {
+    if (event === opened) return resumeButton(task);
+    return canRewind && steps.get(event.name) === event && rewindButton(task, event.name);
+  }
   const toggle = h(
     "a",
-    { href: withParams({ notes: withNotes ? null : "1" }) },
-    `${withNotes ? "Hide" : "Show"} ${count(notes, "internal entry", "internal entries")}`,
+    { href: withParams({ notes: withInternals ? null : "1" }) },
+    `${withInternals ? "Hide" : "Show"} internal entries`,
   );
   const omitted = `${count(timeline.omitted, "earlier event")} left out. Run \`actonce explain\` for all of them.`;
+  const lacksInputs = steps.size > 0 && !events.some((event) => "duration_s" in event);
+  const hint = "Replicas that run with `--record-inputs` also keep the input, duration and token usage of each step.";
   return card(
     "Events",
-    { flush: true, aside: notes > 0 && toggle },
-    timeline.omitted > 0 && h("p", { class: "body muted" }, prose(omitted)),
-    eventList(timeline.task, events),
+    { flush: true, aside: toggle },
+    timeline.omitted > 0 && h("p", { class: "body muted" }, h("span", null, prose(omitted))),
+    eventList(task, events, { withInternals, opened, actionOf }),
+    lacksInputs && h("p", { class: "footnote" }, prose(hint)),
   );
 }

@@ -1,0 +1,70 @@
+// The turns of a chat as bubbles, with the answer that is being written and the approvals that it waits for.
+
+import { post } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { href } from "../lib/router.js";
+import { action } from "./action.js";
+import { valueView } from "./value.js";
+import { badge } from "./widgets.js";
+
+const TONES = { queued: "plain", running: "info", waiting: "wait", failed: "bad", stopped: "plain" };
+
+/** `live` is the result of `follow`. An answer comes after the last message that its turn has taken. */
+export function transcript(turns, live) {
+  const byTask = new Map(turns.map((turn) => [turn.task, turn]));
+  const lastMessages = new Map(turns.map((turn) => [turn.merged_into ?? turn.task, turn]));
+  const bubbles = turns.map((turn) => {
+    const answering = byTask.get(turn.merged_into ?? turn.task);
+    const isAnsweredHere = answering && lastMessages.get(answering.task) === turn;
+    return [
+      turn.text !== null && h("li", { class: "user", key: `said ${turn.task}` }, h("p", { dir: "auto" }, turn.text)),
+      isAnsweredHere && answerBubble(answering, live?.task === answering.task ? live : null),
+    ];
+  });
+  return h("ol", { class: "chat" }, bubbles);
+}
+
+function answerBubble(turn, live) {
+  const state = turn.state === "queued" && live?.parts.length > 0 ? "running" : turn.state;
+  return h(
+    "li",
+    { class: "other", key: `answer ${turn.task}`, "data-state": state, "aria-busy": String(state === "running") },
+    live?.parts.length > 0 ? live.parts.map(part) : turn.answer && h("p", { dir: "auto" }, turn.answer),
+    turn.error && h("p", { class: "error", key: "error" }, turn.error),
+    turn.approvals.map((one) => approval(turn.task, one)),
+    h(
+      "footer",
+      null,
+      state !== "done" && badge(state, TONES[state]),
+      live?.wasReset && h("small", null, "started over"),
+      state === "done" && !turn.answer && h("small", null, "no text"),
+      h("a", { href: href("tasks", turn.task) }, "Open turn"),
+    ),
+  );
+}
+
+function part(event) {
+  if (event.type === "delta") return h("p", { dir: "auto" }, event.text.trim());
+  return h(
+    "details",
+    { class: "tool" },
+    h("summary", null, "Tool ", event.name && h("code", null, event.name)),
+    [event.arguments, event.result].filter(Boolean).map(valueView),
+  );
+}
+
+function approval(task, { signal, key, question, tool, arguments: given }) {
+  function button(label, value, tone) {
+    async function run() {
+      await post("signal", { task, name: signal, value, key });
+    }
+    return action({ label, tone, run, subject: `${task} ${signal}`, scope: "submit" });
+  }
+  return h(
+    "article",
+    { class: "request", key },
+    h("strong", null, question),
+    tool && !question.includes(given || tool) && valueView(`${tool} ${given}`),
+    h("div", { class: "actions" }, button("Approve", true, "primary"), button("Reject", false)),
+  );
+}
