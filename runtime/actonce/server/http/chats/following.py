@@ -78,7 +78,8 @@ class TurnFollower:
                     await self._spread_question()
                     events = [*self._questions(), self._end("waiting")]
                 else:
-                    events = list(self._questions())
+                    awaited = self._awaited_messages()
+                    events = [*self._questions(), *awaited]
                 for event in events:
                     yield event
                     if event["type"] == "end":
@@ -204,6 +205,11 @@ class TurnFollower:
         """The reply may go to any replica, and one that lacks the question would take it for a new message."""
         with suppress(Refused):
             await self._conversation.call.command(partial(self._commands.when_wait_is_known, self.turn.task))
+
+    def _awaited_messages(self) -> list[ChatEvent]:
+        """The new questions that the user's next message answers."""
+        new = (one for one in self.turn.pending if not one.signal and one.key not in self._announced)
+        return [{"type": "question", "task": self.turn.task, "key": question.key} for question in new]
 
     def _questions(self) -> Iterator[ChatEvent]:
         first = self.turn.pending[0]

@@ -90,7 +90,9 @@ async def get_transcript(call: Call, kind: ChatKind, conversation: ConversationK
     reach=turn_in_path,
     answer={
         200: Answer(
-            "Events: delta, reset, tool_call, tool_result, approval, and last end.", str, ("text/event-stream",)
+            "Events: delta, reset, tool_call, tool_result, approval, question, and last end.",
+            str,
+            ("text/event-stream",),
         ),
         204: Answer("The caller has read the last event."),
     },
