@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import os
+import re
 import sys
 
 from tests.release.program import CURRENT
@@ -61,6 +62,45 @@ class Process(Child):
             while (line := stdout.readline()).endswith(b"\n"):
                 self._bytes_read += len(line)
                 yield line.decode(errors="replace")
+
+
+class Terminal(Child):
+    """A command on a pseudo-terminal, inside `with`."""
+
+    def __init__(self, folder, *arguments):
+        environment = os.environ | {"PYTHONPATH": os.pathsep.join(SOURCES), "TERM": "dumb"}
+        super().__init__(" ".join(("actonce", *arguments)), folder / "terminal.log", environment)
+        self._screen, device = os.openpty()
+        self._unread = ""
+        os.set_blocking(self._screen, False)
+        self.start([*STRICT, *arguments], cwd=folder, stdin=device, stdout=device, stderr=device)
+        os.close(device)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.close()
+        os.close(self._screen)
+
+    def tail(self):
+        return self._unread
+
+    def expect(self, pattern):
+        """Wait for the next output that matches, and return the match."""
+
+        def search():
+            with contextlib.suppress(OSError):
+                self._unread += os.read(self._screen, 65536).decode(errors="replace").replace("\r", "")
+            return re.search(pattern, self._unread)
+
+        found = self.until(repr(pattern), search, WAIT_S)
+        self._unread = self._unread[found.end() :]
+        return found
+
+    def enter(self, line, prompt="> "):
+        self.expect(re.escape(prompt) + "$")
+        os.write(self._screen, f"{line}\n".encode())
 
 
 def replica_of(folder, name, *arguments):

@@ -77,8 +77,9 @@ class Refused(ActonceError):
 class Client:
     """The HTTP API of the replicas named by --at. Whenever one answers in place of another, stderr says so."""
 
-    def __init__(self, at: str, secret_file: Path | None) -> None:
-        """
+    def __init__(self, at: str, secret_file: Path | None, *, persistent: bool = False) -> None:
+        """A `persistent` client waits out a short outage of all replicas, and fails over silently.
+
         Raises:
             ConfigError: `at` holds a malformed address, or the secret or token cannot be read.
         """
@@ -96,8 +97,8 @@ class Client:
             secret=secret,
             token=token,
             timeout_s=ANSWER_TIMEOUT_S,
-            persistent=False,
-            on_failover=self._announce,
+            persistent=persistent,
+            on_failover=None if persistent else self._announce,
         )
 
     def get(self, path: str, query: dict[str, str] | None = None, *, wait_s: float = 0.0) -> Any:

@@ -19,6 +19,7 @@ from actonce.cli.environment import IGNORE, SHARED, variables_of
 from actonce.cli.options import read_secret, secret_option
 from actonce.cli.run import DATA_PARENT, run
 from actonce.core.errors import ConfigError
+from actonce.core.files import require_posix
 
 PORT_MAX = 65535
 FIXED_OPTIONS = (
@@ -83,6 +84,7 @@ def dev(
     Options after `--` go to `actonce run`, with `--slots auto` and `--record-inputs` as defaults. The environment
     variables of `run` count only in the env file, apart from the secret's.
     """
+    require_posix("a replica")
     _check_run_options(run_options)
     read_secret(secret_file)
     addresses = addresses_from(port)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -27,7 +26,7 @@ def published(port: int) -> Iterator[None]:
             with suppress(OSError):
                 PORT_FILE.parent.mkdir(exist_ok=True)
                 file = held.enter_context(PORT_FILE.open("a"))
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                _lock(file.fileno())
                 held.callback(PORT_FILE.unlink, missing_ok=True)
                 file.truncate(0)
                 print(port, file=file, flush=True)
@@ -37,9 +36,15 @@ def published(port: int) -> Iterator[None]:
 def find_addresses() -> list[str]:
     """Those of the `actonce dev` that runs in this folder, or else the default ones."""
     port = DEFAULT_PORT
-    with suppress(OSError, ValueError), PORT_FILE.open() as file:
+    with suppress(OSError, ValueError, ImportError), PORT_FILE.open() as file:
         try:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            _lock(file.fileno())
         except BlockingIOError:
             port = int(file.read())
     return list(addresses_from(port).values())
+
+
+def _lock(descriptor: int) -> None:
+    import fcntl  # Windows has none, and can still chat
+
+    fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -15,12 +15,21 @@ def commands() -> None:
     """Run your agent many times; it acts once.
 
     The replicas of an agent gossip with each other, agree on who runs each task, and take over from a replica that
-    dies. Try `actonce demo`, then start your own agent with `actonce dev`.
+    dies. Try `actonce demo`, then start your own agent with `actonce init`.
     """
 
 
 commands.add_section(
-    "Run an agent", "run.run", "dev.dev", "submit.submit", "stream.stream", "signal.signal", "hook.hook", "mcp.mcp"
+    "Run an agent",
+    "init.init",
+    "run.run",
+    "dev.dev",
+    "chat.chat",
+    "submit.submit",
+    "stream.stream",
+    "signal.signal",
+    "hook.hook",
+    "mcp.mcp",
 )
 commands.add_section(
     "Inspect",

@@ -10,6 +10,7 @@ import base64
 import math
 import re
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -35,7 +36,9 @@ class StreamEnd:
     ok: bool
 
 
-class _Event(msgspec.Struct, frozen=True):
+class Event(msgspec.Struct, frozen=True):
+    """A server-sent event."""
+
     id: str
     value: Any
     """What was emitted, a `StreamReset`, a `StreamEnd` or a `StreamLost`."""
@@ -44,15 +47,28 @@ class _Event(msgspec.Struct, frozen=True):
 class StreamReader:
     """One reader's place in a stream. Close it when done."""
 
-    def __init__(self, router: Router, path: str, *, allow_gaps: bool, task_exists: bool, owner: str = "") -> None:
-        """`owner` names the replica that probably runs the task. Reading there saves the mesh a hop."""
+    def __init__(
+        self,
+        router: Router,
+        path: str,
+        *,
+        allow_gaps: bool = False,
+        task_exists: bool,
+        owner: str = "",
+        parse: Callable[[dict[bytes, bytes]], Event | None] | None = None,
+    ) -> None:
+        """`owner` names the replica that probably runs the task. Reading there saves the mesh a hop.
+
+        `parse` reads the fields of an event, for a route other than /stream.
+        """
+        self._parse = parse or _parse
         self._owner = owner
         self._router = router
         self._path = path
-        self._query = {"encoding": "msgpack", "gaps": "allow" if allow_gaps else "fail"}
+        self._query = {"encoding": "msgpack", "gaps": "allow" if allow_gaps else "fail"} if parse is None else {}
         self._task_exists = task_exists
         self._last_id = ""
-        self._events: deque[_Event] = deque()
+        self._events: deque[Event] = deque()
         self._unparsed = b""
         self._answer: Answer | None = None
         self._failed: Address | None = None
@@ -126,15 +142,18 @@ class StreamReader:
                 raise NoAnswer(answer.address, Fault.CLOSED)
             *blocks, self._unparsed = (self._unparsed + data).split(b"\n\n")
         try:
-            events = [_parse(block) for block in blocks]
+            events = [self._parse(_fields(block)) for block in blocks]
         except (ValueError, LookupError, TypeError, msgspec.DecodeError):
             raise NoAnswer(answer.address, Fault.FOREIGN) from None
         self._events.extend(event for event in events if event is not None)
 
 
-def _parse(block: bytes) -> _Event | None:
+def _fields(block: bytes) -> dict[bytes, bytes]:
+    return {name: text for name, _, text in (line.partition(b": ") for line in block.split(b"\n"))}
+
+
+def _parse(fields: dict[bytes, bytes]) -> Event | None:
     """None for a comment, and for a type of event that a later release has added."""
-    fields = {name: text for name, _, text in (line.partition(b": ") for line in block.split(b"\n"))}
     match fields.get(b"event"):
         case b"message":
             value = decode_body(base64.b64decode(_decode_text(fields[b"data"])), MSGPACK)
@@ -148,4 +167,4 @@ def _parse(block: bytes) -> _Event | None:
             return None
     if not EVENT_ID.fullmatch(fields[b"id"]):
         raise ValueError("an id that cannot be sent back in a header")
-    return _Event(id=fields[b"id"].decode("ascii"), value=value)
+    return Event(id=fields[b"id"].decode("ascii"), value=value)
