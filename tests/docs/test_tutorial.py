@@ -53,9 +53,12 @@ class Terminals:
             *([sys.executable, "-m", *words] if words[0] == "actonce" else ["sh", "-c", command]),
             cwd=self.folder,
             env={**os.environ, "PYTHONPATH": os.pathsep.join(SOURCE_ROOTS), "ACTONCE_AT": f"127.0.0.1:{self._port}"},
+            stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
         )
+        process.stdin.write(b"hello\n" if command == "actonce chat" else b"")
+        process.stdin.close()
         self._processes.append(process)
         reader = asyncio.create_task(self._read(process))
         self._readers.append(reader)
@@ -105,7 +108,8 @@ async def test_the_tutorial_works_as_written(terminals: Terminals) -> None:
     output = ""
     for language, block in blocks(TUTORIAL):
         if language == "python":
-            (terminals.folder / "writer.py").write_text(block)
+            bot = terminals.folder / "bot.py"
+            bot.write_text(f"{bot.read_text()}\n\n{block}")
         elif language == "text":
             shown = await terminals.wait_for(block.strip())
         else:
