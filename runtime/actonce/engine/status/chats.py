@@ -65,6 +65,7 @@ def find_turn(engine: Engine, task: str) -> ChatTurn | None:
 
 def current_turn(engine: Engine, conversation: str) -> ChatTurn | None:
     """The turn that runs, waits or runs next."""
+    engine.turns.load(conversation)
     head = engine.turns.head(conversation)
     return find_turn(engine, head) if head is not None else None
 
