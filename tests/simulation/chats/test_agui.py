@@ -90,6 +90,16 @@ def test_a_failed_turn_is_an_error_and_a_stopped_one_is_cancelled():
     run(scenario)
 
 
+def test_a_lone_surrogate_does_not_break_the_thread():
+    async def scenario():
+        user = await start(echo)
+        await user.send("a\ud800", "1")
+        assert (await run_agent(user, "1"))[-1]["result"] == "You said: a?"
+        assert [one["content"] for one in (await run_agent(user, "2"))[1]["messages"]] == ["a?", "You said: a?"]
+
+    run(scenario)
+
+
 def test_the_missing_extra_is_named(monkeypatch):
     agui._load_runs.cache_clear()
     monkeypatch.delitem(sys.modules, "actonce.server.http.chats.agui_runs", raising=False)

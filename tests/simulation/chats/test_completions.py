@@ -86,18 +86,39 @@ def test_a_reply_counts_only_for_the_question_in_its_history():
     run(scenario)
 
 
+async def restart_when_dormant(user):
+    """Other conversations cause the compaction that moves the waiting turn to the archive."""
+    await asyncio.sleep(10)
+    for number in range(20):
+        await user.follow(await user.send("hi", conversation=number))
+    await asyncio.sleep(10)
+    user.lab.restart("a")
+    assert not user.lab.engine("a").turns.resident_turns("reply/ada")
+
+
 def test_a_sleeping_turn_is_approved_after_a_restart():
     async def scenario():
         user = await start(refund)
         first = await say(user, "refund", key="1")
-        await asyncio.sleep(10)
-        for number in range(20):
-            await user.follow(await user.send("hi", conversation=number))
-        await asyncio.sleep(10)
-        user.lab.restart("a")
+        await restart_when_dormant(user)
         assert await say(user, "refund", key="1") == first
         assert (await say(user, "yes")).startswith("Run mail")
         assert await say(user, "yes", stream=True) == "True True"
+
+    run(scenario)
+
+
+def test_a_dormant_turn_gets_the_next_message():
+    async def handler(ctx, message):
+        ctx.emit("Colour?")
+        return (await ctx.next_message())["text"] if message["chat"] == "ada" else "none"
+
+    async def scenario():
+        user = await start(handler)
+        await say(user, "hat")
+        await restart_when_dormant(user)
+        assert await user.turns("state", "answer") == [("waiting", "Colour?")]
+        assert await say(user, "red") == "red"
 
     run(scenario)
 

@@ -10,7 +10,7 @@ from functools import partial
 import msgspec
 
 from actonce.core.errors import PayloadInvalid
-from actonce.features.chats.events import ChatEvent, Draft, read_event, wait_marker
+from actonce.features.chats.events import ChatEvent, Draft, read_event, wait_marker, well_formed
 from actonce.features.chats.questions import DEFAULT_QUESTION, Question, is_approval
 from actonce.features.streams.api import pack_event
 from actonce.features.waits.api import WaitSpec
@@ -94,4 +94,4 @@ def _question(announced: ChatEvent, said: str) -> Question:
 def _bounded(text: str) -> str:
     if len(text) > FIELD_CHARS_MAX:
         text = text[: FIELD_CHARS_MAX // 2] + CUT + text[-FIELD_CHARS_MAX // 2 :]
-    return text.encode(errors="replace").decode()
+    return well_formed(text)

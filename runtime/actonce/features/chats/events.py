@@ -59,6 +59,11 @@ def as_text(value: object) -> str:
     return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, default=json_default)
 
 
+def well_formed(text: str) -> str:
+    """Without lone surrogates, which a value may hold and UTF-8 cannot."""
+    return text.encode(errors="replace").decode()
+
+
 class Draft:
     """The text of a turn so far. Each response of the model is a paragraph, which any event but a delta ends."""
 

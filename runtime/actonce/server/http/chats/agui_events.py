@@ -12,7 +12,7 @@ from ag_ui.encoder import EventEncoder
 
 from actonce.core.errors import ActonceError
 from actonce.engine.status.chats import ChatTurn
-from actonce.features.chats.events import PARAGRAPH, ChatEvent
+from actonce.features.chats.events import PARAGRAPH, ChatEvent, well_formed
 from actonce.features.chats.questions import Question, digest
 from actonce.server.http.call import Call
 from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower
@@ -91,6 +91,7 @@ class RunWriter:
                 self._has_result[message.tool_call_id] = True
 
     def _translate(self, event: ChatEvent, turn: ChatTurn) -> Iterator[ag.BaseEvent]:
+        event = {name: well_formed(value) if isinstance(value, str) else value for name, value in event.items()}
         if event["type"] == "delta":
             yield from self._text(event["text"])
             return

@@ -9,6 +9,7 @@ from ag_ui.core import AssistantMessage, Message, ResumeEntry, RunAgentInput, Us
 from pydantic import ValidationError
 
 from actonce.core.errors import KeyReused, NoSuchTask, PayloadInvalid, WrongState
+from actonce.features.chats.events import well_formed
 from actonce.features.chats.questions import Question
 from actonce.server.http.chats.agui_events import RunWriter, split_interrupt_id
 from actonce.server.http.chats.conversation import Conversation
@@ -99,7 +100,7 @@ async def _rejoin(chat: Conversation) -> tuple[TurnFollower | None, list[Message
     messages: list[Message] = []
     for row in rows:
         if row["text"] is not None:
-            messages.append(UserMessage(id=row["task"], content=row["text"]))
+            messages.append(UserMessage(id=row["task"], content=well_formed(row["text"])))
         if row["answer"] and row["task"] != task:
-            messages.append(AssistantMessage(id=f"{row['task']}#answer", content=row["answer"]))
+            messages.append(AssistantMessage(id=f"{row['task']}#answer", content=well_formed(row["answer"])))
     return TurnFollower(chat, task) if task is not None else None, messages
