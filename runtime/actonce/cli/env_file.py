@@ -99,9 +99,10 @@ def _values_hidden(variables: Mapping[str, str]) -> Iterator[None]:
     """Hide the values in the error that ends a command."""
     try:
         yield
-    except click.ClickException as error:
-        error.message = hide_values(error.message, variables)
-        raise
+    except click.UsageError as error:
+        if (hidden := hide_values(error.format_message(), variables)) == error.format_message():
+            raise
+        raise click.UsageError(hidden, error.ctx) from None
     except ActonceError as error:
         if (hidden := hide_values(str(error), variables)) == str(error):
             raise

@@ -14,7 +14,7 @@ from actonce.cli.dev_files import WatchedFiles, stamp_of
 from actonce.lab.processes import free_port
 
 AGENT = """
-import asyncio, os, pathlib
+import asyncio, click, os, pathlib
 import words
 from actonce import Agent
 
@@ -28,6 +28,10 @@ async def speak(ctx, payload):
     import late
     pathlib.Path("generated.py").write_text("")
     return f"{words.WORD} {late.WORD} {os.environ['GREETING']}"
+
+@agent.task("options")
+async def options(ctx, payload):
+    return [click.get_current_context().params[name] for name in ("slots", "record_inputs")]
 
 async def ask_model():
     print("the model thinks")
@@ -84,6 +88,7 @@ def test_an_editing_session(tmp_path):
         words.write_text("WORD = 'one'")
         dev.line("dev | ready")
         assert speak() == "one late hello"
+        assert client.submit("options", None).result(WAIT_S) == ["auto", True]
 
         tasks = {}
         for kind, line in {"think": "the model thinks", "ask": "it waits", "pay": "the bank charges"}.items():
@@ -108,9 +113,10 @@ def test_an_editing_session(tmp_path):
         assert tasks["ask"].result(WAIT_S) == ["yes", "two"]
 
         late.write_text("WORD = 'later'")
-        env.write_text("GREETING=howdy\n")
+        env.write_text("GREETING=howdy\nACTONCE_SLOTS=4\nACTONCE_RECORD_INPUTS=false\n")
         dev.line("dev | reloaded")
         assert speak() == "two later howdy"
+        assert client.submit("options", None).result(WAIT_S) == [4, False]
         dev.signal(signal.SIGINT)
         status, rest, errors = dev.ended()
         assert (status, errors) == (0, "")
