@@ -264,7 +264,7 @@ class Queries:
     def probable_owner(self, task: str) -> str:
         """The name of the replica that runs an open task, or is first in rank for it. Otherwise our own."""
         engine = self._engine
-        state = engine.ledger.state.tasks.get(task)
+        state = engine.ledger.tasks.get(task)
         if state is None or state.task is None or (spec := engine.agent.tasks.get(state.task.kind)) is None:
             return engine.me.name
         if state.standing is not None:
