@@ -885,6 +885,7 @@ class Parts:
         self.ledger.written.subscribe(self.telemetry.entry_written)
         self.claims.sleepers.moved.subscribe(self.census.mark_dirty)
         self.turns.moved.subscribe(self.census.mark_dirty)
+        self.turns.moved.subscribe(self.dormancy.turn_moved)
         self.claims.taking_over.subscribe(self.telemetry.taking_over)
         self.executor.starting.subscribe(self.telemetry.run_starting)
 

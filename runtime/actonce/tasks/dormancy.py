@@ -68,6 +68,7 @@ class Dormancy:
         self._turns = turns
         self._deadlines: dict[str, _Deadlines] = {}
         self._retries = Alarms[str]()
+        self._moved: list[str] = []
         self.pinned: Container[str] = ()
         """Tasks that must stay in RAM though the executor does not have them."""
 
@@ -84,12 +85,18 @@ class Dormancy:
         self._deadlines = {kind: _Deadlines() for kind in sorted(self._ledger.dormant.kinds())}
 
     def changed(self, keys: list[str]) -> None:
-        """Handle new entries: a task leaves its window when it is claimed or ends."""
+        """Handle new entries: a task leaves its window when it is claimed, ends, or is behind another turn."""
         for deadlines in self._deadlines.values():
             for task in deadlines.window.keys() & keys if deadlines.window else ():
                 state = self._ledger.state.tasks.get(task)
-                if state is None or state.done is not None or state.epoch > deadlines.window[task]:
+                is_over = state is None or state.done is not None or state.epoch > deadlines.window[task]
+                if is_over or self._turns.blocker(task) is not None:  # which may wait for ever
                     del deadlines.window[task]
+
+    def turn_moved(self, task: str) -> None:
+        """A turn that was loaded ahead of its start joins its queue without a new entry."""
+        if self._deadlines:
+            self._moved.append(task)
 
     def tick(self) -> None:
         """Load and unload a bounded number of tasks."""
@@ -99,6 +106,8 @@ class Dormancy:
                 self._load_due(kind, deadlines, horizon_ms)
         self._ledger.dormant.load_late()
         self._ledger.announce_loaded()
+        self.changed(self._moved)
+        self._moved.clear()
         self._unload_idle(horizon_ms + LEAD_MS)
 
     # Loading
