@@ -98,6 +98,8 @@ class Archive:
         """The highest change number on disk."""
         self.incomplete: set[str] = set()
         """The keys of the rows that wait for a repair."""
+        self.damaged_open: dict[str, OpenTask] = {}
+        """By key, the last index entries of the open rows that this process has found damaged."""
         self.damage_found = Event[[str]]()
         """A row with this key failed its checksum."""
         self.read_failed = Event[[ActonceError]]()
@@ -343,7 +345,10 @@ class Archive:
     def put(self, row: ArchiveRow, *, replaces: ArchiveRow | None, blobs: tuple[bytes, ...] = ()) -> None:
         """Write a row in place of the one that `get` returned. It reaches the disk with the next batch."""
         if replaces is not None:
-            self.head.count(self.described(replaces), -1)
+            replaces = self.described(replaces)
+            self.head.count(replaces, -1)
+            if replaces.open_task is not None and row.flags & RowFlag.INCOMPLETE:
+                self.damaged_open[row.key] = replaces.open_task
         self.head.count(row, 1)
         self.head.number = max(self.head.number, self._first_number) + 1
         if row.flags & RowFlag.INCOMPLETE:

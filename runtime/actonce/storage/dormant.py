@@ -135,4 +135,9 @@ class DormantTasks:
         if not self._residency.has_dormant:
             return []
         older = takewhile(lambda one: one.asked <= until, self._archive.open_tasks(OpenOrder.AGE, (0,)))
-        return [Unfinished(one.task, one.stamp, one.asked) for one in older if one.task not in self._state.tasks]
+        kept = {one.task: one for one in older if one.task not in self._state.tasks}
+        for key, one in self._archive.damaged_open.items():  # or it would be late on the peers that have it intact
+            is_missing = key in self._archive.incomplete and one.task not in self._state.unfinished
+            if is_missing and one.asked <= until and passes(one.task, one.stamp, one.asked, self._state.floors):
+                kept[one.task] = one
+        return [Unfinished(one.task, one.stamp, one.asked) for one in kept.values()]
