@@ -40,13 +40,14 @@ def echo(server, **options):
 
 
 @contextlib.contextmanager
-def running(agent, folder):
+def running(agent, folder, **options):
     """A replica in a thread of its own. Yields a client."""
     addresses = queue.Queue()
     stop = threading.Event()
 
     async def run():
-        async with Replica(agent, name="a", data=folder, listen="127.0.0.1:0", new=not folder.exists()) as replica:
+        new = not folder.exists()
+        async with Replica(agent, name="a", data=folder, listen="127.0.0.1:0", new=new, **options) as replica:
             addresses.put(replica.address)
             await asyncio.to_thread(stop.wait)
 

@@ -9,6 +9,8 @@ from tests.runtime.channels.bots import ask, only, running
 
 from actonce import Agent, TaskFailed, WaitTimeout
 from actonce.channels import Message
+from actonce.core.settings import EAGER_ARCHIVE
+from actonce.storage.dormant import DormantTasks
 
 pytestmark = pytest.mark.slow
 
@@ -82,6 +84,25 @@ def test_another_kind_asks_a_named_person_across_a_restart(server, tmp_path):
         assert client.handle(task).result() == "<Send>"
         server.until(lambda: server.edits)
     assert "<Send>" not in server.edits[question.chat, question.id]
+
+
+@only("telegram")
+def test_a_click_finds_a_dormant_task_by_its_digest(server, tmp_path, monkeypatch):
+    dormant = []
+    unload = DormantTasks.unload
+    monkeypatch.setattr(DormantTasks, "unload", lambda self, task: unload(self, task) or dormant.append(task))
+    agent = desk(server)
+
+    @agent.task("filler")
+    async def filler(ctx, payload):
+        """Makes the log grow, so that it is compacted."""
+
+    with running(agent, tmp_path / "a", settings=replace(EAGER_ARCHIVE, unload_after_s=0.1)) as client:
+        task = client.submit("report", server.chat(1), key="long" * 30)
+        question = server.question()
+        server.poll(lambda: client.submit("filler", None).result() or task.id in dormant)
+        assert server.click(question, "<Send>", user=server.stranger) is None
+        assert task.result() == "<Send>"
 
 
 @only("telegram")

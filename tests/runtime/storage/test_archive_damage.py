@@ -181,6 +181,23 @@ def test_the_scrubber_finds_an_index_entry_that_leads_nowhere(tmp_path):
     assert len(stored_rows(tmp_path)) == 20
 
 
+@pytest.mark.parametrize("change", ["DELETE FROM archive_open", "UPDATE archive_open SET due_ms = 5"])
+def test_a_task_that_the_index_of_open_rows_has_lost_is_found_and_restored(tmp_path, change):
+    folder = tmp_path / "imported"
+    archived(tmp_path / "old")
+    maintenance.export(tmp_path / "old", tmp_path / "export")
+    maintenance.import_(folder, tmp_path / "export", agent="kevin", replica="a")
+    index = execute(folder, "SELECT * FROM archive_open")
+    assert (len(index), scrub(folder)) == (20, ([], []))
+    execute(folder, f"{change} WHERE task = 'reply/9'")
+    sentence = "'treply/9' is missing from the index of open tasks"
+    assert sentence in maintenance.check(folder)["damage"]
+    with pytest.raises(JournalDamaged, match=sentence):
+        scrub(folder)
+    maintenance.repair(folder)
+    assert execute(folder, "SELECT * FROM archive_open") == index
+
+
 def test_the_scrubber_thread_stops_a_replica_whose_rows_are_gone(tmp_path):
     archived(tmp_path)
     execute(tmp_path, "DELETE FROM archive WHERE stamp = 1003")

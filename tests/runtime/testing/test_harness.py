@@ -5,7 +5,7 @@ import threading
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -29,6 +29,7 @@ from actonce import (
     UnknownKind,
     WaitTimeout,
 )
+from actonce.core.settings import EAGER_ARCHIVE
 from actonce.engine.engine import Engine
 from actonce.testing import Harness
 
@@ -83,6 +84,24 @@ def test_a_signal_ends_a_wait(run, refunds):
     assert task.signal("approval", "yes")
     assert (task.state, task.result(), bot.posts("room")) == ("done", "yes", ["Refund 40?"])
     assert bot.now - START < timedelta(seconds=1)
+
+
+def test_dormant_tasks_are_listed_and_wake_on_time(run, refunds):
+    bot = run(refunds, settings=replace(EAGER_ARCHIVE, compact_after_entries=1))
+    answered, ignored = bot.submit("refund", 1), bot.submit("refund", 2)
+    delayed = bot.submit("refund", 3, delay="1d")
+    bot.skip("1m")
+    while len(bot._replica.engine.ledger.dormant) < 3:
+        assert bot.now - START < timedelta(hours=1)
+        bot.submit("refund", 0).signal("approval", "so that the log is compacted")
+        bot.skip("1m")
+    bot.crash()
+    assert {task.id for task in bot.tasks() if task.state == "held"} == {answered.id, ignored.id, delayed.id}
+    answered.signal("approval", "yes")
+    assert answered.result() == "yes"
+    bot.skip("2d12h")
+    assert bot.posts()[-2:] == ["Refund 6?", "Expired"]
+    assert [round((post.at - START).total_seconds()) for post in bot.sent[-2:]] == [86_400, 172_800]
 
 
 def test_two_days_take_few_ticks_and_end_on_time(run, refunds):

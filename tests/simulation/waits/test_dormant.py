@@ -5,10 +5,12 @@ from dataclasses import replace
 
 import pytest
 from tests.simulation.conversations.conversing import Chat
+from tests.simulation.mesh import GIVEN_UP_S
 from tests.simulation.waits.waiting import ARCHIVING, DAY_S, MIXED, Desk, agent_maker
 
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
+from actonce.engine.status.chats import list_turns
 from actonce.engine.status.selection import Selection
 from actonce.engine.status.steps import finish
 from actonce.lab.sim.cluster import simulate
@@ -19,7 +21,9 @@ from actonce.storage.archive_rows import task_key
 from actonce.storage.dormant import DormantTasks
 from actonce.tasks import dormancy
 from actonce.tasks.control_state import Target
+from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_queues import TurnQueues
+from actonce_crdt import pack_value
 
 FORGETFUL = replace(ARCHIVING, retention_s=1.0, forget_after_s=2.0)
 
@@ -252,6 +256,114 @@ async def many_fall_due_together():
         assert desk.starts() == {f"work/{number}": 1 for number in range(60)}
 
 
+async def chat_finds_its_question():
+    chat = Chat("ab", settings=ARCHIVING, extend=lambda agent, world: agent.chat("chat", payload=lambda *said: {}))
+    await chat.form(ranking="ba")
+    await chat.say("a", 0, asks=1)
+    await put_to_disk(chat, "chat/0")
+    queries = Queries(chat.engine("a"))
+    conversation = f"chat/{chat.key}"
+    (listed,) = finish(list_turns(chat.engine("a"), conversation, limit=9, cursor=None)).rows
+    assert (listed.state, queries.probable_owner("chat/0")) == ("waiting", "b")
+    assert queries.current_chat_turn(conversation) == listed
+
+
+async def blocked_reminders_delay_no_other_conversation():
+    chat = Chat("a", settings=replace(ARCHIVING, open_tasks_max=4))
+    await chat.form()
+    for number in (0, 2):
+        await chat.say("a", number, chat=f"silent {number}", asks=1)
+        await chat.say("a", number + 1, chat=f"silent {number}", terms={"delay": "1h"})
+        await put_to_disk(chat, f"chat/{number + 1}")
+    await chat.say("a", 4, sleep_s=DAY_S)
+    await put_to_disk(chat, "chat/4")
+    chat.skip_time(3590)
+    await asyncio.sleep(10.0)  # each reminder is loaded before it is due
+    chat.skip_time(DAY_S)
+    await chat.ended(4)
+    assert [number for number, _ in chat.started] == [0, 2, 4, 4]
+
+
+async def floor_rises_before_a_repair():
+    desk = await Desk(names="ab", settings=FORGETFUL).form()
+    task = desk.put("approve")
+    await put_to_disk(desk, task)
+    desk.kill("b")
+    desk.world("a").archive.flip(task_key(task))
+    desk.world("a").guard(lambda: desk.engine("a").ledger.archive.check(task_key(task)))
+    await asyncio.sleep(1.0)
+    desk.start("b")
+    await asyncio.sleep(2.0)
+    await desk.send(task, "yes")
+    assert await desk.outcome(task) == "yes"
+
+
+async def turn_is_interrupted():
+    chat = Chat("ab", settings=ARCHIVING)
+    await chat.form(ranking="ba")
+    await chat.say("a", 0, asks=1)
+    await put_to_disk(chat, "chat/0")
+    terms = Terms(conversation=f"chat/{chat.key}", interrupts=True)
+    chat.engine("a").inbox.add("chat/1", "chat", pack_value({"chat": chat.key, "n": 1}), terms)
+    await chat.ended(1)
+    assert (chat.items(), chat.engine("a").ledger.task("chat/0").done.how) == ([1], "interrupted")
+
+
+async def ends_beyond_a_partition():
+    chat = Chat("ab", settings=ARCHIVING)
+    await chat.form(ranking="ba")
+    await chat.say("a", 0, post=True, asks=1, timeout="1h")
+    await chat.say("a", 2, terms={"delay": "1d"})
+    await put_to_disk(chat, "chat/0", "chat/2")
+    chat.isolate("b")
+    await asyncio.sleep(GIVEN_UP_S + 0.5)
+    await chat.say("a", 1)
+    await chat.ended(0)
+    await put_to_disk(chat, "chat/2")
+    chat.heal()
+    await chat.ended(0, "b")
+    chat.skip_time(DAY_S)
+    await chat.settle()
+    assert chat.items("b") == ["answer 1", 0, 2]
+
+
+async def gathered_child_outlives_its_retention():
+    def declare(agent):
+        @agent.task("parent")
+        async def parent(ctx, payload):
+            results = await ctx.gather(await ctx.spawn("nap", "1h"))
+            return [*results, await ctx.wait_for("approval")]
+
+    desk = await Desk(declare, names="ab", settings=FORGETFUL).form("a")
+    task = desk.put("parent")
+    await put_to_disk(desk)
+    (child,) = desk.engine("a").ledger.dormant.entries()
+    desk.skip_time(3600)
+    await put_to_disk(desk, task)
+    await desk.outcome(desk.put("nap", 0))
+    await desk.sure(lambda: "nap/k" not in desk.engine("a").ledger.tasks)
+    desk.start("b")
+    await put_to_disk(desk, task)
+    desk.kill("a")
+    await desk.send(task, "yes", at="b")
+    assert await desk.outcome(task) == ["rested", "yes"]
+    assert desk.starts()[child.task] == 2
+
+
+async def clock_is_set_back():
+    desk = await Desk(names="a", settings=ARCHIVING).form()
+    late = desk.put("nap", "1d", "late")
+    await put_to_disk(desk, late)
+    desk.skip_time(-DAY_S)
+    early = desk.put("nap", "1h", "early")
+    await put_to_disk(desk, early)
+    desk.skip_time(3600)
+    assert await desk.outcome(early) == "rested"
+    assert are_dormant(desk, late)
+    desk.skip_time(2 * DAY_S)
+    assert await desk.outcome(late) == "rested"
+
+
 SCENARIOS = [
     every_way_to_wake,
     signal_archived_before_the_task_ran,
@@ -266,6 +378,13 @@ SCENARIOS = [
     damaged_row,
     archive_of_an_earlier_release,
     many_fall_due_together,
+    chat_finds_its_question,
+    blocked_reminders_delay_no_other_conversation,
+    floor_rises_before_a_repair,
+    turn_is_interrupted,
+    ends_beyond_a_partition,
+    gathered_child_outlives_its_retention,
+    clock_is_set_back,
 ]
 
 
@@ -293,6 +412,7 @@ def test_under_drawn_faults(guard, seed, monkeypatch):
 
 
 PLANTED = [
+    (blocked_reminders_delay_no_other_conversation, dormancy.Dormancy, "turn_moved", None),
     (every_way_to_wake, dormancy.Dormancy, "recover", None),
     (signal_archived_before_the_task_ran, open_tasks, "_may_have_ended", False),
     (turn_keeps_its_place, DormantTasks, "complete_conversations", None),

@@ -3,10 +3,12 @@
 import json
 import signal
 import subprocess
+from itertools import count, islice
 
 import pytest
 from tests.release.old_release import old_release
 from tests.runtime.cli.deploys.shop import Shop, source
+from tests.runtime.storage.archives import execute
 
 pytestmark = pytest.mark.slow
 
@@ -117,6 +119,24 @@ def test_sigterm_removes_the_copy(shop):
         assert process.stderr.readline() == "printed by a handler\n"
         process.send_signal(signal.SIGTERM)
     assert (process.returncode, list((shop.folder / "temporary").iterdir())) == (130, [])
+
+
+def test_dormant_tasks_are_checked(tmp_path):
+    def is_archived():
+        for number in islice(fillers, 20):  # so that the log is compacted
+            shop.submit(f"plain/{number}", "", delay=86_400)
+        return execute(tmp_path / "a", "SELECT count(*) FROM archive_open WHERE due_ms AND kind != 'plain'") == [(3,)]
+
+    fillers = count()
+    with Shop(tmp_path) as shop:
+        shop.deploy(names=["a"])
+        shop.submit("order/1", {"euros": 4})
+        shop.submit("order/queued", {"euros": 4}, delay=86_400)
+        shop.submit("chat/1", "hello")
+        shop.until("the tasks to be archived", is_archived)
+        report = json.loads(shop.check("insert", "step", options=["--json", "--kind=order", "--kind=chat"]).stdout)
+    verdicts = {row["task"]: row["verdict"] for row in report["findings"]}
+    assert (report["checked"], verdicts) == (3, {"order/1": "diverges", "chat/1": "diverges"})
 
 
 def test_another_agent_is_refused(shop):
