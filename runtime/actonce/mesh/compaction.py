@@ -50,8 +50,16 @@ from actonce_crdt import (
 
 FRONT = 256
 """Entries of a log that one turn goes through, at least."""
+LIGHT_FRONT = 16
+"""The same under light load. All replicas archive a turn's entries at once, and a step waits for that. Short turns cost
+more commits, so a busy mesh does without them."""
+LIGHT_TASKS_MAX = 8
+LIGHT_S = 1.0
+"""The load is light with at most so many active tasks, if the log has grown within this time."""
+LIGHT_TURNS_MAX = 200
+"""A long log takes more than `LIGHT_FRONT` entries a turn, up to `FRONT`, so that its pass ends within so many."""
 KEEP_UP = 4
-"""A turn processes this multiple of the entries added since the last turn, if that exceeds `FRONT`.
+"""A turn processes this multiple of the entries added since the last turn, if that is more.
 
 A pass that admitted half as many entries as it processed would leave the log as long as before.
 """
@@ -107,13 +115,16 @@ class Pass:
     """One compaction pass over a log."""
 
     log: str
+    length: int
+    """Entries present when the pass began."""
     left: int
-    """Entries present when the pass began that it has not processed yet."""
+    """Those of them that it has not processed yet."""
     seen: int
-    """Entries in it after the last turn."""
+    """Entries in it after the last tick."""
     written: int
     """Bytes that we had written when it began."""
     begun_at: float
+    grew_at: float = -math.inf
     copied: int = 0
     copied_bytes: int = 0
     unread: dict[int, int] = field(default_factory=dict)
@@ -206,8 +217,9 @@ class Compactor:
             self._journal_bytes = self._ledger.journal_bytes
             self._written_at = now
         if self._pass is not None:
+            added = self._count_added(self._pass, now)
             if not self._expects_return(self._pass, now) and self._may_remove(self._pass, now):
-                self._go_on(self._pass)
+                self._go_on(self._pass, max(self._least_entries(self._pass, now), KEEP_UP * added))
         elif now >= self._scan_at:
             self._scan_at = now + self._scan_s
             self._watch(now)
@@ -386,7 +398,7 @@ class Compactor:
             self._slept_with = len(self._sleepers)
         if log == self._ledger.name and self._pressure.needs_compaction:
             self._pressed_with = self._task_counts()
-        begun = Pass(log=log, left=count, seen=count, written=self._ledger.written_bytes, begun_at=now)
+        begun = Pass(log=log, length=count, left=count, seen=count, written=self._ledger.written_bytes, begun_at=now)
         if self._ledger.archives:
             begun.unread = {client: clock + 1 for client, clock in self._ledger.document.last(log)}
         return begun
@@ -432,11 +444,26 @@ class Compactor:
         silent = all(record.stamp <= self.until for record in last if record is not None)
         return silent or absent_s >= self._settings.forget_after_s
 
-    def _go_on(self, under_way: Pass) -> None:
+    def _count_added(self, under_way: Pass, now: float) -> int:
+        """The entries that the log has gained since the last tick."""
+        present = self._ledger.document.count(under_way.log)
+        added = max(0, present - under_way.seen)
+        under_way.seen = present
+        if added:
+            under_way.grew_at = now
+        return added
+
+    def _least_entries(self, under_way: Pass, now: float) -> int:
+        is_urgent = self._pressure.needs_compaction or self._ledger.eraser.hidden
+        _, unfinished, sleeping = self._task_counts()
+        is_light = unfinished - sleeping <= LIGHT_TASKS_MAX and now - under_way.grew_at < LIGHT_S
+        if is_urgent or not is_light or not self._ledger.archives:
+            return FRONT
+        return min(FRONT, max(LIGHT_FRONT, under_way.length // LIGHT_TURNS_MAX))
+
+    def _go_on(self, under_way: Pass, wanted: int) -> None:
         ledger = self._ledger
-        present = ledger.document.count(under_way.log)
-        keep_up = min(KEEP_UP * max(0, present - under_way.seen), FRONT_MAX)
-        count = min(max(FRONT, keep_up), under_way.left, present, self._entries_per_turn())
+        count = min(wanted, FRONT_MAX, under_way.left, under_way.seen, self._entries_per_turn())
         count = self._limit_memory_rows(under_way.log, count)
         if count:
             rules = Rules(self._retention.of_task, self._is_needed, self._archived_rule())

@@ -1,0 +1,75 @@
+"""Compaction takes short turns under light load, and long ones when it is busy, idle or pressed."""
+
+import asyncio
+
+import anyio
+import pytest
+from tests.runtime.harness import Lab, broken, run
+
+from actonce import Agent
+from actonce.mesh.compaction import FRONT, LIGHT_FRONT, LIGHT_TASKS_MAX
+from actonce.storage.ledger import Ledger
+from actonce.tasks.admission import Admission
+
+BURST = 300
+
+
+def make_agent(world, feed):
+    agent = Agent("kevin")
+
+    @agent.task("work")
+    async def work(ctx, seconds):
+        await anyio.sleep(seconds)
+
+    return agent
+
+
+@pytest.fixture
+def turns(monkeypatch):
+    """The entries that each turn of compaction took."""
+    counts = []
+    compact = Ledger.compact
+
+    def counted(self, log, count, *rest):
+        counts.append(count)
+        return compact(self, log, count, *rest)
+
+    monkeypatch.setattr(Ledger, "compact", counted)
+    return counts
+
+
+async def burst_then(*, per_tick, running=0):
+    team = Lab(make_agent, "a")
+    await team.meet()
+    engine = team.engine("a")
+    assert await team.until(lambda: engine.ledger.archives, 60)
+    for number in range(running + BURST):
+        team.submit("a", "work", 5 if number < running else 0, f"burst{number}")
+    for tick in range(100):
+        await asyncio.sleep(engine.settings.tick_s)
+        for number in range(per_tick):
+            team.submit("a", "work", 0, f"{tick}-{number}")
+    assert f"work/burst{running}" not in engine.ledger.state.tasks
+    assert await team.until(lambda: not engine.claims.open, 10)
+    assert broken(team) == []
+
+
+def test_light_load_gets_short_turns(turns):
+    run(lambda: burst_then(per_tick=1))
+    assert max(turns) == LIGHT_FRONT
+
+
+def test_an_idle_replica_takes_long_turns(turns):
+    run(lambda: burst_then(per_tick=0))
+    assert max(turns) == FRONT
+
+
+def test_a_busy_replica_takes_long_turns_and_no_longer_one_after_its_wait(turns):
+    run(lambda: burst_then(per_tick=3, running=LIGHT_TASKS_MAX + 1))
+    assert max(turns) == FRONT
+
+
+def test_a_full_document_gets_long_turns(turns, monkeypatch):
+    monkeypatch.setattr(Admission, "needs_compaction", property(lambda self: True))
+    run(lambda: burst_then(per_tick=1))
+    assert max(turns) == FRONT
