@@ -172,7 +172,7 @@ class Context:
             return UNOBSERVED
         shown = capture(input if isinstance(input, FunctionType | partial) else lambda: input)
         began = Began(name, inside.get() or "", is_step=False, input=shown)
-        return Observation(partial(self._backend.notify, Calls.observe), began)
+        return Observation(lambda call, event: self._backend.notify(Calls.observe, call, event), began)
 
     async def erase_conversation(self) -> None:
         """Erase this turn's conversation from all replicas when the turn succeeds. A step or a tool may call it.

@@ -107,7 +107,7 @@ class _Copier:
     def _list(self, items: list[Any], depth: int) -> list[Any]:
         """It uses at most half of the work that is left, so that what follows a long history is still read."""
         reserve = self._left // 2
-        newest = []
+        newest: list[Any] = []
         while len(items) > 1 and len(newest) < _ITEMS_MAX and self._left > reserve:
             newest.append(self.copy(items.pop(), depth=depth))
         first = [self.copy(item, depth=depth) for item in items[:1]]

@@ -1,7 +1,7 @@
 // The events of a task as a list. Each opens to show its input, value and traceback.
 
 import { h } from "../lib/dom.js";
-import { absolute, bytes, capitalize, duration, number } from "../lib/format.js";
+import { absolute, bytes, capitalize, duration, number, stepTitle } from "../lib/format.js";
 import { toneOf } from "../lib/states.js";
 import { eventValue, prefetch } from "./event-values.js";
 import { icon } from "./icons.js";
@@ -15,9 +15,12 @@ const KINDS = {
   submit: ["plain", () => "Submitted"],
   claim: ["info", () => "Started"],
   takeover: ["warn", ({ name }) => `Took over from ${name}`],
-  step: ["accent", ({ name }) => `Step ${name}`],
-  call: ["accent", ({ name, error }) => (error ? `Error in ${name}` : `Call ${name}`)],
-  error: ["bad", ({ name, attempt }) => (name ? `Recorded the error of ${name}` : `Attempt ${attempt ?? ""} failed`)],
+  step: ["accent", ({ name }) => `Step ${stepTitle(name)}`],
+  call: ["accent", ({ name, error }) => `${error ? "Error in" : "Call"} ${stepTitle(name)}`],
+  error: [
+    "bad",
+    ({ name, attempt }) => (name ? `Recorded the error of ${stepTitle(name)}` : `Attempt ${attempt ?? ""} failed`),
+  ],
   post: ["teal", ({ sink }) => `Posting to ${sink}`],
   receipt: ["teal", () => "Posted"],
   doubt: ["warn", () => "Effect in doubt"],

@@ -26,10 +26,11 @@ export function transcript(turns, live) {
 
 function answerBubble(turn, live) {
   const state = turn.state === "queued" && live?.parts.length > 0 ? "running" : turn.state;
+  const parts = live?.parts.length > 0 ? live.parts : [{ type: "delta", text: turn.answer ?? "" }];
   return h(
     "li",
     { class: "other", key: `answer ${turn.task}`, "data-state": state, "aria-busy": String(state === "running") },
-    live?.parts.length > 0 ? live.parts.map(part) : turn.answer && h("p", { dir: "auto" }, turn.answer),
+    parts.map((one) => (one.type === "delta" ? paragraph(one.text, turn.approvals[0]?.question) : toolCall(one))),
     turn.error && h("p", { class: "error", key: "error" }, turn.error),
     turn.approvals.map((one) => approval(turn.task, one)),
     h(
@@ -43,8 +44,14 @@ function answerBubble(turn, live) {
   );
 }
 
-function part(event) {
-  if (event.type === "delta") return h("p", { dir: "auto" }, event.text.trim());
+/** A question at its end is left to the approval below. */
+function paragraph(text, question) {
+  const whole = text.replace(/^\n+/, "").trimEnd();
+  const shown = question && whole.endsWith(question) ? whole.slice(0, -question.length).trimEnd() : whole;
+  return shown ? h("p", { dir: "auto" }, shown) : null;
+}
+
+function toolCall(event) {
   return h(
     "details",
     { class: "tool" },

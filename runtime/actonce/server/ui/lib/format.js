@@ -70,3 +70,8 @@ export function absolute(time) {
 export function capitalize(text) {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
+
+/** The label of a step, shortened if PydanticAI has made it. */
+export function stepTitle(label) {
+  return label.replace(/^.+__model\.request(_stream)?:/, "model:").replace(/^.+__.+\.call_tool:([^:]+):.*/, "tool $1");
+}

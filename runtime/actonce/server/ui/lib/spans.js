@@ -1,5 +1,7 @@
 // Turns the events of `/timeline` into spans of time: who held the task, its steps, its posts and its waits.
 
+import { stepTitle } from "./format.js";
+
 const ENDS_WAIT = ["wait", "wake", "claim", "takeover", "outcome", "cancel"];
 const BY_THE_HANDLER = [
   "step",
@@ -36,7 +38,7 @@ export function spansOf(events, isFinished) {
       span("hold", index, isEnded || isTaken ? last : end, `on ${event.replica}`);
       if (isTaken && taken > last) span("interrupted", last, taken, "interrupted");
     } else if (event.type === "step") {
-      span("step", previous.get(event.replica) ?? index, index, event.name);
+      span("step", previous.get(event.replica) ?? index, index, stepTitle(event.name));
     } else if (event.type === "post") {
       const isAnswer = (one) => (one.name === event.name && one.type !== "post") || one.type === "takeover";
       span("post", index, nextIndex(index, isAnswer), "post");
