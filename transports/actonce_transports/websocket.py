@@ -206,6 +206,11 @@ class WebsocketTransport:
         await asyncio.gather(*(connection.gone_event.wait() for connection in connections))
         await listener.wait_closed(self._timings.close_s)
 
+    def cut_requests(self) -> None:
+        """Break off the HTTP requests under way, such as long polls, for which `stop` would wait."""
+        for connection in list(self._listener.http) if self._listener is not None else []:
+            connection.cut()
+
     # Private.
 
     def _running(self) -> Hub:

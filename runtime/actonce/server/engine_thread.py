@@ -178,6 +178,8 @@ class EngineThread:
         )
         self.started: Future[Engine] = Future()
         self.address = ""
+        self.cuts_requests = False
+        """Whether the stop breaks off open HTTP requests, in place of waiting for them."""
         self._stopped: Future[None] = Future()
         self._thread = threading.Thread(name=f"actonce-{setup.name}", target=self._run, daemon=True)
 
@@ -290,6 +292,8 @@ class EngineThread:
             finally:
                 if locks is not None:
                     await locks.aclose()
+                if self.cuts_requests:
+                    transport.cut_requests()
                 await transport.stop()
         except TransportError as error:
             raise ReplicaFailed(str(error)) from error

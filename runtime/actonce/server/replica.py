@@ -291,7 +291,8 @@ class Replica:
         """Shorten the drain at the end of `async with`: cancel the handlers that still run `after` its start.
 
         Their tasks continue on another replica, or after a restart, and use up no attempt. Unfinished steps run again.
-        A post or effect that is under way ends first, so it is not left in doubt.
+        A post or effect that is under way ends first, so it is not left in doubt. HTTP requests that are open at the
+        end are broken off.
         """
         self._interrupt_after_s = as_seconds(after, name="after") or 0.0
 
@@ -306,6 +307,7 @@ class Replica:
     async def _end(self) -> None:
         self._gil_watch.stop()
         self._commands.close_quotas()  # first, and on the handler loop: the engine gives away the permits now free
+        self._thread.cuts_requests = self._interrupt_after_s < math.inf
         self._thread.stop()
         await _in_thread(self._thread.join)
         await self._runner.close()
