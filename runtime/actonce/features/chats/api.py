@@ -9,7 +9,7 @@ from functools import partial
 
 import msgspec
 
-from actonce.core.errors import PayloadInvalid
+from actonce.core.errors import ConfigError, PayloadInvalid
 from actonce.features.chats.events import ChatEvent, Draft, read_event, wait_marker, well_formed
 from actonce.features.chats.questions import DEFAULT_QUESTION, Question, is_approval
 from actonce.features.streams.api import pack_event
@@ -28,16 +28,17 @@ class Asking:
     """The questions of one attempt of a chat's turn. Any thread may use it."""
 
     def __init__(
-        self, chat: ChatSpec, *, emit: Callable[[object], None], record: Callable[[Question, OpenWait], None]
+        self, chat: ChatSpec, *, emit: Callable[[object], None], record: Callable[[Question, bool, OpenWait], None]
     ) -> None:
-        """`record` is called on the engine thread."""
+        """`record` is called on the engine thread, and is told whether an event has stated the question."""
         self._chat = chat
         self._emit = emit
         self._record = record
         self._lock = threading.Lock()
         self._draft = Draft()
         self._writing_step = ""
-        self._announced: dict[str, ChatEvent] = {}
+        self._announced: list[tuple[str, ChatEvent]] = []
+        """The approvals that no wait has taken yet, each after the step that emitted it."""
         self._count = 0
 
     def emitted(self, emitted: object, step: str) -> None:
@@ -51,18 +52,19 @@ class Asking:
                 self._draft.add(event)
                 self._writing_step = step
                 if event["type"] == "approval":
-                    self._announced[event["signal"]] = event
+                    self._announced.append((step, event))
 
     def withdraw(self, step: str) -> None:
         """A step starts over."""
         with self._lock:
+            self._announced = [(source, event) for source, event in self._announced if source != step]
             if step == self._writing_step:
                 self._draft.drop_paragraph()
 
     def with_question(self, spec: WaitSpec) -> WaitSpec:
         """A wait for a signal or a message, which records its question if it is one for the user."""
         with self._lock:
-            announced = self._announced.pop(spec.name, {})
+            announced = self._take_announced(spec.name) if self._chat.approvals else {}
             if spec.source == SIGNAL and not (self._chat.approvals and (announced or is_approval(spec.name))):
                 return spec
             self._count += 1
@@ -71,7 +73,23 @@ class Asking:
             )
             self._draft = Draft()
             self._emit(wait_marker(self._count))
-        return replace(spec, before_begin=partial(self._record, question))
+        is_announced = "question" in announced or "name" in announced
+        return replace(spec, before_begin=partial(self._record, question, is_announced))
+
+    def _take_announced(self, signal: str) -> ChatEvent:
+        """
+        Raises:
+            ConfigError: the events contradict each other, so the user could be shown another wait's question.
+        """
+        events = [event for _, event in self._announced if event["signal"] == signal]
+        merged = {name: value for event in events for name, value in event.items()}
+        if any(merged | event != merged for event in events):
+            raise ConfigError(
+                f"different approvals were emitted before one wait for {signal!r}: "
+                "give each its own signal, or emit each just before its wait"
+            )
+        self._announced = [(step, event) for step, event in self._announced if event["signal"] != signal]
+        return merged
 
 
 def _question(announced: ChatEvent, said: str) -> Question:

@@ -31,6 +31,9 @@ class Question(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     said: str = ""
     """What the turn has streamed since its previous question."""
 
+    def asks_the_same(self, other: Question) -> bool:
+        return (self.question, self.tool, self.arguments) == (other.question, other.tool, other.arguments)
+
 
 class Reply(msgspec.Struct, frozen=True, kw_only=True):
     """A message that was taken as the answer to an approval."""
@@ -75,3 +78,10 @@ def read_notes(view: State, task: str, kind: type[_Noted], *, before: float = ma
     steps = [step for step in view.steps_of(task) if read_note(step)[0] is _NOTES[kind] and step.stamp < before]
     steps.sort(key=lambda step: step.stamp)
     return [(read_note(step)[1], msgspec.convert(unpack_value(step.result), kind)) for step in steps]
+
+
+def keys_of_other_questions(view: State, task: str, subject: str) -> set[str]:
+    """Those of all questions of a turn but the latest one of this wait."""
+    asked = read_notes(view, task, Question)
+    own = dict(asked).get(subject)
+    return {question.key for _, question in asked if own is None or question.key != own.key}

@@ -26,11 +26,16 @@ class Chats:
         self._steps = steps
         self._watchers: dict[str, list[Callable[[], None]]] = {}
 
-    def record_question(self, run: Run, question: Question, wait: OpenWait) -> None:
-        """Call it before the wait is published. A replay keeps the question that the user may have seen."""
-        key = question_key(run.task, wait.step, wait.since_ms)
-        if all(known.key != key for _, known in read_notes(self._ledger.view_of(run.task), run.task, Question)):
-            subject = wait_subject(wait.name, wait.since_ms)
+    def record_question(self, run: Run, question: Question, is_announced: bool, wait: OpenWait) -> None:
+        """Call it before the wait is published.
+
+        A replay keeps the question that the user may have seen, unless it announces another. That one gets a new key,
+        so an answer to the old one does not count for it.
+        """
+        subject = wait_subject(wait.name, wait.since_ms)
+        known = dict(read_notes(self._ledger.view_of(run.task), run.task, Question)).get(subject)
+        if known is None or (is_announced and not known.asks_the_same(question)):
+            key = question_key(run.task, wait.step, wait.since_ms, run.epoch, known and known.key)
             self._steps.write_note(run, Note.ASKED, subject, pack_note(replace(question, key=key)))
 
     def record_reply(self, task: str, message_key: str, reply: Reply) -> None:

@@ -91,6 +91,7 @@ class WaitRunner:
         self._deadline = steps.deadline
         self._step = step
         self._main = asyncio.current_task()
+        self._asked_ms = 0
 
     def sleep_spec(self, until: Until, name: str | None) -> WaitSpec:
         """The wait behind `Context.sleep`."""
@@ -198,6 +199,8 @@ class WaitRunner:
             start: int = await services.ask(lambda reply: reply(services.waits.enter(self.run, spec.source, spec.call)))
             entered.append(inside.get() or "")
             since_ms = int(services.world.wall() * 1000)
+            if spec.before_begin is not None:  # other replicas tell the questions of one name apart by this time
+                since_ms = self._asked_ms = max(since_ms, self._asked_ms + 1)
             return [entered[0], start, since_ms, deadline_ms(since_ms)]
 
         return enter

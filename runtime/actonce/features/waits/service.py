@@ -238,6 +238,12 @@ class Waits:
             self._decide_all(loaded)
         self._sleepers.recheck(task)
 
+    def republish(self, task: str) -> None:
+        """Tell all replicas that the task still waits, after a wake-up that was for none of its waits."""
+        loaded = self._loaded.get(task)
+        if loaded is not None and not loaded.decided and not loaded.run.revoked:
+            self._publish(loaded)
+
     def is_ready(self, task: str, condition: Condition) -> bool:
         """See `WakeSource.is_ready`."""
         source = self.holds if condition.source == DEPLOY else self._sources.get(condition.source)

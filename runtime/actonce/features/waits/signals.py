@@ -26,6 +26,7 @@ from actonce.core.errors import (
 from actonce.core.naming import is_key_text, key_text
 from actonce.core.settings import Settings
 from actonce.core.world import World
+from actonce.features.chats.questions import Question, keys_of_other_questions, read_notes, wait_subject
 from actonce.features.waits.service import WAITS_VERSION, OpenWait, Waits, Wakeup
 from actonce.mesh.blobs.service import Blobs
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
@@ -223,6 +224,8 @@ class Signals:
         if signals:
             for task in dict.fromkeys(signals[key].task for key in keys if key in signals):
                 self._waits.poke(task)
+                if read_notes(self._ledger.state, task, Question):
+                    self._waits.republish(task)
 
     def value_of(self, key: str) -> bytes | None:
         """What the entry of the signal with this `Wakeup.value` holds; None if it has not arrived here."""
@@ -237,6 +240,10 @@ class Signals:
 
     def offer(self, run: Run, wait: OpenWait, is_taken: Callable[[Json], bool]) -> Wakeup | None:
         named = self._named(run.task, wait.name)
+        if any(one.keyed for one in named):  # in a chat, the key says which question the user has answered
+            subject = wait_subject(wait.name, wait.since_ms)
+            others = keys_of_other_questions(self._ledger.view_of(run.task), run.task, subject)
+            named = [one for one in named if not (one.keyed and one.id[1:] in others)]
         consumed = {one.id for one in named if is_taken(one.key)}
         return next((Wakeup(value=one.key, sent_ms=one.sent_ms) for one in named if one.id not in consumed), None)
 

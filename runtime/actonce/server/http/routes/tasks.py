@@ -149,12 +149,23 @@ class Signalled(Submitted):
 async def signal(call: Call, body: Signal) -> HttpResponse:
     """Send a signal to a task."""
     key = _key(call, body.key) if call.caller.grant is None else _approval_key(call, body)
+    _refuse_late_answer(call, body.task, key)
     sent = await call.work_on_body(partial(with_notes, "the value", body.value, body.notes, is_trusted=call.is_admin))
     value = await call.work_on_body(partial(pack_payload, "the value", sent, with_notes=True))
     is_new = await call.command(
         partial(call.commands.signal, task=body.task, name=body.name, value=value, key=key, request_id=body.request_id)
     )
     return json_response(202 if is_new else 200, Signalled(task=body.task, name=body.name, new=is_new))
+
+
+def _refuse_late_answer(call: Call, task: str, key: object) -> None:
+    """No wait would take the answer to a question that a later one has replaced."""
+    if key is None or task.partition("/")[0] not in call.queries.chats():
+        return
+    if (turn := call.queries.chat_turn(task)) is not None and turn.pending:
+        closed = (one.key for one in turn.asked[:-1] if one not in turn.pending and one.key not in turn.signal_keys)
+        if key in closed:
+            raise WrongState(f"approval {key} is no longer open, so this answer has changed nothing")
 
 
 def _approval_key(call: Call, body: Signal) -> str:

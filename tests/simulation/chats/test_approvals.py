@@ -1,0 +1,98 @@
+"""An answer counts only for the question that its user saw."""
+
+import asyncio
+
+import pytest
+from tests.runtime.harness import run
+from tests.simulation.chats.chatting import start
+
+from actonce.server.http.routes import tasks
+
+
+async def open_approval(user):
+    await asyncio.sleep(1)
+    [(approvals,)] = await user.turns("approvals")
+    return approvals[0]
+
+
+async def answer(user, task, approval, value):
+    body = {"task": task, "name": approval["signal"], "key": approval["key"], "value": value}
+    return (await user.request("POST /signal", body)).status
+
+
+async def ask(ctx, question, **options):
+    ctx.emit({"type": "approval", "question": question})
+    return await ctx.wait_for("approval", **options)
+
+
+async def in_branches(ctx, message):
+    return await asyncio.gather(ask(ctx, "5?"), ask(ctx, "500?"))
+
+
+async def announced_together(ctx, message):
+    for question in ("5?", "500?"):
+        ctx.emit({"type": "approval", "question": question})
+    return [await ctx.wait_for("approval"), await ctx.wait_for("approval")]
+
+
+def test_questions_with_one_signal_get_their_own_answers():
+    async def scenario():
+        user = await start(in_branches)
+        task = await user.send("go")
+        for question in ("5?", "500?"):
+            approval = await open_approval(user)
+            assert approval["question"] == question
+            assert await answer(user, task, approval, question == "5?") == 202
+        assert (await user.follow(task))[-1]["answer"] == "[true, false]"
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("is_lagging", [False, True])
+def test_a_late_answer_does_not_approve_the_next_question(is_lagging, monkeypatch):
+    if is_lagging:  # as at a replica that has not heard of the second question
+        monkeypatch.setattr(tasks, "_refuse_late_answer", lambda *args: None)
+
+    async def handler(ctx, message):
+        try:
+            return await ask(ctx, "5?", timeout=5)
+        except TimeoutError:
+            return await ask(ctx, "500?")
+
+    async def scenario():
+        user = await start(handler)
+        task = await user.send("go")
+        first = await open_approval(user)
+        await asyncio.sleep(4.5)
+        assert await answer(user, task, first, True) == (202 if is_lagging else 409)
+        assert (await open_approval(user))["question"] == "500?"
+
+    run(scenario)
+
+
+def test_two_questions_for_one_wait_fail_the_turn():
+    async def scenario():
+        user = await start(announced_together)
+        assert "give each its own signal" in (await user.follow(await user.send("go")))[-1]["error"]
+
+    run(scenario)
+
+
+def test_a_question_that_a_deploy_has_changed_is_asked_again():
+    amounts = [5]
+
+    async def handler(ctx, message):
+        return [amounts[-1], await ask(ctx, f"{amounts[-1]}?")]
+
+    async def scenario():
+        user = await start(handler, "abc")
+        task = await user.send("go")
+        for question in ("5?", "500?"):
+            await asyncio.sleep(10)
+            amounts.append(500)
+            approval = await open_approval(user)
+            assert approval["question"] == question
+            assert await answer(user, task, approval, question == "5?") == 202
+        assert (await user.follow(task))[-1]["answer"] == "[500, false]"
+
+    run(scenario)
