@@ -163,7 +163,7 @@ def _refuse_late_answer(call: Call, task: str, key: object) -> None:
     if key is None or task.partition("/")[0] not in call.queries.chats():
         return
     if (turn := call.queries.chat_turn(task)) is not None and turn.pending:
-        closed = (one.key for one in turn.asked[:-1] if one not in turn.pending and one.key not in turn.signal_keys)
+        closed = [one.key for one in turn.asked[:-1] if one not in turn.pending and one.key not in turn.signal_keys]
         if key in closed:
             raise WrongState(f"approval {key} is no longer open, so this answer has changed nothing")
 
