@@ -69,7 +69,7 @@ class Calls:
         self._asking: Asking | None = None
         if (chat := services.agent.chats.get(run.spec.kind)) is not None:
             record = partial(services.chats.record_question, run)
-            self._asking = Asking(chat, emit=partial(self._emitter.emit, step=""), record=record)
+            self._asking = Asking(chat, run.steps, emit=partial(self._emitter.emit, step=""), record=record)
         self.waits = WaitRunner(services=services.for_waits, steps=self.steps, step=self.step)
         self.effects = FunctionEffects(services.for_effects, self.steps)
         self.actions = Actions(services, self.steps)

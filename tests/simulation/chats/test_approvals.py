@@ -96,3 +96,23 @@ def test_a_question_that_a_deploy_has_changed_is_asked_again():
         assert (await user.follow(task))[-1]["answer"] == "[500, false]"
 
     run(scenario)
+
+
+@pytest.mark.parametrize("later_amount", [5, 500])
+def test_a_deploy_cannot_change_what_was_approved_earlier(later_amount):
+    amounts = [5]
+
+    async def handler(ctx, message):
+        return [amounts[-1], await ask(ctx, f"{amounts[-1]}?"), await ask(ctx, "Sure?")]
+
+    async def scenario():
+        user = await start(handler)
+        task = await user.send("go")
+        await answer(user, task, await open_approval(user), True)
+        await asyncio.sleep(10)
+        amounts.append(later_amount)
+        await answer(user, task, await open_approval(user), True)
+        return (await user.follow(task))[-1]
+
+    end = run(scenario)
+    assert end["answer"] == "[5, true, true]" if later_amount == 5 else "'5?' was answered" in end["error"]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
 
@@ -11,13 +11,14 @@ import msgspec
 
 from actonce.core.errors import ConfigError, PayloadInvalid
 from actonce.features.chats.events import ChatEvent, Draft, read_event, wait_marker, well_formed
-from actonce.features.chats.questions import DEFAULT_QUESTION, Question, is_approval
+from actonce.features.chats.questions import DEFAULT_QUESTION, Question, is_approval, notes_in, wait_subject
+from actonce.features.steps.matching import Divergence
 from actonce.features.streams.api import pack_event
 from actonce.features.waits.api import WaitSpec
 from actonce.features.waits.service import OpenWait
 from actonce.features.waits.signals import SIGNAL
 from actonce.model.chats import ChatSpec
-from actonce_crdt import unpack_value
+from actonce_crdt import Step, unpack_value
 
 FIELD_CHARS_MAX = 8_000
 """Of each text in a question, so that all fit into one entry."""
@@ -28,12 +29,19 @@ class Asking:
     """The questions of one attempt of a chat's turn. Any thread may use it."""
 
     def __init__(
-        self, chat: ChatSpec, *, emit: Callable[[object], None], record: Callable[[Question, bool, OpenWait], None]
+        self,
+        chat: ChatSpec,
+        steps: Iterable[Step],
+        *,
+        emit: Callable[[object], None],
+        record: Callable[[Question, bool, OpenWait], None],
     ) -> None:
         """`record` is called on the engine thread, and is told whether an event has stated the question."""
         self._chat = chat
         self._emit = emit
         self._record = record
+        self._earlier = dict(notes_in(steps, Question))
+        """By subject, what earlier runs have asked and this one has not asked again."""
         self._lock = threading.Lock()
         self._draft = Draft()
         self._writing_step = ""
@@ -74,7 +82,21 @@ class Asking:
             self._draft = Draft()
             self._emit(wait_marker(self._count))
         is_announced = "question" in announced or "name" in announced
-        return replace(spec, before_begin=partial(self._record, question, is_announced))
+        check = partial(self._check_answer, question) if is_announced else None
+        return replace(spec, before_begin=partial(self._ask, question, is_announced), check_answer=check)
+
+    def _ask(self, question: Question, is_announced: bool, wait: OpenWait) -> None:
+        self._earlier.pop(wait_subject(wait.name, wait.since_ms), None)
+        self._record(question, is_announced, wait)
+
+    def _check_answer(self, question: Question, wait: OpenWait) -> None:
+        """The handler may have acted on a replayed answer, so it is too late to ask again."""
+        asked = self._earlier.get(wait_subject(wait.name, wait.since_ms))
+        if asked is not None and not asked.asks_the_same(question):
+            raise Divergence(
+                f"the question {asked.question!r:.100} was answered, and its text or arguments have changed: "
+                "keep the old one for open tasks with ctx.patched, and make a text that varies in a step"
+            )
 
     def _take_announced(self, signal: str) -> ChatEvent:
         """

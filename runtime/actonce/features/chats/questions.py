@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import math
 import re
+from collections.abc import Iterable
 from hashlib import blake2b
 from typing import TypeVar
 
 import msgspec
 
-from actonce_crdt import Note, State, pack_value, read_note, unpack_value
+from actonce_crdt import Note, State, Step, pack_value, read_note, unpack_value
 
 DEFAULT_QUESTION = "Do you approve?"
 _APPROVAL_NAME = re.compile(r"approval($|[^a-z])")
@@ -75,7 +76,12 @@ def pack_note(noted: Question | Reply) -> bytes:
 
 def read_notes(view: State, task: str, kind: type[_Noted], *, before: float = math.inf) -> list[tuple[str, _Noted]]:
     """A turn's questions or replies with their subjects, oldest first. `before` is a stamp."""
-    steps = [step for step in view.steps_of(task) if read_note(step)[0] is _NOTES[kind] and step.stamp < before]
+    return notes_in((step for step in view.steps_of(task) if step.stamp < before), kind)
+
+
+def notes_in(recorded: Iterable[Step], kind: type[_Noted]) -> list[tuple[str, _Noted]]:
+    """The same among these step entries."""
+    steps = [step for step in recorded if read_note(step)[0] is _NOTES[kind]]
     steps.sort(key=lambda step: step.stamp)
     return [(read_note(step)[1], msgspec.convert(unpack_value(step.result), kind)) for step in steps]
 

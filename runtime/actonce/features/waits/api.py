@@ -73,6 +73,8 @@ class WaitSpec:
     """Turns the recorded value into the one to return, in every replay."""
     before_begin: Callable[[OpenWait], None] | None = None
     """Runs on the engine thread before other replicas learn of the wait."""
+    check_answer: Callable[[OpenWait], None] | None = None
+    """Runs before the handler gets an answer, also in a replay. It may raise `Divergence`."""
 
 
 class WaitRunner:
@@ -168,6 +170,9 @@ class WaitRunner:
                 self._services.tell(partial(self._services.waits.end, self.run, wait))
             error: ActonceError
             if outcome is not None:
+                if spec.check_answer is not None:
+                    with self._steps.replay.checking():
+                        spec.check_answer(wait)
                 try:
                     return outcome[0] if spec.resolve is None else await call(partial(self._resolve, spec, outcome[0]))
                 except PayloadInvalid as misfit:
