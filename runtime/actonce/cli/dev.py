@@ -73,7 +73,7 @@ def dev(
     no_reload: bool,
     secret_file: Path | None,
 ) -> None:
-    """Run three local replicas of an agent, and reload them on save.
+    """Run three local replicas that reload on save.
 
     The replicas a, b and c are separate processes, and each line of output starts with a name. Kill one to watch the
     others take over. Ctrl-C drains all of them, and a second Ctrl-C kills them. The next start resumes their work.

@@ -24,7 +24,7 @@ def about(settings: Settings) -> PeerMetadata:
 
 
 def test_every_field_is_a_float_or_a_whole_number_or_a_known_flag() -> None:
-    assert {*FLOATS, *INTS, "autopilot"} == {one.name for one in dataclasses.fields(Settings)}
+    assert {*FLOATS, *INTS, "autopilot", "record_inputs"} == {one.name for one in dataclasses.fields(Settings)}
 
 
 @pytest.mark.parametrize("name", FLOATS)

@@ -17,7 +17,7 @@ from actonce.features.quotas.api import Spending
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.limit_checkers import over
 from actonce.lab.sim.world import SimWorld
-from actonce.model.agent import Agent
+from actonce.model.agent import Agent, TaskSpec
 from actonce.model.quotas import Resource
 from actonce.model.run import Run
 from actonce.tasks.deadline import AttemptDeadline
@@ -49,7 +49,7 @@ def quick(limit: int = 5, per: str | float = 2.0, **rest: Any) -> Work:
 
 def spending(services: HandlerServices, timeout_s: float | None = None, **units: int) -> Spending:
     """`ctx.quota` of no task in particular."""
-    run = Run("test", None, b"", 1, 1, 0.0)  # type: ignore[arg-type]
+    run = Run("test", TaskSpec("test", print, retries=0, timeout_s=None, on_doubt="skip"), b"", 1, 1, 0.0)
     who = (services.for_quotas, run, AttemptDeadline(), services.quotas.pools["llm"])
     return Spending(*who, units, timeout_s=timeout_s, nowait=False, priority=0, scope="", unsent=())
 

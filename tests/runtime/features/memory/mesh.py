@@ -47,6 +47,7 @@ class MemoryLab(Lab):
         for _ in range(100):
             engines = [self.engine(name) for name in names] or self.live()
             if not any(isinstance(one, MemoryRecord) for e in engines for one in e.ledger.state.all_joined()):
+                await self.sure(lambda: not any(engine.ledger.archive.has_uncommitted for engine in self.live()))
                 return
             await self.do(lambda memory: None, engines[0].me.name)
             await self.lapse(0.3)
