@@ -139,8 +139,11 @@ class Network(ABC):
     async def sleep(self, seconds: float) -> None: ...
 
     @abstractmethod
-    async def take_slot(self) -> Callable[[], None]:
-        """Wait until fewer than `REQUESTS_MAX` slots are taken. Returns the function that gives this one back."""
+    async def take_slot(self, *, for_stream: bool) -> Callable[[], None]:
+        """Wait until fewer than `REQUESTS_MAX` slots are taken. Returns the function that gives this one back.
+
+        Streams open in slots of their own, or a running task's would queue behind all later submissions.
+        """
 
     @abstractmethod
     async def send(self, message: Message) -> Response:
@@ -223,13 +226,13 @@ class AsyncNetwork(Network):
         super().__init__()
         self._connector = Connector(self._connect, checked_tls(tls))
         self._idle = _IdleConnections[httpcore.AsyncHTTP11Connection]()
-        self._slots = _Slots(asyncio.Semaphore)
+        self._slots = {for_stream: _Slots(asyncio.Semaphore) for for_stream in (True, False)}
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def take_slot(self) -> Callable[[], None]:
-        semaphore = self._slots.of(self._owner())
+    async def take_slot(self, *, for_stream: bool) -> Callable[[], None]:
+        semaphore = self._slots[for_stream].of(self._owner())
         await semaphore.acquire()
         return semaphore.release
 
@@ -288,13 +291,13 @@ class BlockingNetwork(Network):
         super().__init__()
         self._connector = Connector(self._connect, checked_tls(tls))
         self._idle = _IdleConnections[httpcore.HTTP11Connection]()
-        self._slots = _Slots(threading.Semaphore)
+        self._slots = {for_stream: _Slots(threading.Semaphore) for for_stream in (True, False)}
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
 
-    async def take_slot(self) -> Callable[[], None]:
-        semaphore = self._slots.of(os.getpid())
+    async def take_slot(self, *, for_stream: bool) -> Callable[[], None]:
+        semaphore = self._slots[for_stream].of(os.getpid())
         semaphore.acquire()
         return semaphore.release
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 
-from actonce.client.exchange import Answer, Exchange, Request
+from actonce.client.exchange import EVENT_STREAM, Answer, Exchange, Request
 from actonce.client.network import Fault, Network, NoAnswer
 from actonce.client.refusals import Refusal, Remedy
 from actonce.core.breaker import Breaker
@@ -149,7 +149,7 @@ class Router:
             with ExitStack() as held:
                 if not (request.long_poll and request.wait_s):
                     queued = self.network.now()
-                    held.callback(await self.network.take_slot())
+                    held.callback(await self.network.take_slot(for_stream=request.accept == EVENT_STREAM))
                     call.deadline = min(deadline, call.deadline + self.network.now() - queued)
                 answer = await self._ask_each(call, first, after)
             if answer is not None:

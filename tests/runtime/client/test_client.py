@@ -314,6 +314,14 @@ async def test_many_callers_share_a_client(replica):
     assert await anyio.to_thread.run_sync(echo_in_threads) == list(range(24))
 
 
+async def test_a_stream_does_not_queue_behind_submissions(replica, monkeypatch):
+    monkeypatch.setattr(network, "REQUESTS_MAX", 1)
+    async with Client(replica.address, secret=SECRET) as client, asyncio.timeout(WAIT_S):
+        handle = await client.submit("echo", 1)
+        await client._session.router.network.take_slot(for_stream=False)
+        assert [event async for event in handle.stream()] == []
+
+
 async def test_a_crowd_of_callers_opens_few_connections(replica, monkeypatch):
     monkeypatch.setattr(network, "REQUESTS_MAX", 3)
     monkeypatch.setattr(router, "LONG_POLLS_MAX", 2)
