@@ -206,7 +206,7 @@ class Engine(Parts):
         self.throughput.tick()
         self.census.tick()
         self._pump()
-        self.executor.slots.tick()
+        self.executor.slots.tick(self.membership.member_peers)
         self.shortage_log.tick()
         if now < self.gate.until:
             self.deletions.tick()

@@ -257,6 +257,10 @@ class Queries:
         """The ids of the tasks that run on this replica, sorted."""
         return sorted(self._engine.executor.running)
 
+    def is_strained(self) -> bool:
+        """Whether this replica is busy, and writes more than a peer keeps up with."""
+        return self._engine.executor.slots.is_strained
+
     def replica_name(self) -> str:
         """The name of this replica."""
         return self._engine.me.name

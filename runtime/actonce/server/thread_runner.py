@@ -11,6 +11,7 @@ import contextlib
 import logging
 import math
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import copy_context
@@ -30,6 +31,8 @@ log = logging.getLogger("actonce")
 
 TURN_MAX = 1_000
 """Calls in one turn of a loop, so that heartbeats continue while a program submits 100,000 tasks at once."""
+TURN_S = 0.05
+"""The same bound in time, for when hundreds of handlers end together."""
 
 BATCH_S = 0.005
 """The longest wait of a batched call."""
@@ -83,8 +86,11 @@ class Mailbox:
 
     def _run(self) -> None:
         self._woken = False  # first: what is put from here on asks for another turn
+        until = time.monotonic() + TURN_S
         for _ in range(min(len(self._calls), TURN_MAX)):
             self._calls.popleft()()
+            if time.monotonic() >= until:
+                break
         if self._calls and not self._woken:
             self._woken = True
             self._loop.call_soon(self._run, context=self._context)

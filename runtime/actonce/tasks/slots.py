@@ -1,19 +1,21 @@
 """Worker slots: a fixed pool, and an automatic one that grows while the replica keeps up.
 
 The measure of keeping up is *lag*: the time that a probe takes from the engine to the handler loop and back. It covers
-both threads, the GIL that they share, and a machine that is short of CPU.
+both threads, the GIL that they share, and a machine that is short of CPU. Every peer stores what we write, so one
+whose heartbeats fall behind holds us back too, before it would be evicted as late.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 
 from actonce.core.settings import DefaultSlots, Settings, fixed_slots
 from actonce.core.world import World
+from actonce.mesh.peers import Peer
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 
@@ -28,6 +30,8 @@ QUICK_LAG_S = 0.05
 SLOW_LAG_S = 0.2
 """Above this lag it shrinks: some of the handlers that end are not replaced."""
 SHRINK = 0.9
+PEER_LAG_SHARE = 0.15
+"""Of the contact window: a peer is behind when its answer is this much older than its link explains."""
 SHORTAGE_S = 1.0
 """How long tasks wait for a slot before the log says so."""
 SHORTAGE_AGAIN_S = 600.0
@@ -56,6 +60,9 @@ class Slots:
     def __init__(self, world: World, settings: Settings, agent: Agent, *, on_grown: Callable[[], None]) -> None:
         self._on_grown = on_grown
         self._world = world
+        self._settings = settings
+        self.is_strained = False
+        """Many automatic slots are taken, and a peer is behind. No more are handed out, and HTTP writes wait."""
         self._is_auto = settings.slots == "auto"
         self._is_probing = False
         automatic = _automatic_kinds(settings, agent)
@@ -86,18 +93,25 @@ class Slots:
         tasks = "1 task waits" if count == 1 else f"{count:,} tasks wait"
         return f"{tasks} only for one of {pool.size:,} worker slots. {self.advice(pool)}"
 
-    def tick(self) -> None:
-        """Send a probe, unless one is under way or the automatic pool is at rest."""
+    def tick(self, peers: Callable[[], Iterable[Peer]]) -> None:
+        """Check the peers, and send a probe unless one is under way or the automatic pool is at rest."""
+        self.is_strained = len(self.auto.runs) > AUTO_SLOTS_MIN and any(map(self._is_behind, peers()))
+        if self.is_strained:
+            self.auto.size = AUTO_SLOTS_MIN
         if not self._is_probing and (self.auto.runs or self.auto.size > AUTO_SLOTS_MIN):
             self._is_probing = True
             self._world.runner.after_handlers(partial(self._resize, self._world.now()))
+
+    def _is_behind(self, peer: Peer) -> bool:
+        usual_s = 2 * self._settings.heartbeat_s + min(peer.round_trips_s, default=0.0)
+        return self._world.now() - peer.echoed > usual_s + PEER_LAG_SHARE * self._settings.contact_window_s
 
     def _resize(self, probed_at: float) -> None:
         self._is_probing = False
         lag_s = self._world.now() - probed_at
         pool = self.auto
         before = pool.size
-        if lag_s <= QUICK_LAG_S:
+        if lag_s <= QUICK_LAG_S and not self.is_strained:
             pool.size = min(len(pool.runs) + HEADROOM, AUTO_SLOTS_MAX)
         elif lag_s > SLOW_LAG_S:
             pool.size = max(int(SHRINK * min(pool.size, len(pool.runs))), AUTO_SLOTS_MIN)

@@ -65,7 +65,18 @@ async def test_calls_arrive_in_order_on_the_right_thread() -> None:
     engine.stop()
 
 
-async def test_a_crowd_of_calls_leaves_turns_to_others() -> None:
+async def test_slow_calls_leave_turns_to_others(monkeypatch) -> None:
+    monkeypatch.setattr("actonce.server.thread_runner.TURN_S", 0)
+    box, numbers = Mailbox(asyncio.get_running_loop()), list[int]()
+    for number in range(2):
+        box.put(partial(numbers.append, number))
+    for expected in ([0], [0, 1]):
+        await asyncio.sleep(0)
+        assert numbers == expected
+
+
+async def test_a_crowd_of_calls_leaves_turns_to_others(monkeypatch) -> None:
+    monkeypatch.setattr("actonce.server.thread_runner.TURN_S", WAIT_S)
     box, numbers = Mailbox(asyncio.get_running_loop()), list[int]()
     for number in range(2 * TURN_MAX):
         box.put(partial(numbers.append, number))

@@ -14,8 +14,10 @@ from actonce.cli.show import status_lines
 from actonce.core.settings import LAN
 from actonce.engine.queries import Queries
 from actonce.model.agent import Agent
+from actonce.server.http.api import HttpApi
 from actonce.tasks import slots
 from actonce.tasks.claims import READY_SCAN_MAX
+from actonce_transports import HttpRequest
 
 AUTO = replace(LAN, slots="auto")
 
@@ -145,6 +147,33 @@ def test_planted_bug_of_ignoring_the_lag_is_caught(monkeypatch, threshold, findi
     monkeypatch.setattr(slots, threshold, math.inf)
     with pytest.raises(AssertionError, match=finding):
         run(overloaded)
+
+
+async def beside_a_peer_that_falls_behind():
+    lab = Crowd(AUTO, "abc")
+    engine = await lab.form()
+    lab.crowd("slow", 150, 100)
+    await lab.lapse(2)
+    lab.pause("c")
+    await lab.lapse(0.5)
+    headers = {"host": "localhost", "content-type": "application/json"}
+    request = HttpRequest("POST", "/submit", {}, headers, b'{"kind": "slow", "payload": 100}', loopback=True)
+    answer = asyncio.create_task(HttpApi(engine)(request))
+    await lab.lapse(0.1)
+    assert (engine.executor.free, len(engine.claims.open)) == (0, 150), "it adds no work"
+    lab.resume("c")
+    assert (await answer).status == 202
+    await lab.sure(lambda: lab.active["slow"] == 151, 2)
+
+
+def test_a_busy_replica_lets_a_peer_catch_up():
+    run(beside_a_peer_that_falls_behind)
+
+
+def test_planted_bug_of_ignoring_the_peers_is_caught(monkeypatch):
+    monkeypatch.setattr(slots, "PEER_LAG_SHARE", math.inf)
+    with pytest.raises(AssertionError, match="adds no work"):
+        run(beside_a_peer_that_falls_behind)
 
 
 def test_survivors_take_over_hundreds_of_running_tasks():

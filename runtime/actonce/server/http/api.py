@@ -6,6 +6,8 @@ import math
 from functools import partial
 from typing import Any
 
+import anyio
+
 from actonce.core.auth.signatures import SignatureInvalid
 from actonce.core.errors import ActonceError
 from actonce.core.http_protocol import HEALTH_PATHS, JSON
@@ -26,6 +28,9 @@ from actonce_crdt import BlobRef
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse
 
 TABLE = load_table()
+STRAIN_WAIT_S = 1.0
+"""How long a write waits for peers to catch up. A client tries another replica after twice that."""
+STRAIN_POLL_S = 0.02
 
 
 class HttpApi:
@@ -36,6 +41,7 @@ class HttpApi:
     ) -> None:
         """With `threads`, large values are parsed and encoded off the engine thread."""
         self._table = table
+        self._held_writes = anyio.Lock()
         self._values = LargeValues(self._load_blob, threads=threads)
         self._queries = Queries(engine)
         self._commands = Commands(engine)
@@ -50,6 +56,8 @@ class HttpApi:
 
     async def _answer(self, request: HttpRequest) -> HttpResponse:
         route = self._table.find("GET" if request.path in HEALTH_PATHS else request.method, request.path)
+        if request.method == "POST" and self._queries.is_strained():
+            await self._let_peers_catch_up()  # first, since a token may be revoked meanwhile
         caller = ANYBODY if route is not None and route.is_open else await self._authorize(request)
         if isinstance(caller, HttpResponse):
             return caller
@@ -69,6 +77,13 @@ class HttpApi:
             return await self._handle(request, route, caller)
         except ActonceError as error:
             return response_to(error)
+
+    async def _let_peers_catch_up(self) -> None:
+        """The held writes go on one in each turn, so that they do not strain the peers again."""
+        until = anyio.current_time() + STRAIN_WAIT_S
+        async with self._held_writes:
+            while self._queries.is_strained() and anyio.current_time() < until:  # noqa: ASYNC110
+                await anyio.sleep(STRAIN_POLL_S)
 
     async def _authorize(self, request: HttpRequest) -> Caller | HttpResponse:
         """The caller, or the refusal of a request without the right token or signature."""
