@@ -90,6 +90,7 @@ SNAPSHOT_BYTES_MIN = 4 * 1024 * 1024
 SNAPSHOT_SHRINKAGE = 8
 """A snapshot is also taken when the document has shrunk by this factor since the last one."""
 QUIET_S = 1.0
+QUIET_SHRINKAGE = 3
 QUIET_BYTES_MIN = 512 * 1024
 """A replica that has written nothing for `QUIET_S` sheds what its next start need not read, if that is this much."""
 DELAYED_VERSION = 3
@@ -190,7 +191,7 @@ class Compactor:
         self._has_passed = False
         """Whether a pass has ended since the last snapshot."""
         self._slept_with = 0
-        """The number of sleepers at the last pass over our own log."""
+        """The number of sleepers and dormant tasks at the last pass over our own log."""
         self.passes = 0
         self.forgotten = 0
         """Tasks whose last entries in a log went, by our own hand."""
@@ -243,7 +244,7 @@ class Compactor:
             return True
         # Archiving shrinks the document and hardly grows the journal, so every start would replay the large one.
         stored_bytes = ledger.snapshot_bytes + ledger.journal_bytes
-        is_stale = stored_bytes > max(QUIET_BYTES_MIN, SNAPSHOT_SHRINKAGE * ledger.document_bytes)
+        is_stale = stored_bytes > max(QUIET_BYTES_MIN, QUIET_SHRINKAGE * ledger.document_bytes)
         if is_stale and self._has_passed and self._pass is None and self._is_quiet():
             return True
         has_drained = ledger.document.entry_count * SNAPSHOT_SHRINKAGE < ledger.snapshot_entries
@@ -375,7 +376,8 @@ class Compactor:
         """Whether the document is mostly sleepers, which the last pass may have had to copy."""
         _, unfinished, sleeping = self._task_counts()
         is_most = sleeping - len(self._ledger.residency.rows) > unfinished - sleeping
-        return is_most and sleeping != self._slept_with and self._ledger.document_bytes > QUIET_BYTES_MIN
+        is_news = sleeping + len(self._ledger.dormant) != self._slept_with
+        return is_most and is_news and self._ledger.document_bytes > QUIET_BYTES_MIN
 
     def _has_newly_finished(self) -> bool:
         resident, unfinished, sleeping = counts = self._task_counts()
@@ -395,7 +397,7 @@ class Compactor:
         self._needed = frozenset(self._retention.dependencies(self._ledger.state.tasks.values()))
         self.passes += 1
         if log == self._ledger.name:
-            self._slept_with = len(self._sleepers)
+            self._slept_with = len(self._sleepers) + len(self._ledger.dormant)
         if log == self._ledger.name and self._pressure.needs_compaction:
             self._pressed_with = self._task_counts()
         begun = Pass(log=log, length=count, left=count, seen=count, written=self._ledger.written_bytes, begun_at=now)

@@ -55,8 +55,7 @@ def _is_tied(state: TaskState) -> bool:
     task = state.task
     assert task is not None
     needs = state.waiting.needs if state.waiting is not None else ()
-    needs_only_children = all(one.partition("/")[2].startswith(f"{task.key}>") for one in needs)  # which it pins anyway
-    if task.after or is_hook(task.kind) or not needs_only_children:
+    if task.after or is_hook(task.kind) or needs:
         return True
     if STORED_MARK in task.key or (state.policy is not None and state.policy.with_parent):
         return True

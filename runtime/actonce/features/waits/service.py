@@ -7,6 +7,8 @@ and its claim given up, and `tasks/sleepers.py` takes over. See `runtime/docs/in
 
 from __future__ import annotations
 
+import math
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -31,8 +33,10 @@ SLEEP = "sleep"
 """The source of a wait that only its deadline ends."""
 
 LOADED_MAX = 256
-"""With more waiting handlers than this, further ones are unloaded after `CROWDED_S`. Each may hold a thread."""
+"""With more waiting handlers than this, further ones are unloaded after `CROWDED_S`. Each may hold a thread, and
+compaction must copy its entries. That lasts while as many are unloaded within `CROWD_SPAN_S`."""
 CROWDED_S = 1.0
+CROWD_SPAN_S = 10.0
 BRANCH_S = 600.0
 """How long the other branches of a handler without a `timeout` may work unseen."""
 
@@ -139,6 +143,7 @@ class Waits:
         """A handler has begun to wait."""
         self._sources: dict[str, WakeSource] = {}
         self._loaded: dict[str, _Loaded] = {}
+        self._unloaded_at = deque([-math.inf], maxlen=LOADED_MAX)
         self._deadlines = Alarms[tuple[_Loaded, OpenWait]]()
 
     def add_source(self, name: str, source: WakeSource) -> None:
@@ -366,10 +371,14 @@ class Waits:
         quiet_s = self._settings.unload_after_s
         if _has_branches(loaded):  # they may be busy with anything that we cannot see
             quiet_s = max(quiet_s, loaded.run.spec.timeout_s or BRANCH_S)
-        elif len(self._loaded) > LOADED_MAX or loaded.run.spec.concurrency is not None:  # others may need its place
+        elif self._is_crowded() or loaded.run.spec.concurrency is not None:  # others may need its place
             quiet_s = min(quiet_s, CROWDED_S)
         check = partial(self._check_quiet, loaded, self._progress(loaded.run), had_branches=_has_branches(loaded))
         loaded.timer = self._world.call_later(max(quiet_s, self._settings.tick_s), check)
+
+    def _is_crowded(self) -> bool:
+        span_s = self._world.now() - self._unloaded_at[0]
+        return len(self._loaded) > LOADED_MAX or span_s < CROWD_SPAN_S
 
     def _progress(self, run: Run) -> int:
         return len(self._steps.of_run(run)) + len(self._ledger.state.effects_of(run.task))
@@ -394,6 +403,7 @@ class Waits:
         if self._executor.idle_waits(run) == len(loaded.blocked) and len(self._needs(run)) <= AFTER_MAX:
             self._executor.unload(run)
             self._publish(loaded, unloaded=True)
+            self._unloaded_at.append(self._world.now())
 
 
 def _has_branches(loaded: _Loaded) -> bool:
