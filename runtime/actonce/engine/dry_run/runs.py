@@ -204,7 +204,10 @@ class DryRuns:
                 if len(replay.matcher.delivered) > delivered:
                     delivered = len(replay.matcher.delivered)
                     quiet_polls = 0
-                is_over = progress.has_returned or replay.divergence is not None or quiet_polls >= QUIET_POLLS
+                if replay.divergence is not None:  # its error, which has the line, may still be on its way up
+                    await asyncio.wait([call], timeout=QUIET_POLLS * POLL_S)
+                    return True
+                is_over = progress.has_returned or quiet_polls >= QUIET_POLLS
                 if is_over or not (_has_branches(replay) and _is_behind(replay, is_exact=True)):
                     return True
             progress.woken = loop.create_future()
