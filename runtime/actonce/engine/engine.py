@@ -185,12 +185,7 @@ class Engine(Parts):
         self.electorate.tick()
         self.voting.tick()
         if now >= self._beats_at:
-            self._beats_at = now + self.settings.heartbeat_s - self.settings.tick_s / 2
-            self.engine_stalls.beat()
-            self.gossip.beat()
-            self.routes.beat()
-            self.bootstrap.beat()
-            self.close_outdated_links()
+            self._beat(now)
         self.archive_sync.tick()
         caught_up = self.dissemination.in_touch if self.follow else self.membership.settled is not None
         self.blobs.tick(caught_up=caught_up)
@@ -211,10 +206,26 @@ class Engine(Parts):
         if now < self.gate.until:
             self.deletions.tick()
             self.due_schedules.tick()
-        self.compactor.tick(acting=now < self.gate.until and self.claims.enabled)
+        self.compactor.tick(
+            acting=now < self.gate.until and self.claims.enabled, crowded=self.executor.slots.is_crowded
+        )
         self.ledger.sweep_memory()
         self.purge.tick(caught_up=caught_up)
         self.world.call_later(self.settings.tick_s, self._tick)
+
+    def _beat(self, now: float) -> None:
+        self._beats_at = now + self.settings.heartbeat_s - self.settings.tick_s / 2
+        self.engine_stalls.beat()
+        self.gossip.beat()
+        self.routes.beat()
+        self.bootstrap.beat()
+        self.close_outdated_links()
+
+    def _beat_if_overdue(self) -> None:
+        """While turns of the event loop outlast a tick, timers run only in every second one, and at its end."""
+        now = self.world.now()
+        if self.executor.slots.is_crowded and now >= self._beats_at + self.settings.tick_s:
+            self._beat(now)
 
     def wake(self) -> None:
         """Something changed that may let us act: look in a later turn, once for all of this turn."""
@@ -226,6 +237,7 @@ class Engine(Parts):
         self._awake = False
         if self.gate.shut or self.follow:
             return
+        self._beat_if_overdue()
         self.gate.until = self.membership.act_until()
         self.erasures.pump(may_act=self.world.now() < self.gate.until)
         self.majority.tick()

@@ -65,6 +65,9 @@ A pass that admitted half as many entries as it processed would leave the log as
 """
 FRONT_MAX = 2048
 """At most, so that no turn takes long."""
+CROWDED_FRONT_MAX = 64
+"""The same beside hundreds of handlers, which leave the engine little CPU time. A slow tick finds more entries added,
+and would slow the next one further on every replica. If the log outgrows this pace, `LIGHT_TURNS_MAX` raises it."""
 FRONT_BYTES_MAX = 2 * 1024 * 1024
 """A turn takes fewer entries when, at their average size, they would exceed this."""
 MEMORY_ROWS_MAX = 256
@@ -207,8 +210,8 @@ class Compactor:
         floor_bytes = sum(len(floor.kept) for floor in self._ledger.state.floors)
         return max(self._settings.compact_after_entries, floor_bytes // FLOOR_BYTES_PER_ENTRY)
 
-    def tick(self, *, acting: bool) -> None:
-        """Time passed. `acting`: we are in contact with all in play."""
+    def tick(self, *, acting: bool, crowded: bool) -> None:
+        """Time passed. `acting`: we are in contact with all in play. `crowded`: many automatic slots are taken."""
         now = self._world.now()
         if self._pressure.needs_compaction:
             self._scan_at = min(self._scan_at, now + PRESSED_REVIEW_S)
@@ -220,7 +223,7 @@ class Compactor:
         if self._pass is not None:
             added = self._count_added(self._pass, now)
             if not self._expects_return(self._pass, now) and self._may_remove(self._pass, now):
-                self._go_on(self._pass, max(self._least_entries(self._pass, now), KEEP_UP * added))
+                self._go_on(self._pass, self._wanted_entries(self._pass, added, now, crowded=crowded))
         elif now >= self._scan_at:
             self._scan_at = now + self._scan_s
             self._watch(now)
@@ -455,13 +458,14 @@ class Compactor:
             under_way.grew_at = now
         return added
 
-    def _least_entries(self, under_way: Pass, now: float) -> int:
+    def _wanted_entries(self, under_way: Pass, added: int, now: float, *, crowded: bool) -> int:
         is_urgent = self._pressure.needs_compaction or self._ledger.eraser.hidden
         _, unfinished, sleeping = self._task_counts()
         is_light = unfinished - sleeping <= LIGHT_TASKS_MAX and now - under_way.grew_at < LIGHT_S
-        if is_urgent or not is_light or not self._ledger.archives:
-            return FRONT
-        return min(FRONT, max(LIGHT_FRONT, under_way.length // LIGHT_TURNS_MAX))
+        if is_urgent or not (is_light or crowded) or not self._ledger.archives:
+            return max(FRONT, KEEP_UP * added)
+        least = min(FRONT, max(LIGHT_FRONT, under_way.length // LIGHT_TURNS_MAX))
+        return max(least, min(KEEP_UP * added, CROWDED_FRONT_MAX if crowded else FRONT_MAX))
 
     def _go_on(self, under_way: Pass, wanted: int) -> None:
         ledger = self._ledger

@@ -76,6 +76,11 @@ class Slots:
         """The slots of all pools, at this moment."""
         return sum(pool.size for pool in self.pools)
 
+    @property
+    def is_crowded(self) -> bool:
+        """Whether more automatic slots are taken than there are at rest."""
+        return len(self.auto.runs) > AUTO_SLOTS_MIN
+
     def pool_of(self, kind: str) -> Pool:
         """The pool in which tasks of this kind run."""
         return self.auto if kind in self.auto.kinds else self.pools[0]
@@ -95,7 +100,7 @@ class Slots:
 
     def tick(self, peers: Callable[[], Iterable[Peer]]) -> None:
         """Check the peers, and send a probe unless one is under way or the automatic pool is at rest."""
-        self.is_strained = len(self.auto.runs) > AUTO_SLOTS_MIN and any(map(self._is_behind, peers()))
+        self.is_strained = self.is_crowded and any(map(self._is_behind, peers()))
         if self.is_strained:
             self.auto.size = AUTO_SLOTS_MIN
         if not self._is_probing and (self.auto.runs or self.auto.size > AUTO_SLOTS_MIN):

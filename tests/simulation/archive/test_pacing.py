@@ -1,4 +1,4 @@
-"""Compaction takes short turns under light load, and long ones when it is busy, idle or pressed."""
+"""Compaction takes short turns under light load or beside many handlers, and otherwise long ones."""
 
 import asyncio
 
@@ -6,8 +6,8 @@ import anyio
 import pytest
 from tests.runtime.harness import Lab, broken, run
 
-from actonce import Agent
-from actonce.mesh.compaction import FRONT, LIGHT_FRONT, LIGHT_TASKS_MAX
+from actonce import LAN, Agent, Settings
+from actonce.mesh.compaction import CROWDED_FRONT_MAX, FRONT, LIGHT_FRONT, LIGHT_TASKS_MAX
 from actonce.storage.ledger import Ledger
 from actonce.tasks.admission import Admission
 
@@ -38,8 +38,8 @@ def turns(monkeypatch):
     return counts
 
 
-async def burst_then(*, per_tick, running=0):
-    team = Lab(make_agent, "a")
+async def burst_then(*, per_tick, running=0, settings=LAN):
+    team = Lab(make_agent, "a", settings)
     await team.meet()
     engine = team.engine("a")
     assert await team.until(lambda: engine.ledger.archives, 60)
@@ -67,6 +67,11 @@ def test_an_idle_replica_takes_long_turns(turns):
 def test_a_busy_replica_takes_long_turns_and_no_longer_one_after_its_wait(turns):
     run(lambda: burst_then(per_tick=3, running=LIGHT_TASKS_MAX + 1))
     assert max(turns) == FRONT
+
+
+def test_turns_stay_short_beside_many_handlers(turns):
+    run(lambda: burst_then(per_tick=8, running=50, settings=Settings(slots="auto")))
+    assert max(turns[:20]) == CROWDED_FRONT_MAX
 
 
 def test_a_full_document_gets_long_turns(turns, monkeypatch):

@@ -12,6 +12,7 @@ from tests.runtime.harness import Lab, run
 
 from actonce.cli.show import status_lines
 from actonce.core.settings import LAN
+from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
 from actonce.model.agent import Agent
 from actonce.server.http.api import HttpApi
@@ -174,6 +175,28 @@ def test_planted_bug_of_ignoring_the_peers_is_caught(monkeypatch):
     monkeypatch.setattr(slots, "PEER_LAG_SHARE", math.inf)
     with pytest.raises(AssertionError, match="adds no work"):
         run(beside_a_peer_that_falls_behind)
+
+
+async def with_a_late_tick():
+    lab = Crowd(AUTO, "abc")
+    engine = await lab.form()
+    lab.crowd("slow", 150, 100)
+    await lab.lapse(2)
+    tick = engine._tick
+    engine._tick = lambda: engine.world.call_later(1.0, tick)
+    await lab.lapse(0.9)
+    observer = lab.engine("b")
+    assert observer.world.now() - observer.membership.peers["a"].echoed < 4 * AUTO.heartbeat_s, "it answers"
+
+
+def test_heartbeats_of_a_busy_replica_do_not_wait_for_its_tick():
+    run(with_a_late_tick)
+
+
+def test_planted_bug_of_waiting_for_the_tick_is_caught(monkeypatch):
+    monkeypatch.setattr(Engine, "_beat_if_overdue", lambda self: None)
+    with pytest.raises(AssertionError, match="it answers"):
+        run(with_a_late_tick)
 
 
 def test_survivors_take_over_hundreds_of_running_tasks():
