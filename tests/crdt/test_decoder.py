@@ -16,7 +16,7 @@ from .fuzz import mutate
 from .plain_rules import FIELDS, accepted
 from .test_entries import EXAMPLES
 
-INPUTS = 10_000
+INPUTS = 20_000
 
 GENUINE = [encode(record) for record, _ in EXAMPLES] + [pack(("later", "k", 7, "a", 1, (2, {"x": 1.5}), None))]
 EDGES = tuple(2**power + more for power in (16, 32, 53, 63) for more in (-1, 0))

@@ -10,11 +10,18 @@ from tests.simulation.ownership import connected
 from actonce.lab.sim.plan import Burst, Crash, Drift, Join, Leave, Pause, Plan, SlowDisk, Suspend
 
 
-@pytest.mark.seeds(quick=[1, 2], slow=[3, 4], soak=range(5, 101))
+@pytest.mark.seeds(quick=[1, 2], slow=[3, 4], soak=[*range(5, 15), *range(16, 102)])
 def test_nothing_is_lost_and_nothing_is_doubled(seed: int) -> None:
     outcome, counts = run(connected.one_day, seed)
     assert connected.violations(outcome, counts) == []
     assert outcome.posts
+
+
+@pytest.mark.soak
+def test_a_day_whose_only_post_is_in_doubt():
+    outcome, counts = run(connected.one_day, 15)
+    assert connected.violations(outcome, counts) == []
+    assert outcome.posts + counts["skipped"] == outcome.acknowledged == 1
 
 
 @pytest.mark.slow

@@ -53,7 +53,7 @@ def state_violations(engine: Engine) -> Iterator[str]:
         row
         for row in rows
         if is_task_key(row.key)
-        and (in_document.knows(subject(row.key)) or (row.state == OPEN and not _is_rightly_dormant(engine, row)))
+        and (_has_entry_in(in_document, engine, row) or (row.state == OPEN and not _is_rightly_dormant(engine, row)))
     ]
     expected = _fold([*records, *_records_in(resident)]) if resident else in_document
     if expected.canonical() != engine.ledger.state.canonical():
@@ -64,6 +64,12 @@ def state_violations(engine: Engine) -> Iterator[str]:
     head = engine.ledger.archive.head
     if (recounted.fingerprint, recounted.rows, recounted.effects) != (head.fingerprint, head.rows, head.effects):
         yield f"{name}: the totals of its archive are not those of its rows"
+
+
+def _has_entry_in(document: State, engine: Engine, row: ArchiveRow) -> bool:
+    """A receipt can outlast its intent in the document. Only a resident task shows whose it is."""
+    task = subject(row.key)
+    return document.knows(task) or any(key in document.effects for key in engine.ledger.state.effects_of(task))
 
 
 def _is_rightly_dormant(engine: Engine, row: ArchiveRow) -> bool:
