@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from actonce.core.errors import ActonceError, ReplicaFailed
-from actonce.core.world import HandlerRunner, World
+from actonce.core.world import HandlerRunner, HandlerWorld
 
 Answer = TypeVar("Answer")
 WRONG_LOOP = (
@@ -111,7 +111,7 @@ class ThreadBridge:
     call them only inside `ask`, `wait`, `ask_unless` and `tell`.
     """
 
-    world: World
+    world: HandlerWorld
 
     async def ask(self, call: Callable[[Callable[[Answer], None]], None]) -> Answer:
         """Run `call(reply)` on the engine and return the value that it passes to `reply`."""

@@ -134,11 +134,30 @@ class Broker(Protocol):
         ...
 
 
-class World(Protocol):
-    """The clock, randomness, disk, network and handler runner that a replica may use."""
+class HandlerWorld(Protocol):
+    """The part of a `World` that the calls of a handler use."""
 
     @property
     def rng(self) -> random.Random: ...
+
+    @property
+    def runner(self) -> HandlerRunner: ...
+
+    def now(self) -> float:
+        """Seconds on a clock that never goes back and counts suspend. For timeouts and leases. Any thread."""
+        ...
+
+    def wall(self) -> float:
+        """Unix seconds, for timestamps and display; nothing may depend on it being right. Any thread."""
+        ...
+
+    def call_later(self, delay_s: float, call: Callable[[], None]) -> Cancel:
+        """Run `call` after `delay_s`. Not earlier; perhaps much later."""
+        ...
+
+
+class World(HandlerWorld, Protocol):
+    """The clock, randomness, disk, network and handler runner that a replica may use."""
 
     @property
     def journal(self) -> Journal: ...
@@ -156,21 +175,10 @@ class World(Protocol):
     def broker(self) -> Broker | None: ...
 
     @property
-    def runner(self) -> HandlerRunner: ...
-
-    @property
     def locks(self) -> Locks | None: ...
 
     @property
     def process(self) -> ProcessId: ...
-
-    def now(self) -> float:
-        """Seconds on a clock that never goes back and counts suspend. For timeouts and leases. Any thread."""
-        ...
-
-    def wall(self) -> float:
-        """Unix seconds, for timestamps and display; nothing may depend on it being right. Any thread."""
-        ...
 
     def new_id(self) -> str:
         """A fresh id that no replica ever made before: 26 letters and digits, roughly ordered by time."""
@@ -178,10 +186,6 @@ class World(Protocol):
 
     def call_soon(self, call: Callable[[], None]) -> None:
         """Run `call` in a later turn of the loop, in order of asking."""
-        ...
-
-    def call_later(self, delay_s: float, call: Callable[[], None]) -> Cancel:
-        """Run `call` after `delay_s`. Not earlier; perhaps much later."""
         ...
 
     def disk_free_bytes(self) -> int | None:

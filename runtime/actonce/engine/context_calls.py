@@ -250,7 +250,7 @@ class Calls:
         return self._quota_pool(name).spec.most_at_once()
 
     def _quota_pool(self, name: str) -> Pool:
-        pool = self.services.quotas.pools.get(name)
+        pool = self.services.for_quotas.pools.get(name)
         if pool is None:
             known = ", ".join(sorted(self.services.agent.quotas)) or "none"
             raise ConfigError(f"agent {self.services.agent.name!r} has no quota {name!r}; it has: {known}")

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Protocol
 
 from actonce.core.settings import Settings
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.world import nothing
-from actonce.features.chats.service import Chats
+from actonce.features.chats.questions import Question
 from actonce.features.conversations.api import MessageServices
-from actonce.features.conversations.erasure import Erasures
-from actonce.features.conversations.service import Conversations
 from actonce.features.effects.api import EffectServices
 from actonce.features.effects.endpoints import EndpointPools
 from actonce.features.endings.api import EndingServices
@@ -24,24 +22,57 @@ from actonce.features.sources.listeners import SourceServices
 from actonce.features.sources.polls import Polls
 from actonce.features.steps.api import StepServices
 from actonce.features.steps.service import Steps
-from actonce.features.streams.service import Streams
+from actonce.features.streams.api import StreamWriter
 from actonce.features.telemetry.service import Telemetry
 from actonce.features.waits.api import WaitServices
+from actonce.features.waits.service import OpenWait
 from actonce.model.agent import Agent
 from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import Children
 from actonce.tasks.executor import Executor
-from actonce.tasks.inbox import Inbox
+from actonce.tasks.readiness import Terms
 from actonce.tasks.values import Values
+
+
+class Submissions(Protocol):
+    """What a handler needs of `Inbox`."""
+
+    def check_begun(self, kind: str) -> None: ...
+
+    def add(self, task: str, kind: str, payload: bytes, terms: Terms) -> int: ...
+
+
+class Turns(Protocol):
+    """What a handler needs of `Conversations`."""
+
+    def lacks_terms(self, run: Run) -> bool: ...
+
+    def enqueue(self, run: Run, terms: Terms, reply: Callable[[], None]) -> None: ...
+
+    def when_writable(self, run: Run, reply: Callable[[], None]) -> None: ...
+
+    def check_gather(self, run: Run, tasks: Iterable[str], reply: Callable[[], None]) -> None: ...
+
+
+class QuestionLog(Protocol):
+    """What a handler needs of `Chats`."""
+
+    def record_question(self, run: Run, question: Question, is_announced: bool, wait: OpenWait) -> None: ...
+
+
+class ErasureRequests(Protocol):
+    """What a handler needs of `Erasures`."""
+
+    def request(self, run: Run, within: str, reply: Callable[[], None]) -> None: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HandlerServices(ThreadBridge):
     """The parts of a replica that a running handler uses.
 
-    Call the parts from `barrier` to `polls` only through the bridge. The pools of `quotas` are the exception: they
-    belong to the handler loop. `memory` may be read from any thread.
+    Call the parts from `barrier` to `erasures` only through the bridge. `memory` may be read from any thread.
+    A part whose type is a protocol has a stand-in in `dry_run/services.py`.
     """
 
     settings: Settings
@@ -50,15 +81,15 @@ class HandlerServices(ThreadBridge):
     barrier: ReplicationBarrier
     executor: Executor
     steps: Steps
-    inbox: Inbox
+    inbox: Submissions
     children: Children
-    conversations: Conversations
+    conversations: Turns
     quotas: Quotas
     memory: Memory
-    streams: Streams
-    chats: Chats
+    streams: StreamWriter
+    chats: QuestionLog
     polls: Polls
-    erasures: Erasures
+    erasures: ErasureRequests
     endpoints: EndpointPools
     """The endpoint pools of the sinks. Used on the handler loop only."""
     values: Values

@@ -744,7 +744,13 @@ class Parts:
             ),
             chats=self.chats,
             for_waits=WaitServices(world=self.world, waits=self.waits, signals=self.signals, values=self.values),
-            for_quotas=QuotaServices(world=self.world, executor=self.executor, quotas=self.quotas),
+            for_quotas=QuotaServices(
+                world=self.world,
+                executor=self.executor,
+                quotas=self.quotas,
+                cooling=self.quotas.cooling,
+                pools=self.quotas.pools,
+            ),
             for_schedules=ScheduleServices(
                 world=self.world,
                 changes=self.schedule_changes,

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from actonce.core.events import Event
 from actonce.core.ownership import Member
@@ -17,6 +18,16 @@ from actonce.mesh.membership import Membership
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.inbox import CROWD
+
+
+class Barrier(Protocol):
+    """What steps and waits need of `ReplicationBarrier`."""
+
+    def when_open(self, run: Run, reply: Callable[[], None]) -> None: ...
+
+    def when_safe_nearby(self, run: Run, reply: Callable[[], None]) -> None: ...
+
+    def when_all_read(self, run: Run, reply: Callable[[], None]) -> None: ...
 
 
 @dataclass(frozen=True, slots=True, eq=False)

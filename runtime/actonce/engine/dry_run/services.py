@@ -6,75 +6,89 @@ A part that is missed here fails safely. A follower's ledger refuses every write
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, replace
-from types import SimpleNamespace
-from typing import Any
+from typing import Never
 
-from actonce.core.world import World, nothing
+from actonce.core.limit_headers import LimitNotice
+from actonce.core.world import HandlerRunner, HandlerWorld, nothing
 from actonce.engine.engine import Engine
-from actonce.engine.services import HandlerServices
-from actonce.features.effects.outbox import Outbox, Plan
+from actonce.engine.services import ErasureRequests, HandlerServices, QuestionLog, Submissions, Turns
+from actonce.features.chats.questions import Question
+from actonce.features.effects.outbox import EffectLog, Plan
+from actonce.features.quotas.api import LimitNotices
+from actonce.features.quotas.pool import Pool
 from actonce.features.steps.service import Steps
-from actonce.features.waits.service import Waits
+from actonce.features.streams.api import StreamWriter
+from actonce.features.streams.buffer import EventQueue
+from actonce.features.waits.service import OpenWait, Waits
 from actonce.model.agent import Agent
-from actonce.model.quotas import QuotaSpec
 from actonce.model.run import Gate, Run
+from actonce.storage.step_log import StepLog, StepRecords
+from actonce.tasks.barrier import Barrier
 from actonce.tasks.deadline import AttemptDeadline
+from actonce.tasks.readiness import Terms
 from actonce.tasks.values import Hold, Values, check_reads
 from actonce_crdt import BlobRef, Step
 
 
-class _Ignoring:
-    """Every method that a subclass does not define does nothing."""
-
-    def __getattr__(self, name: str) -> Any:
-        return lambda *arguments, **options: None
-
-
-class _Immediate:
-    """Stands in for the barrier and for `Conversations`: each method replies at once."""
-
-    def __getattr__(self, name: str) -> Any:
-        return lambda *arguments: arguments[-1]()
-
-
-class _BatchingWorld:
-    """A world, and its own runner, that wakes the engine once in a turn of the handler loop.
+class _BatchingRunner:
+    """A `HandlerRunner` that wakes the engine once in a turn of the handler loop.
 
     Otherwise the two threads pass the GIL back and forth for each record of each task.
     """
 
-    def __init__(self, world: World) -> None:
-        self.runner = self
-        self._world = world
+    def __init__(self, runner: HandlerRunner) -> None:
+        self.loop = runner.loop
+        self.start = runner.start
+        self.plain = runner.plain
+        self.from_thread = runner.from_thread
+        self.post = runner.post
+        self.engine_lazily = runner.engine_lazily
+        self.engine_batched = runner.engine_batched
+        self.after_handlers = runner.after_handlers
+        self._runner = runner
         self._will_wake = False
 
-    def __getattr__(self, name: str) -> Any:
-        found = getattr(self._world if hasattr(self._world, name) else self._world.runner, name)
-        setattr(self, name, found)
-        return found
-
     def engine(self, call: Callable[[], None]) -> None:
-        self._world.runner.engine_lazily(call)
+        self._runner.engine_lazily(call)
         if not self._will_wake:
             self._will_wake = True
-            self._world.runner.post(self._wake)
+            self._runner.post(self._wake)
 
     def _wake(self) -> None:
         self._will_wake = False
-        self._world.runner.engine(nothing)
+        self._runner.engine(nothing)
 
 
-class _Ledger(_Ignoring):
-    """For `Steps`: the records of the runs as they were when each began, though the mesh may go on with their tasks."""
+class _BatchingWorld:
+    """A `HandlerWorld` with that runner."""
 
-    def __init__(self, name: str, runs: dict[str, Run]) -> None:
-        self.name = name
+    def __init__(self, world: HandlerWorld) -> None:
+        self.runner = _BatchingRunner(world.runner)
+        self.rng = world.rng
+        self.now = world.now
+        self.wall = world.wall
+        self.call_later = world.call_later
+
+
+class _OpenBarrier(Barrier):
+    def when_open(self, run: Run, reply: Callable[[], None]) -> None:
+        reply()
+
+    when_safe_nearby = when_all_read = when_open
+
+
+class _FrozenSteps:
+    """A `StepLog` with the records that each run began with, though the mesh may go on with its task."""
+
+    def __init__(self, ledger: StepLog, runs: dict[str, Run]) -> None:
+        self.name = ledger.name
+        self.task = ledger.task
         self.state = self
         self._runs = runs
 
-    def view_of(self, task: str) -> _Ledger:
+    def view_of(self, task: str) -> StepRecords:
         return self
 
     def steps_of(self, task: str) -> Sequence[Step]:
@@ -83,30 +97,97 @@ class _Ledger(_Ignoring):
     def stamp(self) -> int:
         return 0
 
+    def write(self, record: Step) -> int:
+        return 0
 
-class _Receipts(_Ignoring):
-    """For effects: the outcomes that the outbox has. One without an outcome is an operation without a record."""
 
-    def __init__(self, outbox: Outbox, on_new: Callable[[Run], None]) -> None:
+class _Receipts:
+    """An `EffectLog` with the outcomes that the outbox has. An effect without one is an operation without a record."""
+
+    def __init__(self, outbox: EffectLog, on_new: Callable[[Run], None]) -> None:
+        self.has_receipt = outbox.has_receipt
+        self.is_answered = outbox.is_answered
         self.resolution = outbox.resolution
         self._outbox = outbox
         self._on_new = on_new
 
     def prepare(self, run: Run, key: str, sink: str, body: bytes, reply: Callable[[Plan], None]) -> None:
-        if run.revoked or (self._outbox.is_answered(key) and self.resolution(key) != "resend"):
+        if run.revoked or (self.is_answered(key) and self.resolution(key) != "resend"):
             self._outbox.prepare(run, key, sink, body, reply)
         else:
             self._on_new(run)
 
+    def leaving(self, run: Run, key: str) -> None:
+        pass
 
-class _Unlimited(_Ignoring):
+    refused = deferred = opened = dismiss = reopen = leaving
+
+    def done(self, run: Run, key: str, receipt: bytes, settled: str | None, reply: Callable[[], None]) -> None:
+        reply()
+
+    def skipped(self, run: Run, key: str, reply: Callable[[], None]) -> None:
+        reply()
+
+    def given_up(self, run: Run, key: str, *, in_doubt: bool, reply: Callable[[], None]) -> None:
+        reply()
+
+
+class _NoSubmissions(Submissions):
+    def check_begun(self, kind: str) -> None:
+        pass
+
+    def add(self, task: str, kind: str, payload: bytes, terms: Terms) -> int:
+        return 0
+
+
+class _NoTurns(Turns):
+    def lacks_terms(self, run: Run) -> bool:
+        return False
+
+    def enqueue(self, run: Run, terms: Terms, reply: Callable[[], None]) -> None:
+        reply()
+
+    def when_writable(self, run: Run, reply: Callable[[], None]) -> None:
+        reply()
+
+    def check_gather(self, run: Run, tasks: Iterable[str], reply: Callable[[], None]) -> None:
+        reply()
+
+
+class _NoStreams(StreamWriter):
+    def append(self, run: Run, emitted: EventQueue) -> None:
+        pass
+
+    def step_retried(self, run: Run, label: str) -> None:
+        pass
+
+
+class _NoQuestions(QuestionLog):
+    def record_question(self, run: Run, question: Question, is_announced: bool, wait: OpenWait) -> None:
+        pass
+
+
+class _NoErasures(ErasureRequests):
+    def request(self, run: Run, within: str, reply: Callable[[], None]) -> None:
+        reply()
+
+
+class _NoCooling(LimitNotices):
+    def record_notice(self, quota: str, scope: str, notice: LimitNotice) -> None:
+        pass
+
+
+class _Unlimited(Pool):
     """A quota's pool that always has permits, and counts none."""
-
-    def __init__(self, spec: QuotaSpec) -> None:
-        self.spec = spec
 
     def take(self, amounts: tuple[int, ...], scope: str) -> bool:
         return True
+
+    def give_back(self, amounts: tuple[int, ...]) -> None:
+        pass
+
+    def finish(self, amounts: tuple[int, ...], used: tuple[int, ...], *, answered: bool) -> None:
+        pass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,7 +206,7 @@ def dry_services(
     agent: Agent,
     *,
     runs: dict[str, Run],
-    before_new: Callable[[Run], Coroutine[Any, Any, None]],
+    before_new: Callable[[Run], Coroutine[object, Never, None]],
     on_new_effect: Callable[[Run], None],
 ) -> HandlerServices:
     """
@@ -137,25 +218,21 @@ def dry_services(
     """
     assert engine.ledger.read_only, "only a follower makes dry runs"
     real = engine.services
-    world: Any = _BatchingWorld(engine.world)
-    ignoring: Any = _Ignoring()
-    immediate: Any = _Immediate()
-    ledger: Any = _Ledger(engine.me.name, runs)
-    receipts: Any = _Receipts(engine.outbox, on_new_effect)
-    quotas: Any = SimpleNamespace(
-        pools={name: _Unlimited(spec) for name, spec in agent.quotas.items()}, cooling=ignoring
-    )
-    erasures: Any = SimpleNamespace(request=lambda run, reply: reply())
+    world = _BatchingWorld(engine.world)
+    barrier = _OpenBarrier()
+    ledger = _FrozenSteps(engine.ledger, runs)
+    receipts = _Receipts(engine.outbox, on_new_effect)
+    pools = {name: _Unlimited(spec, 0.0, world.now, nothing) for name, spec in agent.quotas.items()}
     gate = Gate(engine.world.now)
     gate.until = math.inf
     values = _Values(world=world, blobs=engine.blobs, gate=gate, executor=engine.executor)
-    steps = Steps(ledger=ledger, membership=engine.membership, barrier=immediate, note=nothing)
+    steps = Steps(ledger=ledger, membership=engine.membership, barrier=barrier, note=nothing)
     waits = Waits(
         world=engine.world,
         settings=engine.settings,
         ledger=engine.ledger,
         gate=gate,
-        barrier=immediate,
+        barrier=barrier,
         executor=engine.executor,
         controls=engine.controls,
         sleepers=engine.claims.sleepers,
@@ -168,16 +245,15 @@ def dry_services(
         agent=agent,
         steps=steps,
         values=values,
-        inbox=ignoring,
-        streams=ignoring,
-        chats=ignoring,
-        conversations=immediate,
-        erasures=erasures,
-        quotas=quotas,
+        inbox=_NoSubmissions(),
+        streams=_NoStreams(),
+        chats=_NoQuestions(),
+        conversations=_NoTurns(),
+        erasures=_NoErasures(),
         for_steps=replace(
-            real.for_steps, world=world, gate=gate, barrier=immediate, steps=steps, values=values, before_new=before_new
+            real.for_steps, world=world, gate=gate, barrier=barrier, steps=steps, values=values, before_new=before_new
         ),
-        for_effects=replace(real.for_effects, world=world, outbox=receipts, stalls=ignoring, values=values),
+        for_effects=replace(real.for_effects, world=world, outbox=receipts, values=values),
         for_waits=replace(real.for_waits, world=world, waits=waits),
-        for_quotas=replace(real.for_quotas, quotas=quotas),
+        for_quotas=replace(real.for_quotas, pools=pools, cooling=_NoCooling()),
     )

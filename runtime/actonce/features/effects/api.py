@@ -28,7 +28,7 @@ from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.payloads import pack_payload
 from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.endpoints import EndpointPool, EndpointPools
-from actonce.features.effects.outbox import Outbox, Plan, Publish, Refuse, Replay, Settle
+from actonce.features.effects.outbox import EffectLog, Plan, Publish, Refuse, Replay, Settle
 from actonce.features.effects.stalls import Stalls
 from actonce.features.telemetry.api import ObservedPost
 from actonce.features.telemetry.meters import Outcome
@@ -60,7 +60,7 @@ class EffectServices(ThreadBridge):
     barrier: ReplicationBarrier
     executor: Executor
     fenced: Fenced
-    outbox: Outbox
+    outbox: EffectLog
     doubts: Doubts
     stalls: Stalls
     values: Values

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -70,6 +71,36 @@ class Refuse:
 Plan = Replay | Publish | Settle | Refuse
 
 _NO_RESEND: tuple[int, str | None] = (0, None)
+
+
+class EffectLog(Protocol):
+    """What a post or an effect needs of `Outbox`."""
+
+    def prepare(self, run: Run, key: str, sink: str, body: bytes, reply: Callable[[Plan], None]) -> None: ...
+
+    def has_receipt(self, key: str) -> bool: ...
+
+    def is_answered(self, key: str) -> bool: ...
+
+    def resolution(self, key: str) -> str: ...
+
+    def leaving(self, run: Run, key: str) -> None: ...
+
+    def refused(self, run: Run, key: str) -> None: ...
+
+    def deferred(self, run: Run, key: str) -> None: ...
+
+    def opened(self, run: Run, key: str) -> None: ...
+
+    def dismiss(self, run: Run, key: str) -> None: ...
+
+    def reopen(self, run: Run, key: str) -> None: ...
+
+    def done(self, run: Run, key: str, receipt: bytes, settled: str | None, reply: Callable[[], None]) -> None: ...
+
+    def skipped(self, run: Run, key: str, reply: Callable[[], None]) -> None: ...
+
+    def given_up(self, run: Run, key: str, *, in_doubt: bool, reply: Callable[[], None]) -> None: ...
 
 
 class Outbox:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import anyio
 
 from actonce.core.errors import MemoryInvalid
-from actonce.core.world import World
+from actonce.core.world import HandlerWorld
 from actonce.features.memory.merges import Dispute, seen_by, still_there, unpack_dispute
 from actonce.features.memory.service import Memory, Value, pack_memory
 from actonce.model.run import Run
@@ -34,7 +34,9 @@ class Conflict:
     """
 
 
-async def resolve(run: Run, *, world: World, memory: Memory, merge: Callable[[Conflict], Awaitable[object]]) -> Json:
+async def resolve(
+    run: Run, *, world: HandlerWorld, memory: Memory, merge: Callable[[Conflict], Awaitable[object]]
+) -> Json:
     """The attempt of a task that merges. Returns what became of the conflict.
 
     Args:
@@ -66,7 +68,7 @@ async def resolve(run: Run, *, world: World, memory: Memory, merge: Callable[[Co
     return "merged"
 
 
-async def _read(world: World, memory: Memory, dispute: Dispute) -> list[Cell]:
+async def _read(world: HandlerWorld, memory: Memory, dispute: Dispute) -> list[Cell]:
     """The writes in dispute that nobody has replaced, once all of them are known here."""
     ends = world.now() + UNKNOWN_S
     while True:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from types import TracebackType
+from typing import Protocol
 
 import anyio
 
@@ -111,12 +112,21 @@ class Spend:
             self._pool.finish(self._amounts, self._spent(), answered=error is None)
 
 
+class LimitNotices(Protocol):
+    """What a handler needs of `Cooldown`."""
+
+    def record_notice(self, quota: str, scope: str, notice: LimitNotice) -> None: ...
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuotaServices(ThreadBridge):
     """The parts of a replica that `ctx.quota` uses."""
 
     executor: Executor
     quotas: Quotas
+    cooling: LimitNotices
+    pools: Mapping[str, Pool]
+    """Used on the handler loop only."""
 
 
 class Spending:
@@ -217,7 +227,7 @@ class Spending:
 
     def _tell(self, notice: LimitNotice, scope: str) -> None:
         name = self._pool.spec.name
-        self._services.tell(lambda: self._services.quotas.cooling.record_notice(name, scope, notice))
+        self._services.tell(lambda: self._services.cooling.record_notice(name, scope, notice))
 
 
 class SyncSpending:

@@ -48,7 +48,7 @@ from actonce.features.steps.timers import ResumedTimers, Timers
 from actonce.features.telemetry.api import BUILT_IN, ObservedStep
 from actonce.features.telemetry.service import Telemetry
 from actonce.model.run import Gate, Run
-from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.barrier import Barrier
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.values import Hold, Values, check_reads
 from actonce_crdt import Json, Note
@@ -63,7 +63,7 @@ class StepServices(ThreadBridge):
     """The parts of a replica that a step uses."""
 
     gate: Gate
-    barrier: ReplicationBarrier
+    barrier: Barrier
     steps: Steps
     values: Values
     telemetry: Telemetry

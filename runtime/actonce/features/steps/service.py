@@ -38,8 +38,8 @@ from actonce.features.steps.recorded import (
 )
 from actonce.mesh.membership import Membership
 from actonce.model.run import Run
-from actonce.storage.ledger import Ledger
-from actonce.tasks.barrier import ReplicationBarrier
+from actonce.storage.step_log import StepLog
+from actonce.tasks.barrier import Barrier
 from actonce_crdt import LOOSE_EPOCH, NO_BASE, ClaimId, Note, Step, lineage, note_fields, step_key
 
 
@@ -125,9 +125,7 @@ class _Memory:
 class Steps:
     """Steps of the runs of this replica."""
 
-    def __init__(
-        self, ledger: Ledger, membership: Membership, barrier: ReplicationBarrier, note: Callable[[str], None]
-    ) -> None:
+    def __init__(self, ledger: StepLog, membership: Membership, barrier: Barrier, note: Callable[[str], None]) -> None:
         self.author = membership.me.name
         self._tell_operator = note
         self._ledger = ledger
@@ -417,14 +415,14 @@ class Steps:
         return step
 
 
-def last_loose_number(ledger: Ledger, task: str) -> int:
+def last_loose_number(ledger: StepLog, task: str) -> int:
     """The number of this replica's latest loose note for a task; 0 for none."""
     steps = ledger.view_of(task).steps_of(task)
     return max((one.number for one in steps if (one.epoch, one.author) == (LOOSE_EPOCH, ledger.name)), default=0)
 
 
 def write_loose_note(
-    ledger: Ledger, task: str, epoch: int, number: int, note: Note, subject: str, packed: bytes
+    ledger: StepLog, task: str, epoch: int, number: int, note: Note, subject: str, packed: bytes
 ) -> None:
     """Write a note that belongs to no lineage. `epoch` orders it among the task's other entries."""
     name, before = note_fields(note, subject, NOTHING_BEFORE)

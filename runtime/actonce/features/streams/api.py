@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 import anyio.lowlevel
 
@@ -15,7 +15,6 @@ from actonce.core.values.payloads import pack_payload
 from actonce.core.world import HandlerRunner
 from actonce.features.streams.buffer import Emitted, EventQueue
 from actonce.features.streams.readers import Ended, Position, Reading
-from actonce.features.streams.service import Streams
 from actonce.model.run import Run
 from actonce_crdt import unpack_value
 
@@ -39,10 +38,18 @@ def pack_event(event: object) -> bytes:
     return data
 
 
+class StreamWriter(Protocol):
+    """What a handler needs of `Streams`."""
+
+    def append(self, run: Run, emitted: EventQueue) -> None: ...
+
+    def step_retried(self, run: Run, label: str) -> None: ...
+
+
 class Emitter:
     """Hands the events of one run to the engine, in order and in batches, the first at once. Any thread may use it."""
 
-    def __init__(self, *, runner: HandlerRunner, streams: Streams, run: Run) -> None:
+    def __init__(self, *, runner: HandlerRunner, streams: StreamWriter, run: Run) -> None:
         self._runner = runner
         self._streams = streams
         self._run = run

@@ -22,7 +22,7 @@ from actonce.features.waits.holds import Holds
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.alarms import Alarms
-from actonce.tasks.barrier import ReplicationBarrier
+from actonce.tasks.barrier import Barrier
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.executor import Executor
 from actonce.tasks.sleepers import DEPLOY, Sleepers
@@ -122,7 +122,7 @@ class Waits:
         settings: Settings,
         ledger: Ledger,
         gate: Gate,
-        barrier: ReplicationBarrier,
+        barrier: Barrier,
         executor: Executor,
         controls: ActiveControls,
         sleepers: Sleepers,
