@@ -39,6 +39,10 @@ RELEASES = {
         commit="eef1cd40226df278861d600809b68fec900ab768",
         digest="f6cce29732d990291b86340ef5818507fb9a6c5c0c94f63a02caa0dc7df2c473",
     ),
+    "0.3.0": Release(
+        commit="f601e1a912d07dcea7b302326de14d5ed8c52ac6",
+        digest="74795ed4462d4acb9048278e3fbe2407bec99dfd27905f60e6856582986f1811",
+    ),
 }
 
 

@@ -17,6 +17,8 @@ FORMATS = sorted(HERE.glob("format-*"))
 """One folder of fixtures for each released format of stored data."""
 RELEASE_0_2 = HERE / "release-0.2.0"
 """What that release added within format 2, and its whole surface. Its agent needs the three frameworks."""
+RELEASE_0_3 = HERE / "release-0.3.0"
+"""The same for that release and format 3. Its agent imports that of 0.2.0 as `earlier`."""
 NAMES = ("a", "b", "c")
 MEMORY = ("register", "expiring", "counter", "set", "map", "list", "text", "answered")
 LARGE_VALUE = "blob " * 3400

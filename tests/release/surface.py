@@ -58,9 +58,16 @@ PAGES = (
     "upgrade",
     "conversations",
     "conversations/reply/ada",
+    "chats",
+    "v1/models",
     "openapi.json",
 )
 REQUESTS = [
+    ("/schedules", {"name": "weekly", "kind": "reply", "payload": 1, "cron": "0 9 * * mon", "tz": "Europe/Berlin"}),
+    ("/schedules/pause", {"name": "weekly"}),
+    ("/schedules/created", None),
+    ("/schedules/resume", {"name": "weekly"}),
+    ("/schedules/delete", {"name": "weekly"}),
     ("/submit", {"kind": "reply", "key": "turn", "payload": 1, "conversation": "ada", "first_counts": True}),
     ("/signal", {"task": "pay/1", "name": "go", "value": True, "key": "1"}),
     ("/tokens", {"name": "web", "scopes": ["submit"], "expires_in": "1h"}),

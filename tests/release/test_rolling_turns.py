@@ -1,4 +1,4 @@
-"""Three real processes of release 0.2.0 are replaced one by one, under load and while turns wait."""
+"""Three real processes of a release are replaced one by one, under load and while turns wait."""
 
 import itertools
 import json
@@ -10,7 +10,6 @@ import pytest
 from tests.release.old_release import old_release
 from tests.release.rig import HERE, NAMES, WAIT_S, Rig
 
-import actonce
 from actonce_crdt import VERSION
 
 pytestmark = pytest.mark.slow
@@ -112,14 +111,15 @@ def replace(rig, name):
 
 
 def ran_on_both_releases(actions):
-    """Only a turn's own posts have a token. Release 0.2.0 reports its version as 0.1.0."""
-    return {version for _, token, version in actions if token} == {"0.1.0", actonce.__version__}
+    """Only a turn's own posts have a token."""
+    return len({version for _, token, version in actions if token}) == 2
 
 
-def test_no_action_of_a_waiting_turn_is_lost_or_doubled(tmp_path):
+@pytest.mark.parametrize("release", ["0.2.0", "0.3.0"])
+def test_no_action_of_a_waiting_turn_is_lost_or_doubled(release, tmp_path):
     with Rig(fixtures=HERE / "turns", folder=tmp_path) as rig:
         for name in NAMES:
-            rig.start(name, *FLAGS, *["--new"] * (name == "a"), join=NAMES, program=old_release("0.2.0"))
+            rig.start(name, *FLAGS, *["--new"] * (name == "a"), join=NAMES, program=old_release(release))
         rig.wait_for_route("/readyz")
         with People(rig) as people:
             for name in NAMES:

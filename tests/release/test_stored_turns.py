@@ -1,30 +1,35 @@
-"""What release 0.2.0 stored goes on, and nothing runs again.
+"""What releases 0.2.0 and 0.3.0 stored goes on, and nothing runs again.
 
-Its data has conversations, blobs, typed steps, sleeping and waiting tasks, a token, and for each agent framework a
-conversation whose turn waits for an approval. Replica a was closed, and b and c were killed.
+The data of 0.2.0 has conversations, blobs, typed steps, sleeping and waiting tasks, and a token. That of 0.3.0 has
+dormant tasks, merged and interrupted turns, a failure hook, schedules made at run time, an erased conversation and a
+chat's open question. In both, a turn of each agent framework waits for an approval. Replica a was closed, and b and c
+were killed.
 """
 
 import json
+import shutil
 
 import pytest
 from tests.marks import require
-from tests.release.rig import NAMES, RELEASE_0_2
+from tests.release.rig import NAMES, RELEASE_0_2, RELEASE_0_3
 
 pytestmark = pytest.mark.slow
 
 APPROVALS = {"langgraph": "yes", "pydantic": True, "openai": True}
 """The kind of each framework's turns, and the value that approves one."""
+WAITING_TASKS = {RELEASE_0_2: 6, RELEASE_0_3: 5}
 
 
-@pytest.fixture
-def fixtures():
+@pytest.fixture(params=[RELEASE_0_2, RELEASE_0_3], ids=lambda folder: folder.name)
+def fixtures(request, tmp_path):
     for library in ("langgraph", "pydantic_ai", "agents"):
         require(library)
-    return RELEASE_0_2
+    shutil.copy(RELEASE_0_2 / "agent.py", tmp_path / "earlier.py")
+    return request.param
 
 
-def expected(opened):
-    return json.loads((RELEASE_0_2 / "expected.json").read_text())[opened]
+def expected(rig, opened):
+    return json.loads((rig.fixtures / "expected.json").read_text())[opened]
 
 
 def say(rig, task, text):
@@ -35,9 +40,7 @@ def waits_of(rig, task):
     return rig.until(f"a wait of {task}", lambda: (rig.get("a", f"/explain/{task}") or {}).get("waiting_for"))
 
 
-def continue_work(rig):
-    """Answer every waiting task, begin a further turn of each conversation, and return what came of it."""
-    rig.wait_for_route("/readyz")
+def continue_0_2(rig):
     found = {
         "large result": rig.outcome("chat/2")["result"],
         "sleep": waits_of(rig, "sleep/1")[0]["type"],
@@ -49,6 +52,39 @@ def continue_work(rig):
     found["approve"] = rig.outcome("approve/1")["result"]
     say(rig, "chat/4", "yes")
     found["chat"] = rig.outcome("chat/3")["result"]
+    return found
+
+
+def talk(rig, chat, key, text):
+    return rig.post("a", f"/chat/talk/{chat}", {"key": key, "text": text})
+
+
+def transcript(rig, chat):
+    return [
+        [turn["text"], turn["state"], turn["answer"], [one["question"] for one in turn["approvals"]]]
+        for turn in rig.get("a", f"/chat/talk/{chat}")["turns"]
+    ]
+
+
+def continue_0_3(rig):
+    found = {chat: transcript(rig, chat) for chat in ("ada", "bob", "gone")}
+    schedules = rig.get("a", "/schedules/created")
+    found["schedules"] = sorted([row["name"], row["payload"], row["paused"]] for row in schedules)
+    found["erased key is new"] = talk(rig, "gone", "1", "passport X7741")["new"]
+    found["after the erasure"] = rig.outcome(talk(rig, "gone", "2", "hello")["task"])["result"]
+    found["history"] = rig.outcome(talk(rig, "ada", "9", "again")["task"])["result"]
+    asking = talk(rig, "bob", "1", "refund")["task"]
+    rig.post("a", "/signal", {"task": asking, "name": "approval", "value": True})
+    found["refund"] = rig.outcome(asking)["result"]
+    rig.post("a", "/signal", {"task": "order/1", "name": "go", "value": 1})
+    found["order"] = rig.outcome("order/1")["result"]
+    return found
+
+
+def continue_work(rig):
+    """Answer every waiting task, begin a further turn of each conversation, and return what came of it."""
+    rig.wait_for_route("/readyz")
+    found = {RELEASE_0_2: continue_0_2, RELEASE_0_3: continue_0_3}[rig.fixtures](rig)
     for kind, approval in APPROVALS.items():
         waiting, later = f"{kind}/2", f"{kind}/3"
         rig.post("a", "/signal", {"task": waiting, "name": waits_of(rig, waiting)[0]["name"], "value": approval})
@@ -63,11 +99,11 @@ def test_the_folders_continue_as_a_mesh(rig):
         rig.start(name, "--preset=wan", join=NAMES)  # on a busy machine, a stall must not pass for a partition
     rig.wait_for_route("/readyz")
     report = json.loads(rig.cli("check", "agent.py:agent", "--json", f"--at=127.0.0.1:{rig.ports['a']}"))
-    assert (report["findings"], report["checked"]) == ([], len(APPROVALS) + 3)
-    assert continue_work(rig) == expected("mesh")
+    assert (report["findings"], report["checked"]) == ([], WAITING_TASKS[rig.fixtures])
+    assert continue_work(rig) == expected(rig, "mesh")
 
 
 def test_a_new_mesh_continues_from_the_export(rig):
-    rig.cli("journal", "import", str(RELEASE_0_2 / "export.actonce"), "--data=a", "--agent=kit", "--name=a")
+    rig.cli("journal", "import", str(rig.fixtures / "export.actonce"), "--data=a", "--agent=kit", "--name=a")
     rig.start("a", "--new")
-    assert continue_work(rig) == expected("export")
+    assert continue_work(rig) == expected(rig, "export")

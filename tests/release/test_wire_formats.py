@@ -1,10 +1,11 @@
 """The bytes of each wire version stay readable, and a version 1 peer gets exactly what release 0.1.0 would send.
 
-`wire/version-1.json` has the bytes of release 0.1.0, and `wire/version-2.json` those of 0.2.0. Both are frozen. For a
-new message or entry type, add a sample here and its bytes to `wire/unreleased.json`.
+`wire/version-N.json` has the bytes of release 0.N.0, and is frozen. For a new message or entry type, add a sample here
+and its bytes to `wire/unreleased.json`.
 """
 
 import json
+from collections import ChainMap
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from actonce.mesh.wire.bootstrap_messages import Candidacy, Proposal
 from actonce.mesh.wire.compatibility import VERSION_1_FIELDS, encode_for_version_1
 from actonce.mesh.wire.copy_messages import CopyAsk, CopyKept, CopyState
 
+RELEASED = (1, 2, 3)
 DIGEST = bytes(range(16))
 CONTACT = overlay_messages.Contact("b", "host:1", True)
 METADATA = PeerMetadata("kit", "journal", 3, 4, {"reply": "spread"}, "host:1", 1.0, ProcessId("host", 5, 6))
@@ -73,7 +75,7 @@ ENTRIES = (
     actonce_crdt.Policy("t", 1, "a", "t", True, 2, True, "g", False),
     actonce_crdt.Ticket("t", 1, "a", "t", True, 2, 3, 4, False),
 )
-"""One of each entry type that version 2 added."""
+"""One of each entry type from version 2 on."""
 
 
 def name_of(sample):
@@ -81,14 +83,13 @@ def name_of(sample):
 
 
 def recorded(version, name):
-    folder = Path(__file__).parent / "wire"
-    released, added = (
-        json.loads((folder / f"{stem}.json").read_text()) for stem in (f"version-{version}", "unreleased")
-    )
-    return bytes.fromhex((added | released)[name])
+    """The bytes in this version, or in the later one that added the type."""
+    stems = [*(f"version-{one}" for one in RELEASED if one >= version), "unreleased"]
+    files = (json.loads((Path(__file__).parent / "wire" / f"{stem}.json").read_text()) for stem in stems)
+    return bytes.fromhex(ChainMap(*files)[name])
 
 
-@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("version", RELEASED)
 @pytest.mark.parametrize("message", MESSAGES, ids=name_of)
 def test_a_recorded_message_is_read(message, version):
     assert messages.decode(recorded(version, name_of(message))) == message
@@ -129,7 +130,7 @@ def test_updates_have_one_encoding_for_all_peers():
         assert messages.encode(message) == encode_for_version_1(message)
 
 
-@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("version", RELEASED)
 def test_recorded_metadata_is_read(version):
     assert PeerMetadata.decode(recorded(version, "PeerMetadata")) == replace(METADATA, version=version)
 
