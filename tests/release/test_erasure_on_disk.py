@@ -10,6 +10,7 @@ from tests.release.program import CURRENT
 from tests.release.rig import HERE, NAMES, Rig
 
 from actonce import SyncClient
+from actonce_crdt import VERSION
 
 pytestmark = pytest.mark.slow
 MARKER = "passport-X7741"
@@ -69,7 +70,7 @@ def test_no_route_and_no_file_holds_the_marker(first_release, tmp_path):
         rig.kill()
         shutil.copytree(tmp_path / "b", tmp_path / "b" / "damaged-1")
         start(rig)
-        rig.until("version 3", lambda: all(rig.get(name, "/upgrade")["mesh_version"] == 3 for name in NAMES))
+        rig.until("the raise", lambda: all(rig.get(name, "/upgrade")["mesh_version"] == VERSION for name in NAMES))
         assert talk(rig, 3, "ada", MARKER, at="c") == [MARKER] * 4
 
         turns = json.loads(rig.cli("tasks", "--conversation=chat/ada", "--json", at))

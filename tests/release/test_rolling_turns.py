@@ -134,6 +134,10 @@ def test_no_action_of_a_waiting_turn_is_lost_or_doubled(release, tmp_path):
         actions = actions_of(rig)
         finished = rig.get("a", "/memory/finished")["value"]
         assert rig.get("a", "/dead") == []
+        rig.kill()
+        rig.start("a", *FLAGS, program=old_release(release))
+        assert rig.processes["a"].wait(WAIT_S) != 0
+        assert f"has format {VERSION}" in (tmp_path / "a.log").read_text()
 
     done = {turn.number: Counter(action for action, *_ in actions[turn.number]) for turn in people.turns}
     lost = {number: ACTIONS - found for number, found in done.items() if ACTIONS - found}

@@ -8,6 +8,8 @@ import pytest
 from tests.release.old_release import old_release
 from tests.release.rig import HERE, NAMES, WAIT_S, Rig
 
+from actonce_crdt import VERSION
+
 pytestmark = pytest.mark.slow
 
 FLAGS = ("--preset=wan",)
@@ -66,7 +68,7 @@ def stop(rig, name):
 
 
 def wait_for_newest_version(rig):
-    rig.until("version 3", lambda: all(rig.get(name, "/upgrade")["mesh_version"] == 3 for name in rig.processes))
+    rig.until("the raise", lambda: all(rig.get(name, "/upgrade")["mesh_version"] == VERSION for name in rig.processes))
 
 
 def test_three_replicas_are_replaced_under_load(rig):
@@ -114,7 +116,7 @@ def test_a_retired_replica_is_refused_and_rejoins_once_it_is_upgraded(rig):
     rig.start("b", *FLAGS, join=["a"], program=old_release())
     assert rig.processes.pop("b").wait(WAIT_S) == 1
     assert rig.get("a", "/upgrade")["refused"] == ["b"]
-    assert "'b' needs a newer Actonce: this mesh is at version 3" in (rig.folder / "b.log").read_text()
+    assert f"'b' needs a newer Actonce: this mesh is at version {VERSION}" in (rig.folder / "b.log").read_text()
     rig.start("b", *FLAGS, join=["a"])
     rig.wait_for_route("/readyz")
     wait_for_newest_version(rig)

@@ -9,6 +9,7 @@ from tests.runtime.server import exact_agent
 from tests.runtime.server.exact_agent import Change
 
 from actonce import SyncClient
+from actonce_crdt import VERSION
 
 pytestmark = pytest.mark.slow
 
@@ -41,10 +42,11 @@ def test_values_are_as_before_until_the_last_replica_is_upgraded(tmp_path):
         old.terminate()
         assert old.wait(WAIT_S) == 0
         rig.start("a", *FLAGS, join="b")
-        rig.until("version 3", lambda: all((rig.get(name, "/upgrade") or {}).get("mesh_version") == 3 for name in "ab"))
+        rig.wait_for_route("/upgrade")
+        rig.until("the raise", lambda: all(rig.get(name, "/upgrade")["mesh_version"] == VERSION for name in "ab"))
         assert fields_that_arrive(rig, "a") == {"name"}
 
         rig.kill()
         rig.start("a", *FLAGS, program=old_release("0.2.0"))
         assert rig.processes["a"].wait(WAIT_S) != 0
-        assert "has format 3" in (tmp_path / "a.log").read_text()
+        assert f"has format {VERSION}" in (tmp_path / "a.log").read_text()

@@ -310,13 +310,13 @@ def test_a_journal_of_another_replica_or_agent_is_refused(engine: Engine, tmp_pa
 
 def test_a_journal_of_a_later_format_is_refused(engine: Engine, tmp_path: Path) -> None:
     engine.open(tmp_path)[0].close()
-    data = b'{"agent": "kevin", "format": 4, "id": "x", "replica": "a", "more": []}'
+    data = b'{"agent": "kevin", "format": 99, "id": "x", "replica": "a", "more": []}'
     database = sqlite3.connect(tmp_path / "journal.db")
     database.execute("UPDATE rows SET data = ?, sum = ? WHERE seq = 1", (data, checksum(1, "journal", data)))
     database.execute("DROP TABLE head")  # a later format need not have it
     database.commit()
     database.close()
-    with pytest.raises(JournalTooNew, match="format 4"):
+    with pytest.raises(JournalTooNew, match="format 99"):
         engine.open(tmp_path)
 
 

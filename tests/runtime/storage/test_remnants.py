@@ -59,6 +59,14 @@ def test_a_file_of_an_earlier_release_is_vacuumed_once(store, tmp_path):
     assert store._db.execute("PRAGMA user_version").fetchone() == (journal_store.ZEROED,)
 
 
+@pytest.mark.parametrize(("old", "new", "is_zeroed"), [(2, 3, False), (2, 4, False), (3, 4, True)])
+def test_a_file_counts_as_zeroed_only_if_no_release_without_erasure_could_write_it(store, old, new, is_zeroed):
+    journal_store.migrate(store._db, old)
+    store._db.execute(f"PRAGMA user_version={journal_store.ZEROED}")
+    journal_store.migrate(store._db, new)
+    assert (store._db.execute("PRAGMA user_version").fetchone() == (journal_store.ZEROED,)) is is_zeroed
+
+
 def test_a_reader_delays_the_end_but_no_commit(store, tmp_path):
     store.append([Row(UPDATE, MARKER)])
     with journal_store.reading(tmp_path / "journal.db", has_log=True) as reader:

@@ -22,7 +22,7 @@ def named(function):
     return function.__name__
 
 
-@pytest.mark.parametrize("old", first_is_quick([1, 2]))
+@pytest.mark.parametrize("old", first_is_quick(list(range(1, VERSION))))
 @pytest.mark.seeds(quick=[1], soak=[2, 3])
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=named)
 def test_scenario(scenario, old, seed, monkeypatch):

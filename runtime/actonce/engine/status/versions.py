@@ -14,6 +14,7 @@ NAMED_MAX = 5
 UNTIL_RAISED = {
     1: "history stays in RAM and the old size limits apply",
     2: "typed values lose their unset and excluded fields, and are validated again when they are read",
+    3: "tasks also store the replay records that older releases need",
 }
 """What a mesh lacks at each earlier version."""
 

@@ -37,14 +37,14 @@ from actonce.storage.sqlite import archive, damage_marker, remnants
 from actonce.storage.sqlite.high_water_mark import HighWaterMark, read_mark
 from actonce.storage.sqlite.statements import insert_rows
 from actonce.storage.sqlite.wal import wal_is_damaged
-from actonce_crdt import ERASURE_VERSION
+from actonce_crdt import ERASURE_VERSION, VERSION
 
 FORMAT = 1
 """The format of a new journal, which release 0.1.0 can open."""
 ARCHIVE_FORMAT = 2
 """The format after the first archive batch: the same tables, and those of `archive.py`."""
-NEWEST_FORMAT = 3
-"""The tables of format 2. The number keeps release 0.2.0 out once the replica has agreed to mesh version 3."""
+NEWEST_FORMAT = VERSION
+"""The tables of format 2. The number is the mesh version that the replica agreed to, and keeps older releases out."""
 FILE_NAME = "journal.db"
 FILE_HEADER_BYTES = 100
 MAGIC = b"SQLite format 3\x00"
@@ -225,7 +225,7 @@ def migrate(db: sqlite3.Connection, later_format: int) -> None:
     db.execute("UPDATE rows SET data = ?, sum = ? WHERE seq = 1", (data, checksum(1, "journal", data)))
     if identity["format"] < ARCHIVE_FORMAT:
         archive.create_tables(db)
-    if later_format == ERASURE_VERSION:
+    if identity["format"] < ERASURE_VERSION <= later_format:
         db.execute("PRAGMA user_version=0")  # an earlier release may have had the file since it was created
 
 
