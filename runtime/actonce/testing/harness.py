@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import inspect
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from types import TracebackType
@@ -26,6 +27,7 @@ from actonce.model.agent import Agent, TaskSpec
 from actonce.model.conversations import conversation_id
 from actonce.model.reclaim import RECLAIM
 from actonce.server.sink_lifecycle import close_sinks, open_sinks
+from actonce.tasks.inbox import task_id
 from actonce.tasks.readiness import make_terms
 from actonce.testing.replica import HarnessReplica
 from actonce.testing.sinks import Post, RecordingSink
@@ -37,6 +39,9 @@ class Harness:
 
     The agent runs only during a call, and each call returns when it has come to *rest*: every task has ended, or waits
     for a later time, a signal, a message or an operator. The calls block, also in an async test.
+
+    A crash or a deploy cannot change the hash seed, which Python fixes for a process. So a `set` of strings keeps its
+    order, unlike after a real restart. To test another order, deploy code that iterates in reverse.
     """
 
     def __init__(
@@ -109,7 +114,7 @@ class Harness:
         """Stop the replica, and close the given sinks.
 
         Raises:
-            AssertionError: a point of `crash` or `deploy` was never reached.
+            AssertionError: a point of `crash`, `deploy` or `at` was never reached.
         """
         __tracebackhide__ = True
         if not self._replica.loop.is_closed():
@@ -140,18 +145,19 @@ class Harness:
         __tracebackhide__ = True
         replica = self._replica
         packed = pack_payload("the payload", payload, fits=replica.agent.payload_type(kind))
-        text = None if key is None else key_text(key)
+        text = replica.world.new_id() if key is None else key_text(key)
         if isinstance(after, str | Task):
             raise PayloadInvalid(f"after={after!r}: use a list of tasks or their ids, as [{after!r}]")
         ids = [one.id if isinstance(one, Task) else one for one in after]
         terms = make_terms(replica.wall(), priority=priority, delay=delay, not_before=not_before, after=ids)
         terms = Queries(replica.engine).with_conversation(terms, kind, packed, conversation)
+        is_new = replica.engine.ledger.task(task_id(kind, text)).task is None  # a crash may lose the reply that says so
         submitted = replica.command(
             lambda commands, reply: commands.submit(reply, kind=kind, payload=packed, key=text, terms=terms)
         )
         if run:
             replica.run()
-        return Task(replica, submitted.task, new=submitted.new)
+        return Task(replica, submitted.task, new=is_new)
 
     def task(self, task: str) -> Task:
         """The task with this id, such as "refund/7"."""
@@ -160,6 +166,33 @@ class Harness:
     def tasks(self, kind: str | None = None) -> list[Task]:
         """All tasks, or those of one kind, oldest first. Children and occurrences of schedules are among them."""
         return [self.task(task) for task, its in self._replica.submitted.items() if kind in (None, its)]
+
+    def at(self, point: str, action: Callable[[], object]) -> None:
+        """Call `action()` when a handler next comes to a point of `crash`, such as "during step draft".
+
+        The action may submit, signal, cancel, erase and read, but not skip time. Its calls do not run the agent: no
+        operation of a handler ends until it returns. Its error is raised by the call that was running the agent.
+
+        Raises:
+            ConfigError: there is no such point, or the action is no sync function.
+        """
+        if inspect.iscoroutinefunction(action) or not callable(action):
+            raise ConfigError(f"action={action!r}: pass a sync function, such as `lambda: bot.submit(...)`")
+        self._replica.points.add_trap(point, action=action)
+
+    # Conversations
+
+    def erase_conversation(self, kind: str, key: Key) -> None:
+        """Erase a conversation, as `Replica.erase_conversation` does. Its posts stay in `sent`."""
+        __tracebackhide__ = True
+        conversation = conversation_id(kind, key)
+        self._replica.command(lambda commands, reply: commands.erase_conversation(conversation, reply))
+        self._replica.run()
+
+    def export_conversation(self, kind: str, key: Key) -> dict[str, Any] | None:
+        """As `Replica.export_conversation`: its "memory", "schedules" and "tasks". None if nothing is stored."""
+        found = finish(Queries(self._replica.engine).export_conversation(conversation_id(kind, key)))
+        return None if found is None else dict(self._with_blobs(found))
 
     # Time
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from actonce.core.errors import ConfigError
@@ -44,20 +45,21 @@ WAITS = {SIGNAL: "wait_for", MESSAGE: "next_message"}
 
 @dataclass(slots=True)
 class _Trap:
-    """A crash that is still to come."""
+    """A crash, or an action of the test, that is still to come."""
 
     text: str
     prefix: str
     is_named: bool
     left: int
     agent: Agent | None
+    action: Callable[[], object] | None
 
     def matches(self, point: str) -> bool:
         return point == self.prefix or (not self.is_named and point.startswith(f"{self.prefix} "))
 
 
 class Points:
-    """The points that were passed, and those at which the replica is to crash."""
+    """The points that were passed, and those at which the replica is to crash or the test is to act."""
 
     def __init__(self) -> None:
         self.passed: list[str] = []
@@ -65,10 +67,12 @@ class Points:
         """The agent of the latest trap that has sprung with one."""
         self.new_waits: set[tuple[str, str]] = set()
         """(task, wait) from its `before` to its `during`. Each process that replays a wait writes an entry for it."""
+        self.due: list[Callable[[], object]] = []
+        """The actions whose points have come. The handlers are paused for them."""
         self._counts = Counter[str]()
         self._traps: list[_Trap] = []
 
-    def add_trap(self, text: str, agent: Agent | None) -> None:
+    def add_trap(self, text: str, agent: Agent | None = None, action: Callable[[], object] | None = None) -> None:
         """
         Raises:
             ConfigError: the text names no point.
@@ -78,7 +82,7 @@ class Points:
             forms = ", ".join(f"{'|'.join(moments)} {operation}" for operation, moments in MOMENTS.items())
             raise ConfigError(f"{text!r} is no crash point, such as 'after post room#2'. They begin with: {forms}")
         prefix = " ".join(filter(None, found.group("moment", "operation", "name")))
-        self._traps.append(_Trap(text, prefix, bool(found["name"]), int(found["count"] or 1), agent))
+        self._traps.append(_Trap(text, prefix, bool(found["name"]), int(found["count"] or 1), agent, action))
 
     def reach(self, point: str) -> bool:
         """Record the point. Returns whether the replica crashes here."""
@@ -91,7 +95,9 @@ class Points:
         self._traps = [trap for trap in self._traps if trap.left]
         for trap in sprung:
             self.deployed = trap.agent or self.deployed
-        return bool(sprung)
+            if trap.action is not None:
+                self.due.append(trap.action)
+        return any(trap.action is None for trap in sprung)
 
     def check_all_reached(self) -> None:
         """A test whose crash never came has not tested what it claims to."""
@@ -115,6 +121,12 @@ class Watcher:
         world.after_turn = self._turn_ended
         ledger.written.subscribe(self._written)
 
+    def _reach(self, point: str) -> bool:
+        crashes = self._points.reach(point)
+        if self._points.due:
+            self._world.runner.pause()
+        return crashes
+
     # On the handler's side
 
     def step_called(self, run: Run, step: Call) -> None:
@@ -136,7 +148,7 @@ class Watcher:
             self._stop_handler_at(point)
 
     def _stop_handler_at(self, point: str) -> None:
-        if self._world.dead or self._points.reach(point):
+        if self._world.dead or self._reach(point):
             self._world.kill()
             raise asyncio.CancelledError
 
@@ -162,14 +174,14 @@ class Watcher:
                 self._lose_turn_at(f"before return {state.task.kind}")
 
     def _lose_turn_at(self, point: str) -> None:
-        if self._points.reach(point):
+        if self._reach(point):
             raise Crash
 
     def _turn_ended(self) -> None:
         """Each turn reaches the journal at once, so a crash loses at most the turn in which it happens."""
         self._ledger.flush()
         while self._after_turn:
-            if self._points.reach(self._after_turn.pop(0)):
+            if self._reach(self._after_turn.pop(0)):
                 raise Crash
 
 

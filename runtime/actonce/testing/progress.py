@@ -43,6 +43,8 @@ def _waits(engine: Engine, task: str) -> bool:
         return not run.revoked and bool(engine.executor.idle_waits(run) or engine.doubts.of(task))
     if state.task is None or state.task.kind not in engine.agent.tasks:
         return True
+    if engine.claims.groups.blockers(task):  # these are open too, so they decide
+        return True
     return reporting.task_state(engine, task, state) == "held"
 
 

@@ -45,6 +45,8 @@ ROUND_S_MAX = 1.0
 """The most real time that one round counts for, so that a breakpoint uses up no timeout."""
 CANCELS_MAX = 10
 
+Send = Callable[[Commands, Callable[[Any], None]], object]
+
 
 class HarnessReplica:
     """Runs only during a call. It starts again by itself after a crash."""
@@ -68,6 +70,7 @@ class HarnessReplica:
         self._rng = random.Random(seed)
         self._disk = Disk(self._rng, sync_s=(0.0, 0.0), blobs=BlobDisk(pinned=True))
         self._processes = 0
+        self._is_acting = False
         self._active_at = 0.0
         """When an entry was last written, or something came due."""
         self._helper = ThreadPoolExecutor(1, thread_name_prefix="actonce-harness")
@@ -161,24 +164,43 @@ class HarnessReplica:
 
     # Calls
 
-    def command(self, send: Callable[[Commands, Callable[[Any], None]], object], *, waits: bool = True) -> Any:
-        """Give a command, and return or raise its reply. Handlers are held, so that no crash loses the reply.
+    def command(self, send: Send, *, waits: bool = True, repeats: bool = True) -> Any:
+        """Give a command while the handlers are held, and return or raise its reply.
+
+        The engine itself passes crash points, as when it submits a hook. If that loses the reply, the next process
+        gets the command again, as from a client.
 
         Args:
             waits: False lets no time pass, and returns None if there is no reply at once.
+            repeats: False is for a command that writes at once and must not do so twice. Its lost reply is None.
         """
         replies: list[Any] = []
+        was_given = False
 
         def on_engine() -> None:
+            nonlocal was_given
             try:
                 send(Commands(self.engine), replies.append)
             except ActonceError as error:
                 replies.append(error)
+            was_given = True
 
         self._check_usable()
-        self.world.call_soon(on_engine)
-        self._pass_until(lambda: bool(replies) or not waits)
+        world = self.world
+        world.call_soon(on_engine)
+        self._pass_until(lambda: bool(replies) or not waits or world.dead)
+        if world.dead and not replies and (repeats or not was_given):
+            return self.command(send, waits=waits, repeats=repeats)
         return raise_if_error(replies[0]) if replies else None
+
+    def _act(self) -> None:
+        """Run the test's next action. The handlers stay where they are."""
+        __tracebackhide__ = True
+        self._is_acting = True
+        try:
+            self.points.due.pop(0)()
+        finally:
+            self._is_acting = False
 
     def _check_usable(self) -> None:
         if self.loop.is_closed():
@@ -201,6 +223,10 @@ class HarnessReplica:
     def run(self, for_s: float = 0.0, *, until: Callable[[], bool] = lambda: False) -> None:
         """Run the handlers for this long or until the condition holds, and then until they come to rest."""
         __tracebackhide__ = True
+        if self._is_acting:
+            if for_s:
+                raise ReplicaFailed("an action of `at` cannot skip time: the handlers are paused until it returns")
+            return
         end_s = self.loop.time() + for_s
         self._pass_until(lambda: until() or self.loop.time() >= end_s, end_s=end_s, handlers=True)
         self._pass_until(self._is_at_rest, handlers=True)
@@ -218,7 +244,7 @@ class HarnessReplica:
         spent_s = 0.0
         while True:
             began = time.perf_counter()
-            if handlers:
+            if handlers and not self.points.due:
                 self.world.runner.release()
             else:
                 self.world.runner.hold()
@@ -228,6 +254,8 @@ class HarnessReplica:
             is_resting = False
             if self.world.dead:
                 self.restart()
+            elif handlers and self.points.due:
+                self._act()
             elif is_done():
                 return
             else:

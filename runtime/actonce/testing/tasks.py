@@ -102,8 +102,11 @@ class Task:
         """Send a value to its `ctx.wait_for(name)`. Returns False for a repeat of an earlier signal."""
         __tracebackhide__ = True
         packed = pack_payload("the value", value, with_notes=True)
+        request = self._replica.world.new_id()
         is_new: bool = self._replica.command(
-            lambda commands, reply: commands.signal(reply, task=self.id, name=name, value=packed, key=key)
+            lambda commands, reply: commands.signal(
+                reply, task=self.id, name=name, value=packed, key=key, request_id=request
+            )
         )
         self._replica.run()
         return is_new
@@ -118,7 +121,7 @@ class Task:
         """Run a failed, cancelled or held task again, as `actonce dead retry` does with the options of these names."""
         __tracebackhide__ = True
         request = RewindRequest(step=from_step, void_answers=void_answers, repeat=repeat)
-        self._replica.command(lambda commands, reply: commands.rewind(self.id, request, reply))
+        self._replica.command(lambda commands, reply: commands.rewind(self.id, request, reply), repeats=False)
         self._replica.run()
 
     def resolve(self, answer: Literal["posted", "resend", "skip"]) -> None:
@@ -135,7 +138,7 @@ class Task:
         keys = [key for wanted in ("in doubt", "skipped") for key, state in states.items() if state == wanted]
         if not keys:
             raise WrongState(f"task {self.id!r} has no effect that is in doubt or was skipped")
-        self._replica.command(lambda commands, reply: commands.resolve_doubt(keys[0], answer, reply))
+        self._replica.command(lambda commands, reply: commands.resolve_doubt(keys[0], answer, reply), repeats=False)
         self._replica.run()
 
 

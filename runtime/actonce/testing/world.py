@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import threading
+from collections import deque
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
@@ -29,6 +30,8 @@ class HarnessRunner(ThreadRunner):
         self.attach(self.loop)
         self._world = world
         self._held: list[Callable[[], None]] | None = []
+        self._is_paused = False
+        self._for_engine: deque[Callable[[], None]] = deque()
         self._local = threading.local()
         self._workers: set[object] = set()
         self._blocked: set[object] = set()
@@ -42,8 +45,16 @@ class HarnessRunner(ThreadRunner):
         """Deliver nothing to handlers until `release`, as if their loop were blocked."""
         self._held = self._held or []
 
+    def pause(self) -> None:
+        """As `hold`, and the engine hears nothing from the handlers either."""
+        self.hold()
+        self._is_paused = True
+
     def release(self) -> None:
         """Deliver what was held."""
+        if self._is_paused:
+            self._is_paused = False
+            self.engine(nothing)
         held = self._held or []
         self._held = None
         for call in held:
@@ -56,10 +67,18 @@ class HarnessRunner(ThreadRunner):
             self._held.append(call)
 
     def engine(self, call: Callable[[], None]) -> None:
-        super().engine(partial(self._world.guard, call))
+        super().engine(partial(self._deliver, call))
 
     def engine_lazily(self, call: Callable[[], None]) -> None:
-        super().engine_lazily(partial(self._world.guard, call))
+        super().engine_lazily(partial(self._deliver, call))
+
+    def engine_batched(self, call: Callable[[], None]) -> None:
+        super().engine_batched(partial(self._deliver, call))
+
+    def _deliver(self, call: Callable[[], None]) -> None:
+        self._for_engine.append(call)
+        while self._for_engine and not self._is_paused:
+            self._world.guard(self._for_engine.popleft())
 
     def after_handlers(self, call: Callable[[], None]) -> None:
         self.engine(call)  # it only gathers entries into batches, and here every turn is flushed
