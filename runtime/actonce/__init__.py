@@ -87,7 +87,7 @@ if TYPE_CHECKING:
     from actonce.features.steps.options import Step
     from actonce.model.agent import Agent
     from actonce.model.concurrency import Concurrency
-    from actonce.model.failures import Failure
+    from actonce.model.failures import Failure, PastEffect
     from actonce.model.sources import Item, Polled
     from actonce.server.handle import Handle
     from actonce.server.replica import Replica
@@ -123,7 +123,7 @@ _LAZY = {
     "actonce.features.steps.options": ("Step",),
     "actonce.model.agent": ("Agent",),
     "actonce.model.concurrency": ("Concurrency",),
-    "actonce.model.failures": ("Failure",),
+    "actonce.model.failures": ("Failure", "PastEffect"),
     "actonce.model.sources": ("Item", "Polled"),
     "actonce.server.handle": ("Handle",),
     "actonce.server.replica": ("Replica",),
@@ -181,6 +181,7 @@ __all__ = [
     "NotSettled",
     "Observation",
     "Overloaded",
+    "PastEffect",
     "PayloadInvalid",
     "PayloadTooLarge",
     "Polled",

@@ -334,8 +334,11 @@ class Context:
     def cancel(self, task: Child | str) -> Coroutine[Any, Any, str]:
         """Cancel a child, or any task by its id, as `Handle.cancel` does. A rerun of the handler gets the same answer.
 
+        Returns:
+            "cancelled", or how it had ended, such as "done"; or "", which is false, if it has expired or never existed.
+
         Raises:
-            NoSuchTask: it is not known here.
+            NoSuchTask: the id is not of the form KIND/KEY.
         """
         note_action()
         return self._backend.declare(Calls.cancel, task)

@@ -738,7 +738,7 @@ class Parts:
                 values=self.values,
                 telemetry=self.telemetry,
             ),
-            for_endings=EndingServices(world=self.world, endings=self.endings),
+            for_endings=EndingServices(world=self.world, endings=self.endings, barrier=self.barrier),
             for_messages=MessageServices(
                 world=self.world, messages=self.messages, taking=self.taking, values=self.values
             ),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from actonce_crdt import Done
@@ -11,6 +11,23 @@ HOOK = "failure:"
 """Begins the kind of a failure hook. The kind that it belongs to follows."""
 
 Cause = Literal["error", "timeout", "crash", "cancelled", "interrupted"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PastEffect:
+    """A post or a `ctx.effect` call of a failed task that has happened, or may have."""
+
+    type: Literal["post", "effect"]
+    name: str
+    """The post's sink, or the effect's name."""
+    key: str
+    """Its idempotency key."""
+    in_doubt: bool
+    """It may or may not have happened: it was under way, its outcome is unknown, or its function raised."""
+    body: Any
+    """The post's body, or the effect's shortened "args" and "kwargs", as plain data. None if it is too large."""
+    result: Any
+    """The receipt, or the function's result, as plain data. None if it is unknown or too large."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +44,11 @@ class Failure:
     """As its handler got it. One that does not fit the handler's annotation is plain data."""
     messages: list[Any]
     """The payload, followed by those that the task got from `take_messages` and `next_message`."""
+    effects: list[PastEffect] = field(default_factory=list)
+    """The latest 100 posts and effects of all its attempts, oldest first, without refused ones and those of its
+    children. A rerun of the hook or handler gets the same list."""
+    has_all_effects: bool = True
+    """False if `effects` was cut short, or is empty because the mesh was below version 4."""
 
 
 def is_hook(kind: str) -> bool:

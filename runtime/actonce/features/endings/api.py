@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from actonce.core.errors import PayloadInvalid
+from actonce.core.errors import NoSuchTask, PayloadInvalid
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import unpack_typed
 from actonce.features.conversations.api import message_kind
 from actonce.features.conversations.failure_log import Failed
 from actonce.features.conversations.taking_api import BATCH_BYTES_MAX
+from actonce.features.endings.past_effects import EffectList
 from actonce.features.endings.service import Endings
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.entropy import recorded
 from actonce.model.agent import Agent
 from actonce.model.failures import HOOK, Failure
+from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import check_run, child_key
 from actonce_crdt import unpack_value
 
@@ -30,6 +33,7 @@ class EndingServices(ThreadBridge):
     """The parts of a replica that these calls use."""
 
     endings: Endings
+    barrier: ReplicationBarrier
 
 
 def cancel(services: EndingServices, steps: StepRunner, task: str) -> Coroutine[Any, Any, str]:
@@ -39,9 +43,20 @@ def cancel(services: EndingServices, steps: StepRunner, task: str) -> Coroutine[
         check_run(steps.run)
         services.endings.cancel(task, reply)
 
-    async def perform(steps: StepRunner) -> Any:
-        await services.wait(partial(steps.services.barrier.when_open, steps.run))
+    async def attempt() -> str:
+        await services.wait(partial(services.barrier.when_open, steps.run))
         return await services.ask(write)
+
+    async def perform(steps: StepRunner) -> Any:
+        if "/" not in task:
+            raise NoSuchTask(f"{task!r} is no task id: a task is named KIND/KEY")
+        with suppress(NoSuchTask):
+            return await attempt()
+        # It may be so new that only other replicas have it.
+        await services.wait(partial(services.barrier.when_all_read, steps.run, heard_after=services.world.now()))
+        with suppress(NoSuchTask):
+            return await attempt()
+        return ""
 
     return recorded(steps, "ctx.cancel", child_key(task, "").removesuffix(">"), perform, str)
 
@@ -54,19 +69,26 @@ def failures(
     assert steps.run.turn is not None
     conversation = steps.run.turn.conversation
 
+    async def effects_of(task: str) -> list[Any]:
+        return await services.ask(lambda reply: reply(services.endings.effects_of(task)))
+
     async def read(steps: StepRunner) -> Any:
         recent: list[Failed] = await services.ask(lambda reply: reply(services.endings.recent(conversation, kind)))
         rows: list[Any] = []
         room = BATCH_BYTES_MAX
         for failed in reversed(recent):
+            effects = await effects_of(failed.task)  # first: a task that expires meanwhile has no messages
             messages = await _messages_of(services, steps, failed.task) if failed.task != steps.run.task else []
             if messages and (size := sum(map(len, messages))) <= room:
                 room -= size
-                rows.insert(0, [list(failed), messages])
+                rows.insert(0, [list(failed), messages, *effects])
         return rows
 
     def restore(rows: Any) -> list[Failure]:
-        return [_failure(Failed(*failed), messages, agent, kind, kind) for failed, messages in rows]
+        return [
+            _failure(Failed(*failed), messages, EffectList(*effects), agent, kind, kind)
+            for failed, messages, *effects in rows
+        ]
 
     return recorded(steps, FAILURES, key, read, restore)
 
@@ -78,12 +100,14 @@ async def failure_of_hook(services: EndingServices, agent: Agent, steps: StepRun
         PayloadInvalid: the failed task has expired, as it may before a hook that failed itself is retried.
     """
     run = steps.run
-    failed = Failed(**unpack_value(run.payload))
+    fields = unpack_value(run.payload)
+    effects = EffectList(*fields.pop("effects", ()))
+    failed = Failed(**fields)
     messages = await _messages_of(services, steps, failed.task)
     if not messages:
         raise PayloadInvalid(f"the failed task {failed.task!r} is no longer known")
     kind = run.spec.kind.removeprefix(HOOK)
-    return _failure(failed, messages, agent, kind, kind if run.turn is None else message_kind(run))
+    return _failure(failed, messages, effects, agent, kind, kind if run.turn is None else message_kind(run))
 
 
 async def _messages_of(services: EndingServices, steps: StepRunner, task: str) -> list[bytes]:
@@ -92,10 +116,20 @@ async def _messages_of(services: EndingServices, steps: StepRunner, task: str) -
     return inputs[:1] + [packed for result in inputs[1:] for _, packed in unpack_value(result) or ()]
 
 
-def _failure(failed: Failed, packed: Sequence[bytes], agent: Agent, kind: str, kind_of_messages: str) -> Failure:
+def _failure(
+    failed: Failed, packed: Sequence[bytes], effects: EffectList, agent: Agent, kind: str, kind_of_messages: str
+) -> Failure:
     payload = _restore(packed[0], agent.payload_type(kind))
     messages = [payload, *(_restore(one, agent.payload_type(kind_of_messages)) for one in packed[1:])]
-    return Failure(task=failed.task, cause=failed.cause, error=failed.error, payload=payload, messages=messages)
+    return Failure(
+        task=failed.task,
+        cause=failed.cause,
+        error=failed.error,
+        payload=payload,
+        messages=messages,
+        effects=effects.restore(),
+        has_all_effects=effects.is_complete,
+    )
 
 
 def _restore(packed: bytes, annotation: Any) -> Any:

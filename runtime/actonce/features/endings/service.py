@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 from actonce.features.conversations.failure_log import Failed, FailureLog
 from actonce.features.conversations.service import Conversations
 from actonce.features.conversations.taking import TAKE, results_of, taker_of
 from actonce.features.effects.resends import is_resend
+from actonce.features.endings.past_effects import EFFECTS_VERSION, list_effects
 from actonce.features.memory.service import Memory
 from actonce.features.steps.recorded import MESSAGES, start_of_wait
 from actonce.model.agent import Agent
@@ -62,9 +64,18 @@ class Endings:
         kind = HOOK + state.task.kind
         if kind in self._agent.tasks:
             retry = state.reopen.epoch if state.reopen is not None else 0
-            payload = pack_value({"task": failed.task, "cause": failed.cause, "error": failed.error})
+            payload: dict[str, Any] = {"task": failed.task, "cause": failed.cause, "error": failed.error}
+            if effects := self.effects_of(done.key):
+                payload["effects"] = effects
             terms = Terms(priority=state.task.priority, parent=done.key, conversation=conversation, goes_first=True)
-            self._inbox.add(task_id(kind, child_key(done.key, str(retry))), kind, payload, terms)
+            self._inbox.add(task_id(kind, child_key(done.key, str(retry))), kind, pack_value(payload), terms)
+
+    def effects_of(self, task: str) -> list[Any]:
+        """The fields of the task's `EffectList`; none while a replica might be unable to read them."""
+        if self._ledger.mesh_version < EFFECTS_VERSION:
+            return []
+        view = self._ledger.view_of(task)
+        return list(list_effects(view.effects[key] for key in view.effects_of(task)))
 
     def recent(self, conversation: str, kind: str) -> list[Failed]:
         """The turns of a kind that have failed since the conversation's last answer."""

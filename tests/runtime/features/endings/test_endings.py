@@ -203,5 +203,16 @@ def test_a_replay_does_not_cancel_again(run_agent):
 def test_a_handler_cancels_its_children(run_agent):
     harness = run_agent(family())
     assert ["it was cancelled" in error for error in harness.submit("race").result()] == [True, True]
-    with pytest.raises(TaskFailed, match="no task 'node/none'"):
-        harness.submit("cancel", "node/none").result()
+    with pytest.raises(TaskFailed, match="'none' is no task id"):
+        harness.submit("cancel", "none").result()
+
+
+def test_cancelling_an_expired_task_answers_false(run_agent):
+    harness = run_agent(family())
+    harness.submit("node", [], key=1).signal("end", True)
+    assert harness.submit("cancel", "node/1").result(within="2h") == "done"
+    harness.skip("30d")
+    task = harness.submit("cancel", "node/1")
+    namesake = harness.submit("node", [], key=1)
+    harness.crash()
+    assert (task.result(within="2h"), namesake.state) == ("", "held")
