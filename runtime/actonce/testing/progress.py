@@ -43,7 +43,8 @@ def _waits(engine: Engine, task: str) -> bool:
         return not run.revoked and bool(engine.executor.idle_waits(run) or engine.doubts.of(task))
     if state.task is None or state.task.kind not in engine.agent.tasks:
         return True
-    if engine.claims.groups.blockers(task):  # these are open too, so they decide
+    blockers = engine.claims.groups.blockers(task)
+    if blockers and not any(map(engine.waits.will_unload, blockers)):  # one that is unloaded gives its place up
         return True
     return reporting.task_state(engine, task, state) == "held"
 

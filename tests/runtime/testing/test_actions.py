@@ -132,10 +132,14 @@ def test_an_erasure_at_any_point_leaves_nothing(run_agent, agent):
         assert bot.export_conversation("chat", "ada") is None
 
 
-def test_tasks_rest_behind_a_concurrency_limit(run_agent, agent):
+@pytest.mark.parametrize("sleeps", [False, True])
+def test_tasks_rest_behind_a_concurrency_limit(run_agent, agent, sleeps):
     @agent.task("report", concurrency=1)
     async def report(ctx, payload):
+        reminder = asyncio.create_task(ctx.sleep("90d")) if sleeps else None
         await ctx.gather(await ctx.spawn("job", None))
+        if reminder:
+            reminder.cancel()
 
     bot = run_agent(agent)
     reports = [bot.submit("report"), bot.submit("report")]

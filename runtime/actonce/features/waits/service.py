@@ -234,6 +234,13 @@ class Waits:
         intents = (state.effects[key].intent for key in state.effects_of(run.task))
         return all(intent is None or intent.stamp < steps[-1].stamp for intent in intents)
 
+    def will_unload(self, task: str) -> bool:
+        """Whether the task's handler has only durable waits, and is unloaded if nothing else happens."""
+        loaded = self._loaded.get(task)
+        if loaded is None or loaded.timer is None:
+            return False
+        return self._executor.idle_waits(loaded.run) == len(loaded.blocked)
+
     # Events
 
     def poke(self, task: str) -> None:
