@@ -9,6 +9,7 @@ from dataclasses import InitVar, dataclass, field
 from datetime import date, datetime
 from fractions import Fraction
 from functools import cached_property
+from http import HTTPStatus
 from typing import Annotated, Any, Generic, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -220,13 +221,6 @@ def test_a_field_that_only_its_serializer_can_store():
         back(model("Halved", part=(share(lambda text: Fraction(text) / 2), ...))(part="1"))
 
 
-def test_an_excluded_secret_is_not_stored():
-    login = model("Login", password=(pydantic.SecretStr | None, pydantic.Field(None, exclude=True)))
-    assert b"hunter2" not in pack(login(password="hunter2"))
-    with pytest.raises(PayloadInvalid, match=r"value\.password: a SecretStr cannot be stored, even in an excluded"):
-        back(login(password="hunter2"))
-
-
 def test_a_class_that_cannot_be_made_without_its_constructor():
     class Registered(msgspec.Struct):
         def __init_subclass__(cls):
@@ -248,6 +242,143 @@ def test_a_class_that_cannot_be_made_without_its_constructor():
     with pytest.raises(PayloadInvalid, match=r"value\.subject: its class would convert it a second time"):
         back(Mail("tea"))
     assert registry == [Mail]
+
+
+# Excluded fields that cannot be stored
+
+
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr = pydantic.Field(exclude=True)
+
+
+class Answer(pydantic.BaseModel):
+    amount: Annotated[int, pydantic.Field(lt=10), pydantic.AfterValidator(lambda euros: euros * 100)]
+    kept: str = pydantic.Field("", exclude=True)
+    raw: Login | Any = pydantic.Field(None, exclude=True)
+
+
+@pydantic.dataclasses.dataclass
+class Reply:
+    amount: Cents
+    day: date | None = None
+    kept: str = pydantic.Field("", exclude=True)
+    raw: Any = pydantic.Field(None, exclude=True)
+
+
+SECRET = pydantic.SecretStr("hunter2")
+
+
+@pytest.mark.parametrize("cls", [Answer, Reply])
+@pytest.mark.parametrize("raw", [threading.Lock(), SECRET, {"keys": [SECRET]}, Approve(SECRET), numpy.zeros(2)])
+def test_an_excluded_field_that_cannot_be_stored_is_left_out(cls, raw):
+    outer = model("Outer", inner=(list[cls], ...))
+    value, wanted = cls(amount=5, kept="x", raw=raw), cls(amount=5, kept="x")
+    assert b"hunter2" not in pack([value, outer(inner=[value])])
+    assert anatomy(back(value)) == anatomy(wanted)
+    assert anatomy(back(outer(inner=[value]))) == anatomy(outer(inner=[wanted]))
+
+
+@pytest.mark.parametrize(
+    "raw", [float("inf"), 10**5000, {(1, 2): 3}, Approve, iter([])], ids=lambda one: type(one).__name__
+)
+def test_no_excluded_value_fails_its_instance(raw):
+    assert back(Answer(amount=5, raw=raw)).amount == 500
+
+
+def test_a_field_that_is_left_out_needs_a_default():
+    with pytest.raises(PayloadInvalid, match=r"value\.password: a SecretStr cannot be stored, and .* has no default"):
+        back(Login(password=SECRET))
+    assert back(Answer(amount=5, raw=Login(password=SECRET))) == Answer(amount=5)
+
+
+@pytest.mark.parametrize("edit", [bytes, distrust, without_hidden])
+def test_a_secret_is_left_out_for_every_caller(edit):
+    account = model("Account", key=(pydantic.SecretStr, pydantic.Field(None, exclude=True)))
+    assert anatomy(back(account(key=SECRET), edit=edit)) == anatomy(account())
+
+
+def test_the_class_may_compute_a_field_that_is_left_out():
+    class Rule(pydantic.BaseModel):
+        pattern: str
+        compiled: Any = pydantic.Field(None, exclude=True)
+
+        def model_post_init(self, _):
+            self.compiled = re.compile(self.pattern)
+
+    assert back(Rule(pattern="a")) == Rule(pattern="a")
+
+
+def test_an_excluded_field_may_refer_to_the_parent():
+    class Node(pydantic.BaseModel):
+        children: list["Node"] = []
+        parent: "Node | None" = pydantic.Field(None, exclude=True)
+
+    tree = Node(children=[Node(), Node()])
+    for child in tree.children:
+        child.parent = tree
+    found, leaf = back(tree), back(tree.children[1])
+    assert [child.parent is found for child in found.children] == [True, True]
+    assert leaf.parent.children[1] is leaf
+
+
+# Fields that skipped validation
+
+
+@pytest.mark.parametrize("exclude", [False, True])
+@pytest.mark.parametrize(
+    ("annotation", "given"),
+    [
+        (date, "2031-02-02"),
+        (date | None, "2031-02-02"),
+        (pydantic.AwareDatetime, "2031-02-02T10:00:00Z"),
+        (pydantic.HttpUrl, "https://example.org/"),
+        (HTTPStatus, 200),
+        (Cents, "5"),
+        (set[int], [1]),
+        (dict[str, list[date]], {"a": ["2031-02-02"]}),
+        (Annotated[list[str], pydantic.BeforeValidator(str.split)], "a b"),
+        (Charge, {"amount": 5}),
+        (list[Charge], [Charge(amount=5), {"amount": 5}]),
+    ],
+)
+def test_a_field_that_lacks_its_type_is_validated_and_no_other(annotation, given, exclude):
+    cls = model("Event", amount=(Cents, ...), note=(str, ""), part=(annotation, pydantic.Field(None, exclude=exclude)))
+    assigned = cls(amount=5)
+    assigned.part = given
+    copied = cls(amount=5).model_copy(update={"part": given})
+    for value in (assigned, copied, cls.model_construct(amount=500, part=given)):
+        assert anatomy(back(back([value], list[cls])[0])) == anatomy(cls(amount=5, part=given))
+
+
+def test_other_pydantic_classes_get_their_types_too():
+    reply = Reply(amount=5)
+    reply.day = "2031-02-02"
+    assert back(reply) == Reply(amount=5, day=date(2031, 2, 2))
+    days = pydantic.RootModel[dict[str, date]]
+    assert back(days.model_construct({"a": "2031-02-02"})).root == {"a": date(2031, 2, 2)}
+
+
+def test_a_field_stays_if_validation_does_not_give_it_its_type():
+    assert back(Charge.model_construct(amount="many")).amount == "many"
+    as_text = model("Label", cents=(Annotated[int, pydantic.AfterValidator(lambda euros: f"{euros}00")], ...))
+    assert back(as_text(cents=5)).cents == "500"
+
+
+def test_no_validator_is_called_for_an_instance_whose_fields_have_their_types():
+    calls = []
+    counted = Annotated[pydantic.PastDate, pydantic.AfterValidator(lambda day: calls.append(day) or day)]
+    back(model("Person", born=(counted, ...), name=(str, None), height=(float, 0))(born="2001-01-01"))
+    assert len(calls) == 1
+
+
+def test_a_replay_gets_what_release_0_3_0_gave_the_first_run():
+    """That release wrote the bytes. Never record them again."""
+    packed = bytes.fromhex(
+        "c90000003b0200929194a643686172676591cebaf96cf0ceef560abd9293a6616d6f756e74a0ceaca9584493a46e6f7465a0ce059f87"
+        "ad9704000192c0c002808082a6616d6f756e74a135a46e6f7465c0"
+    )
+    assert unpack_typed(packed, Charge, what="the value").amount == "5"
+    assert notes_of(pack(Charge(amount=5))) == notes_of(packed), "signals are compared by their notes"
 
 
 # Deploys
@@ -273,6 +404,14 @@ def test_only_new_and_changed_fields_are_validated():
     assert found.model_fields_set == {"amount", "due", "customer", "tip"}
     with pytest.raises(PayloadInvalid, match=r"value\.added: this field is required"):
         back(Charge(amount=5), model("Charge", amount=(Cents, ...), added=(int, ...)))
+
+
+def test_a_stored_excluded_field_that_no_longer_fits_is_refused_and_not_dropped():
+    def order(charge):
+        return model("Order", charge=(charge, pydantic.Field(None, exclude=True)))
+
+    with pytest.raises(PayloadInvalid, match=r"value\.charge\.added: this field is required"):
+        back(order(Charge)(charge=Charge(amount=5)), order(model("Charge", added=(int, ...))))
 
 
 def test_a_changed_post_init_adds_its_fields_and_attributes():

@@ -1,7 +1,9 @@
 """Typed values through steps, takeovers, merges and sources, and in a mesh that still has release 0.2.0."""
 
 import asyncio
+from datetime import date
 
+import pydantic
 import pytest
 from tests.runtime.core.generated_models import Generator, anatomy
 from tests.runtime.harness import Lab, run
@@ -12,6 +14,7 @@ from actonce.core.values import payloads
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
 from actonce.mesh.blobs.service import Blobs
+from actonce.testing import Harness
 from actonce_crdt import decode, has_notes, parse_ref, parse_update
 from actonce_crdt.blobs import VALUE_FIELDS
 
@@ -60,6 +63,37 @@ def test_the_check_notices_values_without_notes(monkeypatch):
     monkeypatch.setattr(payloads, "write_notes", lambda value, plain: b"")
     with pytest.raises(AssertionError):
         check_step_and_replay(range(10))
+
+
+class Event(pydantic.BaseModel):
+    day: date
+    key: pydantic.SecretStr | None = pydantic.Field(None, exclude=True)
+
+
+def test_an_unvalidated_copy_with_a_secret_arrives_alike_on_every_path_and_in_a_rerun():
+    agent = Agent("pond")
+    seen = []
+
+    async def move() -> Event:
+        return Event(day=date(2030, 1, 1), key="hunter2").model_copy(update={"day": "2031-02-02"})
+
+    @agent.task("child")
+    async def child(ctx, event: Event) -> Event:
+        seen.append(event)
+        ctx.memory["event"] = await move()
+        return await move()
+
+    @agent.task("parent", retries=1)
+    async def parent(ctx, _):
+        seen.extend([await ctx.step("step", move), await ctx.effect("effect", move)])
+        seen.extend(await ctx.gather(await ctx.spawn("child", await move())))
+        seen.append(ctx.memory.get("event", returns=Event))
+        if ctx.attempt == 1:
+            raise ValueError("once more")
+
+    with Harness(agent) as bot:
+        bot.submit("parent").result()
+    assert seen == [Event(day=date(2031, 2, 2))] * 9
 
 
 def values_with_notes(versions, size):

@@ -26,6 +26,10 @@ from actonce_crdt import VALUE_DEPTH_MAX, ValueInvalid, pack_value, sorted_form
 from actonce_crdt.values import field_path, plain_key
 
 
+class _TooDeep(ValueInvalid):
+    """The value may hold itself, so going on with its other parts might never end."""
+
+
 def is_numpy_scalar(value: object) -> bool:
     """Whether this is a truth value or a real number of numpy, which is never imported here."""
     numpy = sys.modules.get("numpy")
@@ -51,7 +55,7 @@ def to_plain(value: Any, path: str, *, depth: int = 0, in_model: bool = False) -
     if value is None or isinstance(value, str | int | float | bytes):
         return value
     if depth > VALUE_DEPTH_MAX:
-        raise ValueInvalid(f"{path}: nested deeper than {VALUE_DEPTH_MAX} levels")
+        raise _TooDeep(f"{path}: nested deeper than {VALUE_DEPTH_MAX} levels")
     if isinstance(value, dict) or (in_model and isinstance(value, Mapping)):
         return _plain_mapping(value, path, depth=depth, in_model=in_model)
     if isinstance(value, list | tuple) or (in_model and isinstance(value, deque)):
@@ -87,8 +91,7 @@ def _plain_object(value: Any, path: str, *, depth: int, in_model: bool) -> Any:
         dumped = value.model_dump(by_alias=True, round_trip=True, warnings=False)
         return to_plain(dumped, path, depth=depth, in_model=True)
     if dataclasses.is_dataclass(type(value)):
-        fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
-        return _plain_mapping(fields, path, depth=depth, in_model=True)
+        return _plain_dataclass(value, path, depth=depth)
     if type(value).__module__ == "numpy":
         if is_numpy_scalar(value):
             return value.item()
@@ -109,6 +112,22 @@ def _plain_mapping(value: Mapping[Any, Any], path: str, *, depth: int, in_model:
         plain[name] = to_plain(item, field_path(path, name), depth=depth + 1, in_model=in_model)
     if len(plain) != len(value):
         raise ValueInvalid(f"{path}: two keys are the same text")
+    return plain
+
+
+def _plain_dataclass(value: Any, path: str, *, depth: int) -> dict[Any, Any]:
+    """An excluded field of a pydantic dataclass is part of the plain form, unless it cannot be stored."""
+    excluded = {name for name, field in getattr(value, "__pydantic_fields__", {}).items() if field.exclude}
+    plain = {}
+    for name in (field.name for field in dataclasses.fields(value)):
+        try:
+            part = to_plain(getattr(value, name), field_path(path, name), depth=depth + 1, in_model=True)
+            if name in excluded:
+                pack_value(part)
+            plain[name] = part
+        except ValueInvalid as error:
+            if name not in excluded or isinstance(error, _TooDeep):
+                raise
     return plain
 
 

@@ -63,6 +63,11 @@ MAPPINGS: Mapping[Any, Callable[[dict[Any, Any]], Any]] = {
 _SCALARS = (str, int, float, bool, bytes, type(None))
 _PLAIN = frozenset({*_SCALARS, list, dict})
 _COLLECTIONS = (list, tuple, set, frozenset, deque)
+_PYDANTIC_CONSTRAINTS: Mapping[str, type] = {
+    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime),
+    **dict.fromkeys(("PastDate", "FutureDate"), date),
+    "EmailStr": str,
+}
 _MSGSPEC_PLACE = re.compile(r"(.*) - at `(?:key` in `)?\$(.*)`", re.DOTALL)
 _REASON_CHARS_MAX = 300
 
@@ -144,7 +149,7 @@ def conforms(value: Any, annotation: Any) -> bool:
         return isinstance(value, dict) and all(conforms(item, types.get(key, Any)) for key, item in value.items())
     if not isinstance(cls, type) or cls is Any or getattr(cls, "_is_protocol", False):
         return True
-    accepted = (int, float) if cls is float else _without_type_arguments(cls)
+    accepted = (int, float) if cls is float else _class_of_values(cls)
     return isinstance(value, accepted) and _items_conform(value, annotation)
 
 
@@ -172,8 +177,10 @@ def item_type(annotation: Any, at: int) -> Any:
     return arguments[0] if arguments else Any
 
 
-def _without_type_arguments(cls: type) -> type:
-    """Pydantic makes `Page[Order]` a subclass of `Page`."""
+def _class_of_values(cls: type) -> type:
+    """Pydantic makes `Page[Order]` a subclass of `Page`, and has classes that only name a constraint."""
+    if cls.__name__ in _PYDANTIC_CONSTRAINTS and cls.__module__.startswith("pydantic."):
+        return _PYDANTIC_CONSTRAINTS[cls.__name__]
     return getattr(cls, "__pydantic_generic_metadata__", {}).get("origin") or cls
 
 

@@ -15,6 +15,7 @@ import msgspec
 
 from actonce.core.values.annotations import bare, field_types, is_model, is_pydantic_model, is_union
 from actonce.core.values.exact.notes import ROOT, Field, Outline
+from actonce.core.values.restoring import conforms
 
 _ADDRESS = re.compile(" at 0x[0-9a-fA-F]+")
 _VALIDATORS = ("validators", "field_validators", "root_validators", "model_validators")
@@ -79,6 +80,11 @@ class ModelClass:
         if self.is_pydantic:
             return {name: value for name, value in vars(instance).items() if name in self.fields}
         return {name: getattr(instance, name) for name in self.fields if hasattr(instance, name)}
+
+    def accepts(self, name: str, value: Any) -> bool:
+        """Whether a value has the type of this pydantic field, or is its default of None, as in `name: str = None`."""
+        is_default = value is None and getattr(self._declared.get(name), "default", dataclasses.MISSING) is None
+        return is_default or conforms(value, self.types.get(name, Any))
 
     def attributes(self, instance: Any) -> dict[str, Any]:
         """What it holds besides fields and extras."""

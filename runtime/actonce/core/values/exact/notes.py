@@ -85,7 +85,7 @@ class Model(_Note, frozen=True, tag=4):
 
 
 class Same(_Note, frozen=True, tag=5):
-    """An attribute refers to the `Model` of this number, as to its parent."""
+    """An attribute or an excluded field refers to the `Model` of this number, as to its parent."""
 
     number: int
 
@@ -99,7 +99,7 @@ class Derived(_Note, frozen=True, tag=7):
 
 
 class Lost(_Note, frozen=True, tag=8):
-    """It cannot be stored at all, so the instance cannot be restored."""
+    """It cannot be stored at all. A field is left out, and any other value cannot be restored."""
 
     reason: str
 
@@ -140,11 +140,14 @@ class Notes(_Note, frozen=True):
 
     outlines: list[Outline]
     root: Note
+    mistyped: tuple[tuple[int, str], ...] = ()
+    """The `Model.number` and name of each pydantic field that lacks its annotated type, as after `model_copy`."""
 
 
 def pack_notes(notes: Notes) -> bytes:
-    """The bytes that go in front of the plain form."""
-    return _TRUSTED + pack_extended(msgspec.to_builtins(notes, builtin_types=(bytes,)))
+    """The bytes that go in front of the plain form. Signals are compared by them, so an unused addition is omitted."""
+    parts = notes if notes.mistyped else (notes.outlines, notes.root)
+    return _TRUSTED + pack_extended(msgspec.to_builtins(parts, builtin_types=(bytes,)))
 
 
 def unpack_notes(packed: bytes) -> Notes:
@@ -165,7 +168,7 @@ def is_trusted(packed: bytes) -> bool:
 def without_hidden(packed: bytes) -> bytes:
     """Notes that tell no more than the plain form does. The reader's class derives the fields that they would give."""
     found = unpack_notes(packed)
-    return packed[:1] + pack_notes(Notes(found.outlines, _public(found.root)))[1:]
+    return packed[:1] + pack_notes(Notes(found.outlines, _public(found.root), found.mistyped))[1:]
 
 
 def _public(note: Note) -> Note:

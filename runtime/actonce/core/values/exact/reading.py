@@ -1,7 +1,8 @@
 """Restores a value from its plain form and its notes, without running the checks of its classes again.
 
 Classes come only from the reader's annotation. An instance of any other class is validated like input from outside,
-and so is a field whose declaration has changed since, if its value no longer fits.
+and so is a field whose declaration has changed since, if its value no longer fits. A field that could not be stored, or
+that lacked its annotated type, comes from a validated copy.
 """
 
 from __future__ import annotations
@@ -41,10 +42,15 @@ from actonce.core.values.exact.notes import (
 )
 from actonce.core.values.plain_values import to_plain
 from actonce.core.values.restoring import MAPPINGS, SEQUENCES, Misfit, build, conforms, item_type
+from actonce_crdt import ValueInvalid
 from actonce_crdt.values import field_path
 
 _MISSING = dataclasses.MISSING
 _CHANGED = "validation would change it, and this sender may not skip validation: send the input as a dict"
+
+
+class _NotStored(Misfit):
+    """The writer could not store this part."""
 
 
 def read_notes(plain: Any, packed: bytes, annotation: Any, path: str) -> Any:
@@ -55,7 +61,7 @@ def read_notes(plain: Any, packed: bytes, annotation: Any, path: str) -> Any:
     """
     try:
         found = notes.unpack_notes(packed)
-        reader = _Reader(found.outlines, is_trusted=notes.is_trusted(packed))
+        reader = _Reader(found, is_trusted=notes.is_trusted(packed))
         return _fitted(reader.read(found.root, plain, [annotation], path), annotation, path)
     except Misfit:
         raise
@@ -68,8 +74,9 @@ def _fitted(value: Any, annotation: Any, path: str) -> Any:
 
 
 class _Reader:
-    def __init__(self, outlines: list[Outline], *, is_trusted: bool) -> None:
-        self.outlines = outlines
+    def __init__(self, found: notes.Notes, *, is_trusted: bool) -> None:
+        self.outlines = found.outlines
+        self.mistyped = frozenset(found.mistyped)
         self.is_trusted = is_trusted
         self.instances: dict[int, Any] = {}
         self._is_exact = True
@@ -106,7 +113,7 @@ class _Reader:
             case Same() if self.is_trusted and note.number in self.instances:
                 return self.instances[note.number]
             case Lost():
-                raise Misfit(path, note.reason)
+                raise _NotStored(path, note.reason)
         self._is_exact = False
         return plain
 
@@ -182,32 +189,54 @@ class _Instance:
         stored = {field.name: (field, one) for field, one in zip(self._outline.fields, note.fields, strict=True)}
         known = self._plain if type(self._plain) is dict else {}
         for name in model.fields:
-            value = self._stored_field(*stored[name]) if name in stored else self._new_field(name)
+            value = self._field(*stored[name]) if name in stored else self._new_field(name)
             if value is not _MISSING:
                 model.set_field(self._made, name, value)
         if model.allows_extras:
             for key in (key for key in note.extras if key not in model.fields or key in stored):
                 self._extra(key, known.get(key))
         if model.is_pydantic:
-            self._made.model_fields_set.update(stored.keys() & model.fields)
             self._made.model_fields_set.difference_update(_unset_names(note, self._outline))
         if self._reader.is_trusted:
             self._attributes()
         return self._made
+
+    def _field(self, field: Field, note: Note) -> Any:
+        """One that the plain form lacks and the notes cannot give is left out, as if the class had gained it since."""
+        try:
+            value = self._stored_field(field, note)
+        except Misfit as misfit:
+            was_not_stored = isinstance(misfit, _NotStored) or isinstance(note, Derived)
+            if not was_not_stored or notes.part_of(self._plain, field) is not None:
+                raise
+            try:
+                return self._new_field(field.name)
+            except Misfit:
+                raise _NotStored(misfit.path, f"{misfit.reason}, and the excluded field has no default") from None
+        if self._model.is_pydantic:
+            self._made.model_fields_set.add(field.name)
+        return value
 
     def _stored_field(self, field: Field, note: Note) -> Any:
         name = field.name
         annotation = self._types.get(name, Any)
         part = notes.part_of(self._plain, field)
         is_unchanged = self._model.validates and field.declaration == self._model.fields[name].declaration
-        if note is None and (is_unchanged or type(part) is annotation):
+        is_mistyped = is_unchanged and (self._note.number, name) in self._reader.mistyped
+        if note is None and not is_mistyped and (is_unchanged or type(part) is annotation):
             return part
         place = f"{self._path}.{name}"
         if isinstance(note, Absent):
             return _MISSING
         if isinstance(note, Derived):
             return self._derived(getattr(self._validate(), name), field, place)
+        instances = len(self._reader.instances)
         value, is_exact = self._reader.read_whole(note, part, annotation, place)
+        if is_mistyped:
+            with suppress(Misfit, ValueInvalid):
+                if conforms(validated := self._validated_field(field, value), annotation):
+                    has_instances = len(self._reader.instances) > instances  # the copy has validated those twice
+                    return build(value, annotation, place) if has_instances else validated
         if not is_exact and part is not None and self._model.has_hooks:  # a hook may know the class
             with suppress(Misfit):
                 return self._derived(getattr(self._validate(), name), field, place)
@@ -215,7 +244,15 @@ class _Instance:
             return value
         if conforms(value, annotation):
             return value
-        return getattr(self._validate(), name) if self._model.validates else build(value, annotation, place)
+        return self._validated_field(field, value) if self._model.validates else build(value, annotation, place)
+
+    def _validated_field(self, field: Field, value: Any) -> Any:
+        """What validation makes of the value. That of an excluded field is first added to the plain form."""
+        if type(self._plain) is not dict or notes.part_of(self._plain, field) is not None:
+            return getattr(self._validate(), field.name)
+        key = field.name if field.name in self._plain else field.alias or field.name
+        plain = self._plain | {key: to_plain(value, self._path, in_model=True)}
+        return getattr(self._build(plain), field.name)
 
     def _derived(self, value: Any, field: Field, place: str) -> Any:
         """Accept a value that validation made, if it still has the stored plain form."""
@@ -267,16 +304,16 @@ class _Instance:
     def _validate(self) -> Any:
         """The instance that the class makes of the plain form. Only the parts that notes cannot give are taken."""
         if self._validated is _MISSING:
-            self._validated = self._build()
+            self._validated = self._build(self._plain)
         return self._validated
 
     @cached_property
     def _validated_form(self) -> Any:
         """Of another instance, since serializing may use up an iterator."""
-        return to_plain(self._build(), self._path)
+        return to_plain(self._build(self._plain), self._path)
 
-    def _build(self) -> Any:
-        given = copy.deepcopy(self._plain)
+    def _build(self, plain: Any) -> Any:
+        given = copy.deepcopy(plain)
         for field, note in zip(self._outline.fields, self._note.fields, strict=True):
             if isinstance(note, Own) and type(given) is dict and not given.keys() & {field.name, field.alias}:
                 given[field.alias or field.name] = copy.deepcopy(note.plain)  # it is excluded
@@ -390,7 +427,8 @@ def _validate_like(made: Any, annotation: Any, plain: Any, path: str) -> Any:
     model = model_class(type(made))
     given = copy.deepcopy(plain)
     for name, value in model.field_values(made).items():
-        if type(given) is dict and model.is_pydantic and model.cls.model_fields[name].exclude:
+        is_excluded = type(given) is dict and model.is_pydantic and model.cls.model_fields[name].exclude
+        if is_excluded and (value is not None or name in made.model_fields_set):
             given[model.fields[name].alias or name] = copy.deepcopy(value)
     validated = build(given, annotation, path)
     _confirm(made, validated, path, reason=_CHANGED)

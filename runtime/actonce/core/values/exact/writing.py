@@ -47,14 +47,17 @@ def write_notes(value: Any, plain: Any) -> bytes:
     except Exception as error:  # properties are the user's code, and a reader without a type is not affected
         root = Lost(f"its fields cannot be read: {told(error)}")
     outlines = [model.outline for model in writer.classes]
-    return b"" if root is None else notes.pack_notes(Notes(outlines, root))
+    return b"" if root is None else notes.pack_notes(Notes(outlines, root, tuple(writer.mistyped)))
 
 
 class _Writer:
     def __init__(self) -> None:
         self.classes: dict[ModelClass, int] = {}
+        self.mistyped: list[tuple[int, str]] = []
         self._numbers: dict[int, int] = {}
         """By the id of each instance that was described. The value keeps them alive."""
+        self._enclosing: set[int] = set()
+        """The ids of the instances around the present part."""
         self._count = 0
         self._attributes_open = 0
 
@@ -82,7 +85,7 @@ class _Writer:
             return self._mapping(value, plain, depth + 1)
         if isinstance(value, Enum) or not is_model(cls) or _is_pydantic_scalar(cls):
             return _scalar(value, plain)
-        if self._attributes_open and id(value) in self._numbers:
+        if id(value) in (self._numbers if self._attributes_open else self._enclosing):
             return Same(self._numbers[id(value)])
         if type(plain) is dict or (own := _plain_form(value)) == plain:
             return self._model(value, plain, depth)
@@ -113,6 +116,7 @@ class _Writer:
     def _model(self, instance: Any, plain: Any, depth: int) -> Note:
         model = model_class(type(instance))
         number = self._numbers[id(instance)] = self._count = self._count + 1
+        self._enclosing.add(id(instance))
         values = model.field_values(instance)
         given = instance.model_fields_set if model.is_pydantic else model.fields
         fields: list[Note] = []
@@ -120,11 +124,14 @@ class _Writer:
             if field.name in values:
                 part = notes.part_of(plain, field)
                 fields.append(self._field(values[field.name], part, depth, is_set=field.name in given))
+                is_stored = type(fields[-1]) not in (Derived, Lost)
+                if model.validates and is_stored and not model.accepts(field.name, values[field.name]):
+                    self.mistyped.append((number, field.name))
             else:
                 fields.append(Absent())
         known = plain if type(plain) is dict else {}
         extras = (instance.__pydantic_extra__ if model.is_pydantic else None) or {}
-        return Model(
+        note = Model(
             outline=self.classes.setdefault(model, len(self.classes)),
             number=number,
             fields=fields,
@@ -132,12 +139,14 @@ class _Writer:
             extras={key: self._field(one, known.get(key), depth, is_set=True) for key, one in extras.items()},
             attributes={name: self._attribute(one, depth) for name, one in model.attributes(instance).items()},
         )
+        self._enclosing.remove(id(instance))
+        return note
 
     def _field(self, value: Any, plain: Any, depth: int, *, is_set: bool) -> Note:
         try:
             return self._describe(value, plain, depth + 1)
         except _Unstorable as error:  # a serializer may have given it a plain form, and a default can be made again
-            return Derived() if plain is not None or not is_set else Lost(f"{error}, even in an excluded field")
+            return Derived() if plain is not None or not is_set else Lost(str(error))
 
     def _attribute(self, value: Any, depth: int) -> Note:
         self._attributes_open += 1
