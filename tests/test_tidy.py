@@ -72,8 +72,13 @@ VIRTUAL_TIME = ("tests/integrations/test_langgraph_crashes.py", "tests/simulatio
 # Folders whose faults last in real time, and that look again and again whether something has come.
 REAL_FAULTS = ("tests/lab", "tests/matrix")
 
-# Files that can only poll: they see replicas of any version from outside, through HTTP.
-BLACK_BOX = ("tests/release/rig.py", "tests/release/record.py", "tests/integrations/boundaries.py")
+# Files that can only poll: they see replicas of any version from outside, through HTTP or public methods.
+BLACK_BOX = (
+    "tests/release/rig.py",
+    "tests/release/record.py",
+    "tests/release/programs/runner.py",
+    "tests/integrations/boundaries.py",
+)
 
 Rule = Callable[[Path], Iterator[str]]
 
