@@ -80,6 +80,9 @@ BLACK_BOX = (
     "tests/integrations/boundaries.py",
 )
 
+# Agents that must stay as they were when a release stored their data.
+RELEASED_AGENTS = ("tests/release/release-",)
+
 Rule = Callable[[Path], Iterator[str]]
 
 
@@ -220,7 +223,7 @@ def sleeping_tests(root: Path) -> Iterator[str]:
     """`sleep(0)` is a yield, not a wait."""
     clocks = {"time", "asyncio", "anyio", "trio"}
     for name, tree in modules(root, ("tests",)):
-        if name.startswith(VIRTUAL_TIME + REAL_FAULTS + BLACK_BOX):
+        if name.startswith(VIRTUAL_TIME + REAL_FAULTS + BLACK_BOX + RELEASED_AGENTS):
             continue
         for line, imported in imports(name, tree):
             if imported.partition(".")[0] in clocks and imported.endswith(".sleep"):
