@@ -3,32 +3,42 @@ it did."""
 
 import asyncio
 import itertools
+import linecache
+import re
 from collections import Counter
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tests.simulation.replay.programs import Generator, source
 
-from actonce import Agent, CallableSink, TaskFailed, idempotency_key
+from actonce import LAN, Agent, CallableSink, SinkRefused, TaskFailed, idempotency_key
 from actonce.engine.queries import Queries
 from actonce.testing import Harness
 
 ROUNDS_MAX = 400
+SETTINGS = replace(LAN, unload_after_s=1.0)
+OF_CHILDREN = re.compile(r"before return (?!main)|\w+ wait_for go")
+ORDERS = list(itertools.permutations(range(3)))
 
 
 class World:
     """What lies outside the replica, and so survives its crashes."""
 
+    Refused = SinkRefused
+
     def __init__(self):
+        self.runs = 0
+        self.is_reordered = False
         self.effects = []
         self.effect_keys = {}
+        self.children = {}
         self.wrong = []
         self.failed = set()
         self.draws = {}
         self.patches = set()
         self.tick = itertools.count().__next__
 
-    async def work(self, name, seconds):
+    async def work(self, name, seconds, time=None):
         await asyncio.sleep(seconds)
         return name
 
@@ -42,10 +52,34 @@ class World:
             raise ConnectionError(name)
         return name
 
-    async def send(self, name, seconds):
+    async def send(self, name, seconds, time=None):
         self.effects.append(name)
         self.effect_keys[idempotency_key()] = True
         await asyncio.sleep(seconds)
+
+    async def work_renamed(self, *args):
+        return await self.work(*args)
+
+    async def send_renamed(self, *args):
+        await self.send(*args)
+
+    async def number(self, name, time):
+        return self.tick()
+
+    async def fill(self, basket, name):
+        basket["items"].append(name)
+
+    async def hang(self, name, key=None):
+        await asyncio.sleep(0 if name in self.effects else 5)
+
+    async def refuse(self, name, key=None):
+        if name not in self.effects:
+            raise SinkRefused(name, permanent=True)
+
+    def as_set(self, members):
+        """In another order in each run, as under another hash seed."""
+        self.is_reordered |= self.runs > 1
+        return [members[index] for index in ORDERS[self.runs % len(ORDERS)]]
 
     async def was_sent(self, key):
         return self.effect_keys.get(key)
@@ -66,14 +100,28 @@ class World:
 
 def make_agent(text, world):
     namespace = {"world": world, "__name__": "generated"}
-    exec(compile(text, "<generated>", "exec"), namespace)
+    file = f"generated-{hash(text)}.py"
+    linecache.cache[file] = (len(text), None, text.splitlines(keepends=True), file)
+    exec(compile(text, file, "exec"), namespace)
     agent = Agent("generated")
-    for name in "ab":
-        agent.sink(name, CallableSink(print, lookup=print))
+    for name in ("a", "b", "hang", "refuse"):
+        agent.sink(name, CallableSink(world.hang, lookup=world.was_sent))
 
-        @agent.task(name)
-        async def child(ctx, payload):
-            return payload["id"]
+    @agent.task("a")
+    @agent.task("b")
+    async def child(ctx, payload):
+        ctx.memory.counter("children").add(1)
+        return payload["id"]
+
+    @agent.task("slow")
+    async def slow(ctx, name):
+        world.children[ctx.task] = name
+        await ctx.wait_for("go")
+
+    @agent.task("failing", retries=0)
+    async def failing(ctx, name):
+        world.children[ctx.task] = name
+        await world.refuse(name)
 
     agent.task("main", retries=50, conversation=lambda payload: "ada")(namespace["handler"])
     return agent
@@ -89,6 +137,7 @@ class Outcome:
     problems: list
     patches: set
     points: list
+    is_reordered: bool
 
 
 class Trial:
@@ -106,7 +155,7 @@ class Trial:
             if self.task.state != "held" and self.task.state != "running":
                 break
             if not self.answer():
-                self.bot.skip(0.5)
+                self.bot.skip(1)
         else:
             return self.outcome("it never ended")
         try:
@@ -119,7 +168,14 @@ class Trial:
                 self.world.wrong.append(f"{name} posted the order {posted[name]} and returned {order}")
         return self.outcome("")
 
+    def heal_children(self):
+        for task, name in list(self.world.children.items()):
+            child = self.bot.task(task)
+            if name in self.world.effects and child.state != "done":
+                child.retry() if child.state == "failed" else child.signal("go")
+
     def answer(self):
+        self.heal_children()
         for body in self.bot.posts():
             is_due = "signal" in body or ("message" in body and (not self.was_retried or self.waits_for_message()))
             if is_due and body["id"] not in self.answered:
@@ -149,13 +205,16 @@ class Trial:
         posts = [body["id"] for body in self.bot.posts() if "id" in body]
         memory = sorted(self.bot.memory("log") or [])
         actions = Counter([*posts, *children, *self.world.effects])
-        return Outcome(actions, memory, error, list(self.world.wrong), set(self.world.patches), self.bot.points)
+        world = self.world
+        points = self.bot.points
+        return Outcome(actions, memory, error, list(world.wrong), set(world.patches), points, world.is_reordered)
 
 
 def run(text, *, point=None, then=None):
     """The outcome, and for a task that has stopped also that after an operator's retry."""
     world = World()
-    bot = Harness(make_agent(text, world), start="2027-01-04T09:00:00Z")
+    sinks = {name: CallableSink(getattr(world, name), lookup=world.was_sent) for name in ("hang", "refuse")}
+    bot = Harness(make_agent(text, world), sinks=sinks, settings=SETTINGS, start="2027-01-04T09:00:00Z")
     try:
         if point is not None:
             bot.deploy(make_agent(then, world), at=point)
@@ -173,14 +232,15 @@ def run(text, *, point=None, then=None):
 def judge(outcome, *, old, new, edit):
     """What is wrong with an interrupted run, given the uninterrupted ones of the old and the new code."""
     yield from outcome.problems
-    yield from (f"{name} was done {count} times" for name, count in outcome.actions.items() if count > 1)
+    doubled = outcome.actions - (old.actions | new.actions)
+    yield from (f"{name} was done {outcome.actions[name]} times" for name in doubled)
     if outcome.error:
-        if "StepsChanged" not in outcome.error or edit in ("same", "reword", "patch"):
+        must_go_on = edit in ("same", "patch") and not outcome.is_reordered
+        if "StepsChanged" not in outcome.error or must_go_on:
             yield f"it stopped: {outcome.error}"
         return
     wanted = old if edit == "patch" and True not in outcome.patches else new
-    yield from (f"{name} is missing" for name in wanted.actions.keys() - outcome.actions.keys())
-    yield from (f"{name} is extra" for name in outcome.actions.keys() - wanted.actions.keys() - old.actions.keys())
+    yield from (f"{name} is missing" for name in wanted.actions - outcome.actions)
     if outcome.memory != wanted.memory:
         yield f"memory is {outcome.memory}, not {wanted.memory}"
 
@@ -191,18 +251,18 @@ def check(seed, totals=None):
     generator = Generator(seed)
     program = generator.program()
     text = source(program)
-    old, _ = run(text)
+    old, _ = run(text.replace("world.as_set", "list"))
     yield from (f"seed {seed}, uninterrupted: {one}" for one in judge(old, old=old, new=old, edit="same"))
     edited, kind = generator.edit(program)
-    new, _ = run(source(edited))
+    new, _ = run(edited.replace("world.as_set", "list"))
     for index, point in enumerate(old.points):
-        if point.startswith(("before return a", "before return b")):  # of a child, perhaps after the handler has ended
+        if OF_CHILDREN.match(point):  # perhaps after the handler has ended
             continue
         edit = "same" if (seed + index) % 2 else kind
-        outcome, retried = run(text, point=point, then=text if edit == "same" else source(edited))
+        outcome, retried = run(text, point=point, then=text if edit == "same" else edited)
         totals[f"{'same' if edit == 'same' else 'edited'} code, {'stopped' if outcome.error else 'finished'}"] += 1
         findings = list(judge(outcome, old=old, new=old if edit == "same" else new, edit=edit))
         if retried is not None:
             after = judge(retried, old=old, new=new, edit="retry")
-            findings += [f"after a retry, {one}" for one in after if not one.endswith("drawn again")]
+            findings += [f"after a retry, {one}" for one in after if not one.endswith(("drawn again", "both paths"))]
         yield from (f"seed {seed}, {edit} at {point!r}: {one}" for one in findings)

@@ -1,0 +1,32 @@
+"""Runs many generated programs: `python -m tests.simulation.replay.search FIRST COUNT`."""
+
+import gc
+import logging
+import sys
+from collections import Counter
+from multiprocessing import Pool
+
+from tests.simulation.replay.trials import check
+
+
+def findings_of(seed):
+    totals = Counter(programs=1)
+    return list(check(seed, totals)), totals
+
+
+def main(first, count):
+    logging.disable(logging.CRITICAL)
+    gc.freeze()
+    gc.set_threshold(50_000)
+    totals = Counter()
+    with Pool(maxtasksperchild=100) as pool:
+        for findings, counted in pool.imap_unordered(findings_of, range(first, first + count)):
+            totals += counted + Counter({"programs with findings": bool(findings)})
+            for finding in findings[:2]:
+                print(finding, flush=True)
+    print(dict(sorted(totals.items())))
+    return 1 if totals["programs with findings"] else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(*map(int, sys.argv[1:])))
