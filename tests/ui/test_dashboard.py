@@ -258,7 +258,7 @@ def test_a_held_task_needs_an_operator_who_can_run_it_anyway(page, expect, repli
     task = replicas.submit("changed", "1", "hello")
     page.goto(f"{replicas.dashboards['a']}#/attention")
     held = page.get_by_role("region", name="Held for a deploy")
-    expect(held).to_contain_text("step 'new' comes now where step 'old' was remembered")
+    expect(held).to_contain_text("a new step 'new' comes before 'old'")
     held.get_by_role("link", name=task).click()
     expect(page.get_by_role("heading", level=1)).to_have_text(task)
     button(page, "Run anyway").click()

@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from functools import partial
-from hashlib import blake2b
 from typing import Any, TypeVar
 
-from actonce.core.errors import ConfigError, KeyReused, PayloadInvalid
+from actonce.core.errors import ConfigError, KeyReused
 from actonce.core.naming import Key
 from actonce.core.sink import is_stamping
 from actonce.engine.services import HandlerServices
 from actonce.features.effects.api import Effect as Post
+from actonce.features.steps import legacy
 from actonce.features.steps.api import StepRunner, inside
-from actonce.features.steps.calls import Caller, Operation
+from actonce.features.steps.errors import is_control
 from actonce.features.steps.functions import check_has_position
-from actonce.features.steps.history import CHILD, POST, Group, Made, input_digest
-from actonce.features.steps.recorded import BEGINNING
+from actonce.features.steps.operations import Operation
+from actonce.features.steps.recorded import BEGINNING, CALL, Moment
+from actonce.features.steps.records import WAIT, Group, Record, input_digest
 from actonce.tasks.children import check_run, child_key
 from actonce.tasks.inbox import task_id
 from actonce.tasks.readiness import Terms
-from actonce.tasks.values import Hold, check_reads
-from actonce_crdt import Done, same_value, unpack_value
+from actonce.tasks.values import Hold
+from actonce_crdt import same_value, unpack_value
 
 CHILD_GAP_MAX = 16
 """Earlier releases left no list of a task's children. The search for them ends after this many unused numbers."""
@@ -47,24 +47,24 @@ class Actions:
         """(step or effect, sink, body) -> effect key, for posts that raised. Repeating such a post reuses its key."""
         self._payloads: dict[str, bytes] = {}
         """Children with a key -> their payloads."""
-        self._children: set[str] = set()
-        """The children without a key that the matcher has from this attempt."""
-        self._searched: dict[Group, list[Made]] = {}
-        """Used on the engine."""
+        self._searched: set[Group] = set()
+        """The groups whose children without records have been looked for."""
 
     def declare(
-        self, what: str, perform: Callable[[Caller], Coroutine[Any, Any, _Result]]
+        self, its_type: str, target: str, key: Key | None, perform: Callable[[Operation], Coroutine[Any, Any, _Result]]
     ) -> Coroutine[Any, Any, _Result]:
         """Note where the handler makes a call, and return the coroutine that performs it. Any thread."""
-        caller = self._replay.caller()
-        mark = object()
-        self.unfinished[mark] = what
+        operation = self._replay.declare(its_type, str(target), has_key=key is not None)
+        self.unfinished[operation] = f"a {operation.group}"
 
         async def performed() -> _Result:
             try:
-                return await perform(caller)
+                self._replay.check()
+                operation.group = operation.group._replace(scope=_scope(key))
+                with self._replay.under_way(operation):
+                    return await perform(operation)
             finally:
-                del self.unfinished[mark]
+                del self.unfinished[operation]
 
         return performed()
 
@@ -75,27 +75,58 @@ class Actions:
             del self._keys[key]
         self._raised = {post: key for post, key in self._raised.items() if key in self._keys}
 
-    def _operation(self, caller: Caller) -> AbstractContextManager[Operation | None]:
-        """What is inside a step has no place of its own in the order of deliveries."""
-        self._replay.check()
-        return nullcontext() if inside.get() else self._replay.operation(caller)
+    def _number(self, operation: Operation) -> str:
+        """The place of a new operation without a key, such as "#1" or "STEP#1"."""
+        labels = self._replay.labels
+        operation.number = labels.next_number(operation.group)
+        labels.count(operation)
+        return f"{operation.group.scope}#{operation.number}"
 
-    async def _before_new(self, operation: Operation | None) -> None:
-        await self._replay.before_new(operation)
-        if operation is not None:
-            self._steps.commit_errors_tentatively()
+    async def carry_out(
+        self,
+        operation: Operation,
+        perform: Callable[[], Coroutine[Any, Any, _Result]],
+        *,
+        ended: Moment | None,
+        is_repeat: bool = False,
+    ) -> _Result:
+        """Perform a matched post, child or gather in its turn, and record or replay its error.
 
-    def _add_new(self, made: Made, caller: Caller, make_id: Callable[[str], str]) -> str:
-        """Number and record an operation. Its id is made of its place, such as "#1" or "STEP#1"."""
-        matcher = self._replay.matcher
-        made.number = matcher.next_number(made.group)
-        made.id = make_id(f"{made.group.scope}#{made.number}")
-        matcher.add_new(made, caller.flow)
-        return made.id
+        Args:
+            ended: when it has ended in an earlier run, so that `perform` only reads its outcome.
+            is_repeat: this run has called it before, and got an error.
+        """
+        replay = self._replay
+        steps = self._steps
+        if operation.group.scope:  # only the outcome of its step counts
+            if ended is None:
+                await steps.begin(operation, is_part=is_repeat)
+            return await perform()
+        label = CALL + (replay.labels.next_call(f"{operation.id} again") if is_repeat else operation.id)
+        if replay.history.lineage:
+            await steps.open()
+            await steps.errors.replay(operation, label)
+        if ended is not None:
+            with replay.ticket(operation, replay.history.ended.get(label, ended)) as ticket:
+                result = await perform()
+                await replay.order.turn(ticket)
+            replay.delivered(operation)
+            return result
+        try:
+            await steps.begin(operation, is_part=is_repeat)
+            result = await perform()
+            await replay.deliver_new(operation, label, is_noted=operation.group.type == WAIT)
+        except BaseException as error:
+            if not (isinstance(error, Exception) and is_control(error)):
+                steps.errors.raised(operation, label, CALL, error)
+            if not is_control(error):
+                await replay.deliver_new(operation, label)
+            raise
+        return result
 
     # Posts
 
-    async def post(self, sink: str, body: object, key: Key | None, caller: Caller) -> Any:
+    async def post(self, sink: str, body: object, key: Key | None, operation: Operation) -> Any:
         """See `Context.post`."""
         services = self._services
         if sink not in services.agent.sinks:
@@ -103,178 +134,133 @@ class Actions:
             raise ConfigError(f"agent {services.agent.name!r} has no sink {sink!r}; it has: {known}")
         target = services.agent.sinks[sink]
         self._steps.note_branch()
-        packed = services.values.pack("the body", body)
-        made = self._replay.describe(Group(POST, sink, _scope(key)), input_digest(packed), caller)
+        replay = self._replay
+        history = replay.history
+        operation.body = services.values.pack("the body", body)
+        operation.describe_body(operation.body)
+        operation.id = "" if key is None else task_id(self._run.task, key)
+        post = (operation.id or inside.get(), sink, operation.input)
+        is_repeat = post in self._raised
+        if is_repeat:
+            operation.id = self._raised.pop(post)
+        else:
+            await self._match_post(operation)
+        if operation.id in self._keys and not is_repeat:
+            raise KeyReused(f"effect {operation.id!r} was already posted by this handler: give each post its own key")
+        self._keys[operation.id] = inside.get()
+        packed = operation.body
         if is_stamping(target):
             packed = services.values.pack("the body", target.stamped(unpack_value(packed), services.world.wall()))
-        post = (inside.get() if key is None else task_id(self._run.task, key), sink, made.input)
-        with self._operation(caller) as operation:
-            if key is None:
-                effect = self._raised.get(post) or self._recorded_post(made, caller)
-            else:
-                effect = self._raised.get(post) or self._keyed_post(made, caller, key, packed)
-            history = self._replay.history
-            if effect not in history.answered:
-                await self._before_new(operation)
-            if effect is None:
-                effect = self._add_new(made, caller, lambda place: f"{self._run.task}/{place}")
-            perform = partial(self._perform, post, packed, effect)
-            if operation is None:
-                return await perform()
-            if effect not in history.answered:
-                return await self._deliver_new(operation, effect, perform)
-            return await self._deliver_recorded(operation, effect, perform)
-
-    def _recorded_post(self, made: Made, caller: Caller) -> str | None:
-        record = self._replay.match(made, caller)
-        return None if record is None else record.id
-
-    def _keyed_post(self, made: Made, caller: Caller, key: Key, packed: bytes) -> str:
-        matcher = self._replay.matcher
-        made.id = self._replay.history.current_key(task_id(self._run.task, key))
-        if (record := matcher.match_keyed(made, caller.flow)) is not None:
-            return record.id
-        is_comparable = not is_stamping(self._services.agent.sinks[made.group.target])
-        matcher.effect_comes(made.id, caller.flow, body=packed if is_comparable else None)
-        return made.id
-
-    async def _perform(self, post: tuple[str | None, str, bytes], packed: bytes, key: str) -> Any:
-        if key in self._keys and self._raised.pop(post, None) != key:
-            raise KeyReused(f"effect {key!r} was already posted by this handler: give each post its own key")
-        self._keys[key] = inside.get()
-        _, sink, _ = post
+        effect = Post(
+            services=services.for_effects,
+            run=self._run,
+            key=history.current_key(operation.id),
+            sink_name=sink,
+            sink=target,
+            body=packed,
+            deadline=self._steps.deadline,
+        )
+        ended = history.ended.get(effect.key, BEGINNING) if effect.key in history.answered else None
         try:
-            return await Post(
-                services=self._services.for_effects,
-                run=self._run,
-                key=key,
-                sink_name=sink,
-                sink=self._services.agent.sinks[sink],
-                body=packed,
-                deadline=self._steps.deadline,
-            ).perform()
+            return await self.carry_out(operation, effect.perform, ended=ended, is_repeat=is_repeat)
         except BaseException:
-            self._raised[post] = key
+            self._raised[post] = operation.id
             raise
 
-    async def _deliver_new(
-        self, operation: Operation, subject: str, perform: Callable[[], Coroutine[Any, Any, _Result]]
-    ) -> _Result:
-        result = await perform()
-        await self._replay.deliver_new(operation, subject)
-        return result
-
-    async def _deliver_recorded(
-        self, operation: Operation, subject: str, perform: Callable[[], Coroutine[Any, Any, _Result]]
-    ) -> _Result:
+    async def _match_post(self, operation: Operation) -> None:
         replay = self._replay
-        replay.let_others_begin(operation)
-        moment = replay.history.ended.get(subject, BEGINNING)
-        with replay.order.ticket(moment, is_alone=operation.is_alone) as ticket:
-            result = await perform()
-            await replay.order.turn(ticket)
-        return result
+        await replay.match(operation, is_known=operation.id in replay.history.intents)
+        if not replay.history.is_empty:
+            replay.labels.saw(operation.id)
+            replay.questions.posted(operation)
+        if not operation.id or (operation.record is not None and not operation.record.is_binding):
+            with replay.checking():
+                self._send_displaced(operation)
+        operation.id = operation.id or f"{self._run.task}/{self._number(operation)}"
+
+    def _send_displaced(self, operation: Operation) -> None:
+        """If an earlier post has taken the record of this one, this one was sent and that one is due.
+
+        Raises:
+            Divergence: they cannot change places. With only posts between them, the handler just starts again.
+        """
+        replay = self._replay
+        matcher = replay.matcher
+        while not operation.has_key and (record := matcher.mistaken_for(operation)) is not None:
+            displaced = matcher.stand_ins[record]
+            is_adjacent = displaced.round == operation.round and not replay.history.is_empty
+            if is_adjacent and (displaced.statement == operation.statement or not record.is_legacy):
+                raise matcher.mistake(record, heals=True)
+            if displaced.group != operation.group:
+                raise matcher.mistake(record)
+            del matcher.stand_ins[record]
+            operation.body = displaced.body
+            operation.describe_body(displaced.body)
 
     # Children
 
-    async def spawn(self, kind: str, packed: bytes, key: Key | None, terms: Terms, caller: Caller) -> str:
+    async def spawn(self, kind: str, packed: bytes, key: Key | None, terms: Terms, operation: Operation) -> str:
         """See `Context.spawn`. Returns the child's id."""
         services = self._services
         replay = self._replay
-        made = replay.describe(Group(CHILD, kind, _scope(key)), input_digest(packed), caller)
-        made.id = "" if key is None else self._child_id(kind, f"{key}")
-        with self._operation(caller) as operation:
-            with replay.order.busy():
-                task = await self._recorded_child(made, caller)
-            if task is None:
-                await self._before_new(operation)
-                task = made.id or self._add_new(made, caller, partial(self._child_id, kind))
-                self._children.add(task)
+        operation.describe_body(packed)
+        operation.id = "" if key is None else self._child_id(kind, f"{key}")
+        with replay.order.busy():
+            is_known = await self._find_earlier_children(operation)
+        await replay.match(operation, is_known=is_known)
+        operation.id = operation.id or self._child_id(kind, self._number(operation))
+        task = replay.history.current_key(operation.id)
 
-            def add(stored: bytes, reply: Callable[[int], None]) -> None:
-                check_run(self._run)
-                services.inbox.check_begun(kind)
-                if terms.with_parent:
-                    services.children.check_attachable()
-                reply(services.inbox.add(task, kind, stored, replace(terms, parent=self._run.task)))
+        def add(stored: bytes, reply: Callable[[int], None]) -> None:
+            check_run(self._run)
+            services.inbox.check_begun(kind)
+            if terms.with_parent:
+                services.children.check_attachable()
+            reply(services.inbox.add(task, kind, stored, replace(terms, parent=self._run.task)))
 
+        async def submit() -> None:
             with Hold() as hold:
                 stored = await services.values.store(packed, self._run, self._steps.deadline, hold=hold)
                 if key is not None and not same_value(self._payloads.setdefault(task, stored), stored):
                     raise KeyReused(f"key {f'{key}'!r} names another child of this handler: give each its own key")
-                with replay.order.busy():
-                    if terms.conversation:
-                        await services.wait(partial(services.conversations.when_writable, self._run))
-                    await services.ask(partial(add, stored))
+                if terms.conversation:
+                    await services.wait(partial(services.conversations.when_writable, self._run))
+                await services.ask(partial(add, stored))
+
+        await self.carry_out(operation, submit, ended=BEGINNING if is_known or operation.record else None)
         return task
 
     def _child_id(self, kind: str, name: str) -> str:
         return task_id(kind, child_key(self._run.task, name))
 
-    async def _recorded_child(self, made: Made, caller: Caller) -> str | None:
+    async def _find_earlier_children(self, operation: Operation) -> bool:
+        """Offer the children that an earlier release has left no record of. Returns whether its key names a child."""
         replay = self._replay
         children = self._services.children
-        last = replay.matcher.next_number(made.group)
+        group = operation.group
+        if group not in self._searched:
+            search = partial(self._children_without_notes, group, replay.labels.next_number(group))
+            found: list[Record] = await self._services.ask(lambda reply: reply(search()))
+            for child in found if group not in self._searched else ():
+                replay.labels.count(child)
+                replay.matcher.offer(child)
+            self._searched.add(group)
+        task = operation.id
+        return bool(task and await self._services.ask(lambda reply: reply(children.submission(task))))
 
-        def search(reply: Callable[[bool], None]) -> None:
-            if made.group not in self._searched:
-                self._searched[made.group] = self._children_without_notes(made.group, last)
-            reply(bool(made.id) and children.submission(made.id) is not None)
-
-        if await self._services.ask(search):
-            return made.id
-        for child in self._searched[made.group]:
-            if child.id not in self._children:
-                self._children.add(child.id)
-                replay.matcher.add(child)
-        record = replay.matcher.match_keyed(made, caller.flow) if made.id else replay.match(made, caller)
-        return None if record is None else record.id
-
-    def _children_without_notes(self, group: Group, last: int) -> list[Made]:
+    def _children_without_notes(self, group: Group, last: int) -> list[Record]:
         """On the engine: the children that an earlier release has spawned, which numbered all kinds together."""
         found = []
         number = 0
         while (number := number + 1) <= last + CHILD_GAP_MAX:
             task = self._child_id(group.target, f"{group.scope}#{number}")
-            child = None if task in self._replay.history.made else self._services.children.submission(task)
+            child = None if task in self._replay.history.records else self._services.children.submission(task)
             if child is not None:
                 moment = self._replay.history.moment_at(child.stamp)
-                found.append(
-                    Made(group=group, input=input_digest(child.payload), id=task, number=number, moment=moment)
-                )
+                found.append(legacy.record(group, task, moment, input_digest(child.payload), number=number))
+                found[-1].has_acted = True
                 last = max(last, number)
         return found
-
-    async def gather(self, tasks: Sequence[str], caller: Caller) -> list[tuple[bool, bytes]]:
-        """See `Context.gather`. Returns whether each task has succeeded, and its packed result or error."""
-        services = self._services
-        replay = self._replay
-        run = self._run
-        if run.task in tasks:
-            raise PayloadInvalid(f"task {run.task!r} waits for itself: it would never end")
-        subject = f"gather {blake2b(repr(tasks).encode(), digest_size=6).hexdigest()}"
-        with self._operation(caller) as operation:
-            with replay.order.busy():
-                if run.turn is not None:
-                    await services.wait(partial(services.conversations.check_gather, run, tasks))
-                have_ended: bool = await services.ask(lambda reply: reply(services.children.have_ended(tasks)))
-            perform = partial(self._outcomes, tasks)
-            if have_ended and operation is not None and subject in replay.history.ended:
-                return await self._deliver_recorded(operation, subject, perform)
-            if not have_ended:
-                await replay.before_new(operation)
-            return await (perform() if operation is None else self._deliver_new(operation, subject, perform))
-
-    async def _outcomes(self, tasks: Sequence[str]) -> list[tuple[bool, bytes]]:
-        services = self._services
-        run = self._run
-        deadline = self._steps.deadline
-        check_run(run)
-        check_reads(run)
-        with deadline.waiting():
-            done: list[Done] = await services.ask_unless(lambda reply: services.children.gather(run, tasks, reply))
-        check_run(run)
-        return [(one.ok, await services.values.load(one.result, run, deadline)) for one in done]
 
 
 def _scope(key: Key | None) -> str:

@@ -70,7 +70,7 @@ class Backend(Protocol):
     def declare(
         self, method: Method[_Args, Coroutine[Any, Any, _Result]], /, *args: _Args.args, **kwargs: _Args.kwargs
     ) -> Coroutine[Any, Any, _Result]:
-        """A call that is recorded. Its site and its place in the handler's order are fixed now."""
+        """A call that is recorded. Its place in the handler's order is fixed now."""
 
     def wait(self, method: Method[_Args, WaitSpec], /, *args: _Args.args, **kwargs: _Args.kwargs) -> Pending:
         """A durable wait."""

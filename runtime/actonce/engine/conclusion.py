@@ -9,7 +9,8 @@ from actonce.engine.actions import Actions
 from actonce.engine.services import HandlerServices
 from actonce.features.conversations.taking import TAKE
 from actonce.features.steps.api import StepRunner
-from actonce.features.steps.matching import Matcher
+from actonce.features.steps.records import ACTIONS
+from actonce.features.steps.replay import Replay
 from actonce.model.run import Run
 from actonce.tasks.children import check_run, child_key
 from actonce.tasks.inbox import task_id
@@ -28,10 +29,11 @@ async def conclude(services: HandlerServices, steps: StepRunner, actions: Action
     run = steps.run
     with replay.checking():
         steps.thread_writes.check_none_lost()
+        replay.matcher.check_end()
     await replay.before_new(None)
     for what in [*actions.unfinished.values(), *steps.unfinished_effects()]:
         replay.report(f"{what} was not awaited, so the task has ended without it: add `await`")
-    for difference in differences_of(replay.matcher):
+    for difference in differences_of(replay):
         replay.report(difference)
     if not replay.may_skip_steps:
         inherited = (label for label in replay.history.recorded.results if label.startswith(TAKE))
@@ -43,11 +45,12 @@ async def conclude(services: HandlerServices, steps: StepRunner, actions: Action
                 await _queue_again(services, steps, step)
 
 
-def differences_of(matcher: Matcher) -> Iterator[str]:
+def differences_of(replay: Replay) -> Iterator[str]:
     """Describes where the run has gone on with a record that does not quite fit."""
-    for record in matcher.borrowed:
-        yield f"{record.id} was made by other code, and stands in for a {record.group.type} that was left out"
-    for key in matcher.answered_otherwise:
+    for record, operation in replay.matcher.stand_ins.items():
+        if record.group.type in ACTIONS and not operation.has_statement_of(record) and not record.is_legacy:
+            yield f"{record.id} was made by other code, and stands in for a {record.group.type} that was left out"
+    for key in replay.questions.answered_otherwise:
         yield f"it took an answer to {key} as that was sent, but a rerun computed other content: use a step"
 
 

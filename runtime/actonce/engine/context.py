@@ -1,7 +1,7 @@
 """The handler context: the task's identity, and the calls for steps, effects, child tasks, quotas and memory.
 
-Both classes hand each call to a `Backend`. Recorded digests hold the names of their coroutines and lambdas, and the
-arguments of these (`features/steps/identity.py`), so a change to those can make a rerun miss a parallel step.
+Both classes hand each call to a `Backend`. The digests of earlier releases hold the names and arguments of their
+coroutines and lambdas (`features/steps/identity.py`), so a change to those can make a rerun miss such a record.
 """
 
 from __future__ import annotations
@@ -113,8 +113,8 @@ class Context:
         replica dies first. One exception: each side of a partition longer than the takeover grace period runs the step
         itself.
 
-        If `fn` raises, and the handler catches that and finishes a later step, a rerun gets the same error. Otherwise,
-        or if that error ends the attempt, `fn` runs again.
+        If `fn` raises, and the handler catches that and goes on, a rerun gets the same error. Otherwise, or
+        if that error ends the attempt, `fn` runs again.
 
         Args:
             name: the step's name within the task, or a `Step` with options. Repeated names become name, name#2,
@@ -385,19 +385,29 @@ class Context:
             cancel_with_parent=cancel_with_parent,
         )
 
-    async def gather(self, *tasks: Child | str, return_exceptions: bool = False) -> list[Any]:
+    async def gather(
+        self,
+        *tasks: Child | str,
+        return_exceptions: bool = False,
+        timeout: Until | None = None,  # noqa: ASYNC109
+    ) -> list[Any]:
         """Wait until all these tasks have finished, and return their results in order.
 
         While waiting, the handler releases its worker slot, so its children can run however few slots there are, and
         its `timeout` is paused. It resumes when a slot is free. Waiting for a task that is never submitted never ends.
+        A rerun of the handler gets the same failures or timeout, as it gets the caught error of a step.
+
+        Args:
+            timeout: as the duration of `sleep`. It survives restarts, and does not cancel the tasks.
 
         Raises:
+            WaitTimeout: a task has not finished in time, even with `return_exceptions`.
             PayloadInvalid: an argument is neither a child nor a task id, is this task itself, or is a later turn of
                 its conversation.
             TaskFailed: a task failed, was cancelled or was quarantined. With `return_exceptions` the error is
                 returned in place of that result.
         """
-        return await self._backend.declare(Calls.gather, tasks, return_exceptions)
+        return await self._backend.declare(Calls.gather, tasks, return_exceptions, timeout)
 
     @eager
     def post(self, sink: str, body: object, *, key: Key | None = None) -> Coroutine[Any, Any, Any]:
@@ -411,7 +421,7 @@ class Context:
             sink: the name of one of the agent's sinks.
             body: JSON-like or typed, at most 32 MiB as msgpack.
             key: the effect's name within the task. Without one, a rerun finds the post by its body, or else by its
-                place in the handler's code.
+                order among the posts since the last wait.
 
         Raises:
             EffectFailed: the sink refused it permanently, or it did not succeed within the attempt limit.
@@ -707,9 +717,9 @@ class SyncContext:
             )
         )
 
-    def gather(self, *tasks: Child | str, return_exceptions: bool = False) -> list[Any]:
+    def gather(self, *tasks: Child | str, return_exceptions: bool = False, timeout: Until | None = None) -> list[Any]:
         """As `Context.gather`; blocks this thread."""
-        return self._finish(self._backend.declare(Calls.gather, tasks, return_exceptions))
+        return self._finish(self._backend.declare(Calls.gather, tasks, return_exceptions, timeout))
 
     def post(self, sink: str, body: object, *, key: Key | None = None) -> Any:
         """As `Context.post`; blocks this thread until the effect is done."""
@@ -803,5 +813,5 @@ def handling(calls: Calls) -> Iterator[Context]:
     try:
         yield context
     except Exception as error:
-        calls.steps.attempt_failed(error)
+        calls.steps.errors.attempt_failed(error)
         raise

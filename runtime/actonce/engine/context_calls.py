@@ -9,10 +9,11 @@ from functools import partial
 from typing import Any
 
 from actonce.core.durations import Duration
-from actonce.core.errors import ConfigError, PayloadInvalid, TaskFailed
+from actonce.core.errors import ConfigError, PayloadInvalid
 from actonce.core.naming import Key, parse_duration_s
 from actonce.core.placement import Way
 from actonce.engine.actions import Actions
+from actonce.engine.gathering import Gathering
 from actonce.engine.services import HandlerServices
 from actonce.features.chats.api import Asking
 from actonce.features.conversations.api import message_spec
@@ -26,23 +27,23 @@ from actonce.features.schedules.api import ScheduleCalls
 from actonce.features.schedules.definitions import Arguments
 from actonce.features.steps import entropy
 from actonce.features.steps.api import StepRunner, inside
-from actonce.features.steps.calls import Caller
 from actonce.features.steps.diagnostics import Began, Ended
 from actonce.features.steps.entropy import UUID, Random
 from actonce.features.steps.functions import skippable
+from actonce.features.steps.operations import Operation
 from actonce.features.steps.options import Step, check_step_name
+from actonce.features.steps.recorded import GATHER
+from actonce.features.steps.records import CHILD, POST, WAIT
 from actonce.features.steps.timeouts import has_timed_out
 from actonce.features.streams.api import Emitter
 from actonce.features.telemetry.api import context_for_child
 from actonce.features.waits.api import Until, WaitRunner, WaitSpec
-from actonce.model.agent import unpack_result
 from actonce.model.failures import Failure
 from actonce.model.run import Run
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.inbox import check_kind
 from actonce.tasks.readiness import make_terms
 from actonce.tasks.turn_terms import with_conversation
-from actonce_crdt import unpack_value
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +77,7 @@ class Calls:
         self._schedules = ScheduleCalls(services.for_schedules, self.steps)
         self.memory = MemoryView(services.memory, run, services.world.wall, services.agent.merges)
         self.memory._transaction.check_thread_write = self.steps.thread_writes.check
+        self.memory._transaction.replay = self.steps.replay
 
     def _restart(self, step: str) -> None:
         """The step's function is called again: its events are withdrawn, and its posts and children keep their keys."""
@@ -161,7 +163,7 @@ class Calls:
         conversation: Key | None,
         cancel_with_parent: bool,
     ) -> Coroutine[Any, Any, Child]:
-        async def perform(caller: Caller) -> Child:
+        async def perform(operation: Operation) -> Child:
             services = self.services
             check_kind(services.agent, kind)
             if services.agent.tasks[kind].placement.way is Way.LOCAL:
@@ -174,25 +176,20 @@ class Calls:
             terms = with_conversation(terms, services.agent, kind, packed, conversation)
             if cancel_with_parent:
                 terms = replace(terms, with_parent=True)
-            return Child(await self.actions.spawn(kind, packed, key, terms, caller))
+            return Child(await self.actions.spawn(kind, packed, key, terms, operation))
 
-        return self.actions.declare(f"a child of kind {kind!r}", perform)
+        return self.actions.declare(CHILD, kind, key, perform)
 
-    def gather(self, tasks: Sequence[Child | str], return_exceptions: bool) -> Coroutine[Any, Any, list[Any]]:
-        return self._gather(tasks, self.steps.replay.caller(has_site=False), return_exceptions)
-
-    async def _gather(self, tasks: Sequence[Child | str], caller: Caller, return_exceptions: bool) -> list[Any]:
+    def gather(
+        self, tasks: Sequence[Child | str], return_exceptions: bool, timeout: Until | None
+    ) -> Coroutine[Any, Any, list[Any]]:
         ids = _ids("gather", tasks)
-        results: list[Any] = []
-        for task, (ok, packed) in zip(ids, await self.actions.gather(ids, caller), strict=True):
-            failure = None if ok else TaskFailed(f"task {task!r} failed: {unpack_value(packed)!s}")
-            if failure is not None and not return_exceptions:
-                raise failure
-            results.append(unpack_result(self.services.agent, task, packed) if failure is None else failure)
-        return results
+        operation = self.steps.replay.declare(WAIT, GATHER, has_key=True)  # the ids are its key
+        gathering = Gathering(self.services, self.steps, self.actions, operation, ids)
+        return gathering.results(return_exceptions=return_exceptions, limit=timeout)
 
     def post(self, sink: str, body: object, key: Key | None) -> Coroutine[Any, Any, Any]:
-        return self.actions.declare(f"a post to {sink!r}", partial(self.actions.post, sink, body, key))
+        return self.actions.declare(POST, sink, key, partial(self.actions.post, sink, body, key))
 
     def emit(self, event: object) -> None:
         if not has_timed_out():

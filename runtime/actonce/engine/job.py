@@ -32,7 +32,7 @@ from actonce.features.sources.poll_runner import poll_forever
 from actonce.features.steps.api import is_cancelled
 from actonce.features.steps.diagnostics import TRACEBACK_ATTEMPTS_MAX, traceback_of
 from actonce.features.steps.errors import is_non_retryable, related
-from actonce.features.steps.matching import Divergence
+from actonce.features.steps.operations import Divergence
 from actonce.features.telemetry.api import ObservedAttempt
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
@@ -96,12 +96,14 @@ def _finish(services: HandlerServices, run: Run, how: Finished, until: float) ->
         return
     if how is CANCELLED and not run.revoked:
         if services.executor.leaving:
+            services.steps.release_tentative(run)  # its calls were cancelled by the shutdown
             how = Finished(None, again=True)
         elif services.world.now() < until:
             services.world.call_later(services.settings.tick_s, lambda: _finish(services, run, how, until))
             return
     if how.result is None and not how.again:
-        services.steps.release_tentative(run)
+        if not how.has_diverged:  # the history must still fit the code that wrote it
+            services.steps.release_tentative(run)
         _keep_traceback(services, run, how)
     services.steps.forget(run)
     if how.result is None and how.ends(run) and not run.revoked:
@@ -175,16 +177,17 @@ def _diverged(services: HandlerServices, run: Run, error: StepsChanged) -> Finis
     divergence = error.__cause__
     if isinstance(divergence, Divergence) and divergence.is_accepted:
         log.warning("task %s starts again, because %s", run.task, storable(str(error)))
-        if divergence.pin is None:
+        if divergence.restarts:
             services.tell(partial(services.steps.restart, run))
-        else:
+        elif divergence.pin is not None:
             record, pin = divergence.pin
             services.tell(partial(services.steps.write_note, run, Note.PINNED, record, pack_value(int(pin))))
         return READ_AGAIN
+    services.tell(partial(services.steps.diverged, run))
     if run.spec.on_changed == "hold" and services.values.blobs.enabled:  # release 0.1.0 knows no waits
         log.warning("task %s is held, because %s", run.task, storable(str(error)))
         return Finished(None, str(error), holds=True)
-    return Finished(None, _describe(run, error), final=True)
+    return Finished(None, _describe(run, error), final=True, has_diverged=True)
 
 
 async def _store_writes(services: HandlerServices, run: Run) -> None:

@@ -11,6 +11,7 @@ from typing import Any, Literal, TypedDict, TypeVar
 from actonce.core.auth.tls_options import Tls, checked_tls
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
+from actonce.core.handler_source import HandlerSource
 from actonce.core.lock_address import parse_lock_url
 from actonce.core.lock_service import LockService
 from actonce.core.naming import check_name, parse_duration_s
@@ -92,10 +93,19 @@ class TaskSpec:
     interrupt: Callable[[Any], object] | None = None
     """Whether a payload cancels the running turn of its conversation."""
     concurrency: Concurrency | None = None
+    _source: HandlerSource | None = field(default=None, repr=False, compare=False, kw_only=True)
+    """An argument, so that a copy does not read the file again."""
     _types: FunctionTypes = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "_types", FunctionTypes(self.handler))
+        object.__setattr__(self, "_source", self._source or HandlerSource(self.handler))
+
+    @property
+    def source(self) -> HandlerSource:
+        """The text of the handler's file, as it was at the declaration."""
+        assert self._source is not None
+        return self._source
 
     @property
     def payload_type(self) -> Any:

@@ -40,9 +40,10 @@ class Children:
         """Raise `NeedsUpgrade` unless a child can be cancelled with its parent."""
         self._ledger.require_version(POLICY_VERSION, "cancel_with_parent")
 
-    def have_ended(self, tasks: Sequence[str]) -> bool:
-        """Whether `gather` would reply at once."""
-        return all(self._inbox.outcome(task) is not None for task in tasks)
+    def outcomes(self, tasks: Sequence[str]) -> list[Done] | None:
+        """What `gather` would reply at once; None if it would wait."""
+        known = [done for done in map(self._inbox.outcome, tasks) if done is not None]
+        return known if len(known) == len(tasks) else None
 
     def gather(self, run: Run, tasks: Sequence[str], reply: Callable[[list[Done]], None]) -> Callable[[], None]:
         """Reply with the outcomes of these tasks, in their order, once all have one and a slot is free.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
 
@@ -44,6 +44,7 @@ class Finished:
     """Another attempt could not end differently."""
     again: bool = False
     """The same attempt starts over at once, and does not count as another."""
+    has_diverged: bool = field(default=False, kw_only=True)
     holds: bool = False
     """The handler does not fit the task's history, and the task is to wait for other code."""
     timed_out: bool = False

@@ -11,6 +11,7 @@ import asyncio
 import json
 import random
 import sys
+import time
 from contextlib import suppress
 from dataclasses import dataclass, fields
 from datetime import date
@@ -44,12 +45,17 @@ class Run:
 
 def record(lists, task, *words):
     """Returns how often the task has done this. All fillers count as the same text."""
-    line = " ".join("(filler)" if word in FILLERS else str(word) for word in words)
+    line = " ".join("(filler)" if word in FILLERS or str(word).startswith("clock ") else str(word) for word in words)
     lists.setdefault(task, []).append(line)
     return f"{line} {lists[task].count(line)}"
 
 
 # What handlers call
+
+
+def clock():
+    """Never the same twice. Steps whose inputs recur in another order are a loop over a set, to replay."""
+    return f"clock {time.time_ns()}"
 
 
 def filler(ctx):

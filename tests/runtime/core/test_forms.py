@@ -10,7 +10,7 @@ import pytest
 from actonce import LAN, Agent, CallableSink, ConfigError, HttpSink, PayloadInvalid, SinkRefused
 from actonce.core.naming import as_seconds, parse_duration_s
 from actonce.core.times import find_zone, read_time_s
-from actonce.features.waits.api import _deadline_rule
+from actonce.features.waits.api import deadline_rule
 from actonce.matrix import MatrixSink
 from actonce.tasks.readiness import make_terms
 
@@ -96,10 +96,10 @@ def test_arguments_in_seconds_keep_their_special_numbers():
 
 
 def test_a_sleep_takes_a_duration_or_a_time():
-    deadlines = [_deadline_rule(until)(1000) for until in ("0s", "30", "PT1M", "2026-11-21 09:00 UTC")]
+    deadlines = [deadline_rule(until)(1000) for until in ("0s", "30", "PT1M", "2026-11-21 09:00 UTC")]
     assert deadlines == [1000, 31_000, 61_000, NINE_UTC * 1000]
     with pytest.raises(ConfigError, match="needs a time zone"):
-        _deadline_rule("2026-11-21 09:00")
+        deadline_rule("2026-11-21 09:00")
 
 
 def test_a_refusal_with_a_bad_delay_stays_a_refusal():

@@ -198,8 +198,8 @@ def digests(ctx, payload):
     other = ctx.from_thread(on_loop)
     branch = other.wait_for("go")
     found = [
-        identity.of_call(print, (ctx, ctx.step, ctx.sleep, ctx.now, other, other.step, other.sleep), {}).digest,
-        identity.of_branch(branch.cr_frame),
+        identity.of_call(print, (ctx, ctx.step, ctx.sleep, ctx.now, other, other.step, other.sleep), {}).legacy,
+        identity.of_coroutine(branch).legacy,
     ]
     branch.close()
     return found

@@ -20,7 +20,7 @@ async def handler(ctx, payload):
     if payload is not None:
         return "a message was left over"
     i = v = ""
-    world.runs += 1
+    world.begin_run()
     seen = []
 """
 SIMPLE = (

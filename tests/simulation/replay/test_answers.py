@@ -9,7 +9,7 @@ import anyio
 import pytest
 from tests.simulation.replay.deploying import deployed, release
 
-from actonce import MemoryInvalid, NonRetryable, TaskFailed, WrongState
+from actonce import NonRetryable, TaskFailed, WrongState
 from actonce.testing import Harness
 
 
@@ -261,17 +261,19 @@ def test_each_attempt_gets_the_whole_timer():
         assert task.result() == "in time"
 
 
-def test_a_thread_that_a_step_starts_cannot_write_to_memory():
+def test_a_thread_that_a_step_starts_may_write_to_memory_and_a_rerun_stops():
     async def job(ctx, payload):
         def work():
             with ThreadPoolExecutor(1) as pool:
                 pool.submit(ctx.memory.__setitem__, "name", 1).result()
 
-        with pytest.raises(MemoryInvalid, match="a thread of step 'work' cannot write to memory"):
-            await ctx.step("work", work)
+        await ctx.step("work", work)
 
     with Harness(release(job, retries=0)) as bot:
-        bot.submit("job").result()
+        assert (bot.submit("job").state, bot.memory("name")) == ("done", 1)
+        bot.crash(at="after step work")
+        with pytest.raises(TaskFailed, match="a thread wrote 'name' to memory while step 'work' ran"):
+            bot.submit("job").result()
 
 
 @pytest.mark.parametrize("writer", ["step", "handler"])

@@ -48,7 +48,17 @@ def test_a_post_before_a_recorded_one_stops_the_task_and_a_retry_sends_only_that
         ]
 
 
-@pytest.mark.parametrize("at", ["after post out", "after post out#2", "during wait_for approval"])
+def test_a_post_that_may_be_the_last_one_in_other_words_stops_the_task():
+    bot, task = deployed(announces_and_pays, pays, "after post out")
+    with bot:
+        with pytest.raises(TaskFailed, match="job/1/#1"):
+            task.result()
+        task.retry(repeat=["job/1/#1"])
+        task.signal("approval")
+        assert (task.state, bot.posts()) == ("done", ["about to pay", "pay 40", "done"])
+
+
+@pytest.mark.parametrize("at", ["after post out#2", "during wait_for approval"])
 def test_a_removed_post_takes_no_other_ones_place(at):
     bot, task = deployed(announces_and_pays, pays, at)
     with bot:
@@ -136,7 +146,7 @@ def test_a_conditional_post_that_a_rerun_leaves_out_does_not_swallow_the_next():
         assert bot.posts() == ["welcome", "answer"]
 
 
-def test_a_list_that_has_gained_an_item_stops_the_task_and_a_retry_completes_it():
+def test_a_list_that_has_gained_an_item_is_completed():
     lists = itertools.chain([["ann", "bob"]], itertools.repeat(["zoe", "ann", "bob"]))
 
     async def greets(ctx, payload):
@@ -146,9 +156,6 @@ def test_a_list_that_has_gained_an_item_stops_the_task_and_a_retry_completes_it(
     with Harness(release(greets)) as bot:
         bot.crash(at="after post out#2")
         task = bot.submit("job")
-        with pytest.raises(TaskFailed, match="an earlier post to 'out' was taken for"):
-            task.result()
-        task.retry()
         assert (task.state, bot.posts()) == ("done", ["ann", "bob", "zoe"])
 
 
@@ -219,6 +226,8 @@ async def audits_and_ships(ctx, payload):
 def test_a_new_child_of_another_kind_doubles_no_child():
     bot, task = deployed(ships, audits_and_ships)
     with bot:
+        assert (task.state, bot.posts()) == ("failed", ["ship 7"])
+        task.retry()
         task.signal("approval")
         assert (task.state, bot.posts()) == ("done", ["ship 7", "audit 7"])
 
@@ -235,6 +244,8 @@ def test_a_call_of_a_shared_helper_keeps_its_own_result():
 
     bot, task = deployed(old, without_plan, at="after step model")
     with bot:
+        assert task.state == "failed"
+        task.retry()
         assert task.result() == ["ANSWER"]
     bot, task = deployed(without_plan, old, at="after step model")
     with bot, pytest.raises(TaskFailed, match="a new step 'model' comes before"):
@@ -369,11 +380,11 @@ async def pays_on_time(ctx, payload):
     [
         (pays, announces_and_pays, "failed", ["pay"]),
         (announces_and_pays, pays, "done", ["about", "done", "pay"]),
-        (ships, audits_and_ships, "done", ["audit", "ship"]),
+        (ships, audits_and_ships, "failed", ["ship"]),
         (pays_on_time, pays_on_time, "done", ["done", "pay", "ship"]),
     ],
 )
-def test_records_of_earlier_releases_have_no_site(old, new, state, words, monkeypatch):
+def test_records_of_earlier_releases_are_found_by_their_keys(old, new, state, words, monkeypatch):
     with Harness(release(old)) as bot:
         with monkeypatch.context() as patch:
             patch.setattr(Steps, "write_note", lambda *args: None)
@@ -484,10 +495,7 @@ def test_a_retry_does_not_swap_the_approved_draft_for_the_result_of_a_removed_st
 
     bot, task = deployed(old, new)
     with bot:
+        assert task.state == "failed"
         task.retry()
-        with pytest.raises(TaskFailed, match="--void-answers"):
-            task.result()
-        assert bot.posts("other") == []
-        task.retry(from_step="model", void_answers=True)
         task.signal("approval")
         assert bot.posts("other") == ["about draft"]

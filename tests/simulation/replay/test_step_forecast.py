@@ -1,4 +1,4 @@
-"""A fresh attempt foresees the labels of its plain steps, and a replay finds the same ones."""
+"""An attempt labels its steps without asking the engine, and a replay finds the same ones."""
 
 import asyncio
 import itertools
@@ -35,16 +35,16 @@ def run_handler(handler, **options):
 
 @pytest.fixture
 def asked(monkeypatch):
-    """The names of the steps that waited for the engine before they began."""
-    names = []
-    begin = Steps.begin
+    """The attempt of each step that waited for the engine before it began."""
+    attempts = []
+    original = Steps.open
 
-    def noting(self, run, name, *rest):
-        names.append(name)
-        begin(self, run, name, *rest)
+    def noting(self, run, reply):
+        attempts.append(run.attempt)
+        original(self, run, reply)
 
-    monkeypatch.setattr(Steps, "begin", noting)
-    return names
+    monkeypatch.setattr(Steps, "open", noting)
+    return attempts
 
 
 async def echo(value):
@@ -62,13 +62,13 @@ def test_only_the_first_step_asks_and_a_replay_finds_them_all(asked):
         names = ["model", "tool", "model", Step("tool", key="x"), "model"]
         assert [await ctx.step(name, work, number) for number, name in enumerate(names)] == [0, 1, 2, 3, 4]
         if ctx.attempt == 1:
-            assert asked == ["model"]
+            assert asked == [1]
             raise RuntimeError("once more")
 
     done, labels = run_handler(turn)
     assert (done.ok, calls) == (True, [0, 1, 2, 3, 4])
     assert labels == ["model", "tool", "model#2", "tool:x", "model#3"]
-    assert len(asked) == 1 + 5
+    assert asked == [1, 2]
 
 
 def test_parallel_steps_count_towards_later_labels():

@@ -11,7 +11,7 @@ from tests.simulation.planted import only
 from actonce import Agent, EffectInDoubt, Step
 from actonce.core.ownership import owner
 from actonce.features.effects.functions import _Send
-from actonce.features.steps.labels import Labels
+from actonce.features.steps.matching import Matcher
 from actonce.features.steps.service import Steps
 from actonce.lab.sim.plan import Mix
 from actonce.lab.sim.run import Scenario, Work, run_seed
@@ -83,7 +83,8 @@ def errors_forgotten(patch):
 
 
 def numbered_by_arrival(patch):
-    patch.setattr(Labels, "_match_branch", lambda self, name, call: next(iter(self._free[name].values())))
+    patch.setattr(Matcher, "find", lambda self, operation: next(iter(self._index[operation.group]), None))
+    patch.setattr(Matcher, "distance", lambda *args: ())
 
 
 def doubts_resent(patch):

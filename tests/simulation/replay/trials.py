@@ -18,6 +18,8 @@ from actonce.testing import Harness
 ROUNDS_MAX = 400
 SETTINGS = replace(LAN, unload_after_s=1.0)
 OF_CHILDREN = re.compile(r"before return (?!main)|\w+ wait_for go")
+OF_RESTARTS = re.compile("drawn again|both paths|posted the order|is missing")
+"""What an operator's retry may cause: it runs the steps again, and counts an action in doubt as done."""
 ORDERS = list(itertools.permutations(range(3)))
 
 
@@ -33,6 +35,8 @@ class World:
         self.effect_keys = {}
         self.children = {}
         self.wrong = []
+        self.misassigned = []
+        self.count_actions = None
         self.failed = set()
         self.draws = {}
         self.patches = set()
@@ -86,8 +90,17 @@ class World:
 
     def expect(self, value, wanted):
         if value != wanted:
-            self.wrong.append(f"{wanted} got the result of {value}")
+            self.misassigned.append((f"{wanted} got the result of {value}", self.count_actions()))
         return value
+
+    def begin_run(self):
+        self.end_run(has_succeeded=False)
+        self.runs += 1
+
+    def end_run(self, *, has_succeeded):
+        """A wrong value does no harm if the run stops before any further action."""
+        self.wrong += [text for text, count in self.misassigned if has_succeeded or self.count_actions() > count]
+        self.misassigned.clear()
 
     def stays(self, name, value):
         if self.draws.setdefault(name, value) != value:
@@ -146,6 +159,7 @@ class Trial:
     def __init__(self, bot, world):
         self.bot = bot
         self.world = world
+        world.count_actions = lambda: len(bot.sent) + len(bot.tasks()) + len(world.effects)
         self.answered = set()
         self.was_retried = False
         self.task = bot.submit("main", key="k")
@@ -206,6 +220,7 @@ class Trial:
         memory = sorted(self.bot.memory("log") or [])
         actions = Counter([*posts, *children, *self.world.effects])
         world = self.world
+        world.end_run(has_succeeded=not error)
         points = self.bot.points
         return Outcome(actions, memory, error, list(world.wrong), set(world.patches), points, world.is_reordered)
 
@@ -264,5 +279,5 @@ def check(seed, totals=None):
         findings = list(judge(outcome, old=old, new=old if edit == "same" else new, edit=edit))
         if retried is not None:
             after = judge(retried, old=old, new=new, edit="retry")
-            findings += [f"after a retry, {one}" for one in after if not one.endswith(("drawn again", "both paths"))]
+            findings += [f"after a retry, {one}" for one in after if not OF_RESTARTS.search(one)]
         yield from (f"seed {seed}, {edit} at {point!r}: {one}" for one in findings)

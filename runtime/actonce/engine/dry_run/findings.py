@@ -10,7 +10,7 @@ from pathlib import Path
 
 from actonce.core.errors import PayloadInvalid, storable, told
 from actonce.features.steps.errors import related
-from actonce.features.steps.matching import Divergence
+from actonce.features.steps.operations import Divergence
 from actonce.model.agent import TaskSpec
 
 
@@ -33,7 +33,7 @@ class Verdict(StrEnum):
     FITS = "fits"
 
 
-PROBLEMS = (Verdict.DIVERGES, Verdict.MISFITS, Verdict.RAISES, Verdict.UNHANDLED, Verdict.HANGS)
+PROBLEMS = (Verdict.DIVERGES, Verdict.MISFITS, Verdict.RAISES, Verdict.UNHANDLED, Verdict.HANGS, Verdict.UNSURE)
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,9 +18,7 @@ from actonce.engine.dry_run.findings import Finding, Verdict, of_divergence, of_
 from actonce.engine.dry_run.services import dry_services
 from actonce.engine.engine import Engine
 from actonce.features.effects.resends import RESEND
-from actonce.features.steps.api import StepRunner
-from actonce.features.steps.history import MAIN, Flow
-from actonce.features.steps.recorded import BEGINNING
+from actonce.features.steps.records import Pin
 from actonce.features.steps.replay import Replay
 from actonce.features.waits.api import HandlerStopped
 from actonce.model.agent import Agent, TaskSpec
@@ -51,6 +49,8 @@ class _Progress:
 
     run: Run
     woken: asyncio.Future[None]
+    pins: dict[str, Pin]
+    """Those that a replica would have recorded in the earlier calls."""
     calls: Calls | None = None
     error: BaseException | None = None
     has_returned: bool = False
@@ -111,18 +111,22 @@ class DryRuns:
             return Finding(Verdict.UNHANDLED, f"the code has no handler for {kind!r}")
         loop = asyncio.get_running_loop()
         polls = iter(range(math.ceil(self._limit_s / POLL_S)))
+        pins: dict[str, Pin] = {}
         while True:
             begun: tuple[Run, TaskState] | None = await self._services.ask(partial(self._begin, task, spec))
             if begun is None:
                 return None
             run, state = begun
-            progress = self._progress[run] = _Progress(run, loop.create_future())
+            progress = self._progress[run] = _Progress(run, loop.create_future(), pins)
             call = loop.create_task(self._call(progress))
             self._calls.add(call)
             call.add_done_callback(self._calls.discard)
             try:
                 is_in_time = await self._watch(progress, call, polls)
-                if not (is_in_time and (run.missing_blob or isinstance(progress.error, ReplayAttempt))):
+                divergence = progress.calls and progress.calls.steps.replay.divergence
+                if divergence and divergence.is_accepted and divergence.pin and divergence.pin not in pins.items():
+                    pins.update([divergence.pin])
+                elif not (is_in_time and (run.missing_blob or isinstance(progress.error, ReplayAttempt))):
                     return self._judge(progress, state, is_in_time=is_in_time)
             finally:
                 self._end(progress, call)
@@ -169,6 +173,7 @@ class DryRuns:
             run.turn = await services.ask(lambda reply: reply(new_turn()))
         if run.steps or run.effects:
             calls = progress.calls = Calls(services, run)
+            calls.steps.replay.history.pins.update(progress.pins)
             await call_handler(calls, payload)
             check_reads(run)
             progress.has_returned = True
@@ -207,8 +212,8 @@ class DryRuns:
                 if replay.divergence is not None:  # its error, which has the line, may still be on its way up
                     await asyncio.wait([call], timeout=QUIET_POLLS * POLL_S)
                     return True
-                is_over = progress.has_returned or quiet_polls >= QUIET_POLLS
-                if is_over or not (_has_branches(replay) and _is_behind(replay, is_exact=True)):
+                is_waiting = replay.parked or replay.held or quiet_polls < QUIET_POLLS or replay.expects_records()
+                if progress.has_returned or not (is_waiting and _has_branches(replay) and _unchecked(replay)):
                     return True
             progress.woken = loop.create_future()
             timer = loop.call_later(POLL_S, progress.wake)
@@ -231,12 +236,11 @@ class DryRuns:
             return of_error(progress.error, spec, last_error=state.tries.error if state.tries else "")
         if progress.calls is None or replay is None:
             return Finding(Verdict.FITS)
-        is_at_end = progress.has_returned or _is_in_unfinished_step(progress.calls.steps)
-        if not is_at_end and _is_behind(replay, is_exact=len(progress.parked) > 1):
-            return Finding(Verdict.UNSURE, "an operation without a record comes before the end of its history")
+        if not progress.has_returned and (left := _unchecked(replay)):
+            return Finding(Verdict.UNSURE, f"it goes on before it has come to {left}, so it may do that again")
         if is_held(state):
             return Finding(Verdict.HEALS, "it is held, and fits this code")
-        if difference := next(differences_of(replay.matcher), ""):
+        if difference := next(differences_of(replay), ""):
             return Finding(Verdict.DIFFERS, difference)
         return Finding(Verdict.FITS)
 
@@ -263,26 +267,15 @@ def _is_open(state: TaskState) -> bool:
     return state.done is None and state.cancel is None
 
 
-def _is_in_unfinished_step(steps: StepRunner) -> bool:
-    """Whether the run has stopped at a step or an effect that an earlier one began. What that made is not replayed."""
-    history = steps.replay.history
-    labels = {call.label for call in steps._calls.all() if call.label}
-    has_effect = any(f"{history.task}/{label}#0" in history.intents for label in labels)
-    return has_effect or any(one.group.scope in labels for one in history.made.values())
-
-
 def _has_branches(replay: Replay) -> bool:
     """Whether this run or an earlier one has done anything outside its main flow."""
-    history = replay.history
-    return replay.is_parallel or bool(history.recorded.bindings) or any(one.flow for one in history.made.values())
+    return replay.is_parallel or any(one.position.branch for one in replay.history.records.values())
 
 
-def _is_behind(replay: Replay, *, is_exact: bool) -> bool:
-    """Whether the history goes on after the latest replayed step; with `is_exact`, whether any step is left.
-
-    A framework resumes behind finished steps, so those never count.
-    """
-    outcomes = replay.history.recorded.outcomes
-    replayed = (outcomes[label].moment for label in replay.matcher.delivered if label in outcomes)
-    reached = BEGINNING if is_exact and not replay.may_skip_steps else max(replayed, default=BEGINNING)
-    return replay.matcher.is_behind(Flow(MAIN, reached=reached))
+def _unchecked(replay: Replay) -> str:
+    """Names a part of the history that the dry run has not come to; "" if there is none."""
+    matcher = replay.matcher
+    for record in matcher.unexplained():
+        if not matcher.is_spare(record):
+            return repr(record.id)
+    return "the end of its history" if replay.labels.has_entries_ahead() else ""

@@ -12,7 +12,7 @@ import msgspec
 from actonce.core.errors import ConfigError, PayloadInvalid
 from actonce.features.chats.events import ChatEvent, Draft, read_event, wait_marker, well_formed
 from actonce.features.chats.questions import DEFAULT_QUESTION, Question, is_approval, notes_in, wait_subject
-from actonce.features.steps.matching import Divergence
+from actonce.features.steps.operations import Divergence
 from actonce.features.streams.api import pack_event
 from actonce.features.waits.api import WaitSpec
 from actonce.features.waits.service import OpenWait

@@ -74,7 +74,7 @@ class _Batch:
         run = self.steps.run
         await self._until_quiet()
         # A recorded step or post that lies ahead has not seen a new message, and a parallel wait may be about to.
-        is_behind = self.steps.replay.matcher.is_behind(step.caller.flow)
+        is_behind = self.steps.replay.is_behind()
         takes_new = not is_behind and not any(name.startswith(MESSAGES) for name in list(run.doing))
         offer = partial(services.taking.offer, run, step.label, self.limit, takes_new=takes_new)
         taken = await self._accept(await services.ask(lambda reply: reply(offer())))

@@ -9,7 +9,6 @@ Outside a step, an effect is also a step. That gives it a label, and replicates 
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
@@ -26,11 +25,13 @@ from actonce.features.effects.function_sink import SINK_PREFIX, Failure, Functio
 from actonce.features.effects.options import Effect
 from actonce.features.effects.outbox import Plan, Settle
 from actonce.features.steps.api import StepRunner
-from actonce.features.steps.calls import Call, current_task
+from actonce.features.steps.calls import Call, current_task, origin
 from actonce.features.steps.errors import pack_error, rebuild_error
 from actonce.features.steps.functions import call, inside, result_type, within
-from actonce.features.steps.history import Flow
-from actonce.features.steps.options import Step, bounded, keyed_name
+from actonce.features.steps.identity import of_call
+from actonce.features.steps.operations import Operation
+from actonce.features.steps.options import Step, keyed_name
+from actonce.features.steps.records import EFFECT
 from actonce.features.telemetry.meters import Outcome
 from actonce_crdt import Json
 
@@ -50,8 +51,6 @@ class FunctionEffects:
     def __init__(self, services: EffectServices, steps: StepRunner) -> None:
         self._services = services
         self._steps = steps
-        self._counts: dict[str, Counter[str]] = {}
-        """Step -> how often it has called each effect without a key."""
         self._running: set[str] = set()
         self._called: set[str] = set()
         self._used: dict[str, str] = {}
@@ -75,14 +74,16 @@ class FunctionEffects:
             returns=result_type(fn) if options.returns is None else options.returns,
         )
         if made.enclosing:
-            return self._perform_in_step(made)
+            operation = self._steps.replay.declare(EFFECT, options.name, has_key=options.key is not None)
+            relayed = origin.get()
+            operation.describe(relayed.identity if relayed and relayed.identity else of_call(fn, args, kwargs))
+            return self._perform_in_step(made, operation)
         if options.key is None and current_task() is None and not self._steps.is_main_flow():
             raise ConfigError(f"effect {options.name!r} needs a key in a thread that the handler started")
         return self._perform_as_step(made, self._steps.declare(step, fn, args, kwargs, is_effect=True))
 
     def restart(self, step: str) -> None:
         """The step's function is called again, and will ask for the same effects."""
-        self._counts.pop(step, None)
         self._used = {name: where for name, where in self._used.items() if where != step}
 
     async def _perform_as_step(self, made: _Made, step: Call) -> Any:
@@ -92,11 +93,11 @@ class FunctionEffects:
                 known = await steps.known(step)
             except Exception as error:  # an effect's error may be replayed as that of its step
                 if step.label:
-                    steps.if_uncaught(error, partial(self._reopen, self._key(made.label(step.label))))
+                    steps.errors.if_uncaught(error, partial(self._reopen, self._key(made.label(step.operation))))
                 raise
-            perform = partial(self._perform, made, made.label(step.label), step.caller.flow)
+            perform = partial(self._perform, made, made.label(step.operation))
             if known is not None:
-                with steps.replay.order.ticket(known.moment, is_alone=step.operation.is_alone) as ticket:
+                with steps.replay.ticket(step.operation, known.moment) as ticket:
                     result = await perform()
                     await steps.replay.order.turn(ticket)
                 return made.restore(result)
@@ -109,17 +110,21 @@ class FunctionEffects:
             await steps.remember(step, None)
         return made.restore(result)
 
-    async def _perform_in_step(self, made: _Made) -> Any:
+    async def _perform_in_step(self, made: _Made, operation: Operation) -> Any:
         place = f"{made.enclosing}/{made.name}"
         if place in self._running:
             raise KeyReused(f"two effects {made.name!r} at once in step {made.enclosing!r}: give each its own key")
-        counts = self._counts.setdefault(made.enclosing, Counter())
-        counts[made.name] += 1
-        count = counts[made.name]
+        replay = self._steps.replay
         self._running.add(place)
         try:
-            label = made.label(bounded(place if count == 1 else f"{place}#{count}"))
-            return made.restore(await self._perform(made, label, self._steps.replay.flow()))
+            with replay.under_way(operation):
+                operation.id = made.name if operation.has_key else ""
+                label = operation.id or replay.labels.peek(place, fits_key=True)
+                await replay.match(operation, is_known=replay.history.intent_of(label) is not None)
+                operation.id = operation.id or replay.labels.take(label, place)
+                replay.labels.saw(operation.id)
+                await self._steps.begin(operation)
+                return made.restore(await self._perform(made, operation.id))
         finally:
             self._running.discard(place)
 
@@ -127,7 +132,7 @@ class FunctionEffects:
         """Position 0 of its own step, where no post can be."""
         return self._steps.replay.history.current_key(f"{self._steps.run.task}/{label}#0")
 
-    async def _perform(self, made: _Made, label: str, flow: Flow) -> Json:
+    async def _perform(self, made: _Made, label: str) -> Json:
         steps = self._steps
         key = self._key(label)
         if label in self._used or key in self._running:
@@ -162,12 +167,11 @@ class FunctionEffects:
             pool=endpoint_pool(sink),
             policy=made.options.on_doubt or ("ask" if steps.run.spec.on_doubt == "ask" else "raise"),
         )
-        steps.replay.matcher.effect_comes(key, flow, body=send.body)
         self._running.add(key)
         try:
             result = await send.outcome()
         except Exception as error:
-            steps.if_uncaught(error, partial(self._reopen, key))
+            steps.errors.if_uncaught(error, partial(self._reopen, key))
             raise
         finally:
             self._running.discard(key)
@@ -197,9 +201,9 @@ class _Made:
     kwargs: dict[str, Any]
     returns: Any
 
-    def label(self, by_position: str) -> str:
-        """A key names one effect in the whole task."""
-        return by_position if self.options.key is None else self.name
+    def label(self, operation: Operation) -> str:
+        """A key names one effect in the whole task, however often it is called."""
+        return self.name if (operation.record or operation).has_key else operation.id
 
     def restore(self, result: Json) -> Any:
         """Unpack what `_Send` returned. None stays None: it also stands for a result that is unknown."""
@@ -259,7 +263,7 @@ class _Send(api.Effect):
         return packed
 
     def _rebuild_error(self) -> Exception:
-        return rebuild_error(self._recorded_error, self.steps.home).error
+        return rebuild_error(self._recorded_error, self.steps.errors.home).error
 
     def _prepare(self, reply: Callable[[Plan], None]) -> None:
         steps = self.steps.services.steps

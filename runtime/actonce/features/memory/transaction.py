@@ -7,18 +7,21 @@ import math
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from itertools import chain, count, groupby, islice
 from threading import RLock
-from typing import Any
+from typing import Any, TypeVar
 
 from actonce.core.durations import Duration
 from actonce.core.errors import ArchiveDamaged, MemoryFull, MemoryInvalid
 from actonce.core.naming import parse_duration_s
 from actonce.core.values.typed import unpack_typed
 from actonce.core.world import nothing
-from actonce.features.memory.scopes import local_name
+from actonce.features.memory.scopes import is_scoped, local_name
 from actonce.features.memory.service import COUNT_MAX, VALUES_MAX, Memory, Value, check_shape, shape_of
 from actonce.features.memory.store import without
 from actonce.features.steps.api import inside
 from actonce.features.steps.functions import skippable
+from actonce.features.steps.operations import Divergence
+from actonce.features.steps.reads import Reads
+from actonce.features.steps.replay import Replay
 from actonce.model.merges import Merge
 from actonce.model.run import Run
 from actonce.model.writes import Context, Count, Put, Revision, Wipe, Write
@@ -26,6 +29,7 @@ from actonce_crdt import Cell, CellState, Clear, ClearState, Version, clear_key,
 from actonce_crdt.drafts import Draft
 from actonce_crdt.memory.clears import includes
 
+_Read = TypeVar("_Read")
 Item = tuple[str | int, bytes]
 """A list item and its packed value: a stored one by its member, a pending one by its number."""
 
@@ -50,6 +54,7 @@ class Transaction:
         self._drafts: dict[str, tuple[Version, Draft]] = {}
         self.check_thread_write: Callable[[str], None] = nothing
         """Asked before a thread that knows of no step writes to a name. It may raise."""
+        self.replay: Replay | None = None
         self.lock = RLock()
         """Held across each read-modify-write of the pending writes, because a sync handler may use threads."""
 
@@ -69,6 +74,20 @@ class Transaction:
     def was_erased(self, scope: str) -> bool:
         """As `MemoryStore.was_erased`."""
         return self._store.was_erased(scope)
+
+    def _reads_of(self, name: str) -> Reads | None:
+        """What records the reads of a name here. A step has its result, and a conversation no other writer."""
+        if self.replay is None or inside.get() or skippable.get() or is_scoped(name) or name in self._shapes:
+            return None
+        return self.replay.reads
+
+    def _replayed(self, name: str, what: str, value: _Read) -> _Read:
+        reads = self._reads_of(name)
+        return value if reads is None else reads.read(name, what, value)
+
+    def _replayed_each(self, name: str, what: str, items: Iterator[_Read]) -> Iterator[_Read]:
+        reads = self._reads_of(name)
+        return items if reads is None else reads.read_each(name, what, items)
 
     def _change(self, *, drop: Sequence[Hashable] = (), key: Hashable = None, write: Write | None = None) -> None:
         """Drop some pending writes and add one, or raise and change nothing."""
@@ -108,7 +127,10 @@ class Transaction:
     def read(self, shape: str, name: str, member: str = "") -> bytes:
         """The value of a place; empty if there is none."""
         own = self.own(shape, name, member)
-        return own.value if own is not None else self._observe(shape, name, member, self.stored(shape, name, member))
+        if own is not None:
+            return own.value
+        value = self._observe(shape, name, member, self.stored(shape, name, member))
+        return self._replayed(name, f"{shape}:{member}", value)
 
     def read_conflict(self, name: str) -> list[Cell]:
         """The different values of a register. The next write replaces them all."""
@@ -128,6 +150,9 @@ class Transaction:
 
     def write(self, shape: str, name: str, member: str, value: bytes, ttl: Duration | None = None) -> None:
         """Replace what this handler has read at a place, or what is there now if it has read nothing."""
+        if self.replay is not None and shape in "rm" and self.replay.reads.is_stale(name, f"{shape}:{member}"):
+            with self.replay.checking():  # it would undo the write of another task
+                raise Divergence(f"{name!r} has changed in memory during a wait: read it again before you write it")
         key = place(shape, name, member)
         expires_ms = 0 if ttl is None else int(min(COUNT_MAX, (self._wall() + parse_duration_s(ttl)) * 1000))
         current = self.stored(shape, name, member)
@@ -147,6 +172,9 @@ class Transaction:
 
     def members(self, shape: str, name: str) -> Iterator[str]:
         """The members of a set or the fields of a map, in order."""
+        return self._replayed_each(name, shape, self._members(shape, name))
+
+    def _members(self, shape: str, name: str) -> Iterator[str]:
         puts = (write for write in self._writes.values() if isinstance(write, Put))
         own = sorted(put.member for put in puts if (put.shape, put.name) == (shape, name))
         stored = (member for member, state in self._scan(shape, name) if self._is_present(shape, name, member, state))
@@ -168,7 +196,7 @@ class Transaction:
         """The value of a counter."""
         own = self._writes.get(place("c", name))
         is_wiped = any(not clear.upto for clear in self._cleared(name).clears)
-        stored = 0 if is_wiped else self._store.tally(name).value
+        stored = 0 if is_wiped else self._replayed(name, "c", self._store.tally(name).value)
         return stored + (own.plus - own.minus if isinstance(own, Count) else 0)
 
     def add(self, name: str, by: int) -> None:
@@ -188,7 +216,7 @@ class Transaction:
             for number, write in self._writes.items()
             if isinstance(number, int) and isinstance(write, Put) and write.name == name
         ]
-        stored = self._stored_items(name, reverse=reverse)
+        stored = self._replayed_each(name, "-l" if reverse else "l", self._stored_items(name, reverse=reverse))
         return chain(reversed(pending), stored) if reverse else chain(stored, pending)
 
     def _stored_items(self, name: str, *, reverse: bool) -> Iterator[Item]:

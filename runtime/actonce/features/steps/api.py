@@ -1,4 +1,4 @@
-"""The handler side of a step: ask the engine for a recorded outcome, run the function, and record how it ended."""
+"""The handler side of a step: find its recorded outcome, or run the function and record how it ended."""
 
 from __future__ import annotations
 
@@ -6,42 +6,48 @@ import asyncio
 import logging
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
 import anyio
 
-from actonce.core.errors import ConfigError, GateClosed, KeyReused, StepTimeout, told
+from actonce.core.errors import ConfigError, GateClosed, StepTimeout, told
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import has_model, unpack_typed
 from actonce.core.world import RunAsync, nothing
+from actonce.features.steps.arguments import Arguments
 from actonce.features.steps.calls import Call, OpenCalls, current_task, is_on_loop, origin
+from actonce.features.steps.caught import CaughtErrors
 from actonce.features.steps.diagnostics import UNOBSERVED, Began, CallLog, Observation
-from actonce.features.steps.errors import is_control, is_non_retryable, pack_error, rebuild_error, related
+from actonce.features.steps.errors import is_control, is_non_retryable
 from actonce.features.steps.functions import call as call
 from actonce.features.steps.functions import check_has_position, result_type
 from actonce.features.steps.functions import inside as inside
 from actonce.features.steps.functions import within as within
-from actonce.features.steps.history import EFFECT, STEP, Group
+from actonce.features.steps.identity import THREAD_BRANCH, of_plain_arguments
 from actonce.features.steps.inputs import arguments, capture
-from actonce.features.steps.labels import PLAIN, LabelForecast, Signature
+from actonce.features.steps.legacy import RECORDS_VERSION
+from actonce.features.steps.operations import Divergence, Operation
 from actonce.features.steps.options import Step, keyed_name, wants_retry
 from actonce.features.steps.recorded import (
+    BEGINNING,
     BESIDE,
-    CANCELLED,
-    MARK,
     MESSAGES,
     NOTHING_BEFORE,
     NOW,
-    RELEASED,
+    SUBSTEP,
+    WAITS,
     Moment,
+    Outcome,
     fingerprint,
+    moment_of,
     start_of_wait,
 )
+from actonce.features.steps.records import EFFECT, STEP, WAIT
 from actonce.features.steps.replay import Replay
-from actonce.features.steps.service import Begin, Changed, Known, Plan, Raised, Refused, Steps
+from actonce.features.steps.service import Steps
 from actonce.features.steps.thread_writes import ThreadWrites
 from actonce.features.steps.timeouts import time_limit
 from actonce.features.steps.timers import ResumedTimers, Timers
@@ -98,19 +104,22 @@ class StepRunner:
         self._before = NOTHING_BEFORE
         self._draws: dict[str, int] = {}
         self._calls = OpenCalls()
-        self._forecast = LabelForecast()
+        self._is_open = False
         self.replay = Replay(
             bridge=services,
             steps=services.steps,
             run=run,
+            deadline=deadline,
             is_main_flow=self.is_main_flow,
             before_new=services.before_new,
         )
         self.has_waited_for_message = any(step.name.startswith(MESSAGES) for step in self.replay.history.lineage)
         self.thread_writes = ThreadWrites(run=run, calls=self._calls, replay=self.replay)
-        self._resumed = ResumedTimers(self.replay.history.recorded, retried_stamp=run.retried_stamp)
-        self._errors: list[tuple[BaseException, Callable[[], None]]] = []
-        """Errors that steps raised, and what the engine does if one ends the attempt."""
+        recorded = self.replay.history.recorded
+        self.resumed = ResumedTimers(recorded, retried_stamp=run.retried_stamp, main=lambda: self._main)
+        self.errors = CaughtErrors(
+            bridge=services, steps=services.steps, run=run, deadline=deadline, replay=self.replay, timers=self.resumed
+        )
         self.call_log = CallLog(services.world.now, self._write_note) if run.records_inputs else None
 
     # Order
@@ -144,37 +153,41 @@ class StepRunner:
         return threading.get_ident() == self._main
 
     def follow(self, name: object) -> str:
-        """The fingerprint of the steps that the main flow requested before this one."""
+        """The fingerprint of the steps that the main flow requested before this one, for earlier releases."""
         before = self._before
         self._before = fingerprint(self._before, name)
         return before
 
     # Records
 
-    async def _ask(self, name: str, before: str, signature: Signature) -> Known | Raised | Begin:
+    async def open(self) -> None:
+        """Wait until the run may use and record outcomes: see `Steps.open`."""
         services = self.services
-        check_reads(self.run)
-        label = self._forecast.count(name) if is_on_loop(services.world.runner.loop) else None  # else `ask` refuses
-        if label is not None and signature is PLAIN and not self.run.revoked:
-            services.world.runner.engine_lazily(partial(services.steps.begun, self.run, name, before, label))
-            return Begin(label, once_raised=False)
-        is_rerun = not self.replay.history.is_empty
-        with self.deadline.for_others(services.gate, self.run), self.replay.order.busy() if is_rerun else nullcontext():
-            plan: Plan = await services.ask(
-                lambda reply: services.steps.begin(self.run, name, before, signature, reply)
-            )
+        replay = self.replay
+        if not self._is_open or not is_on_loop(services.world.runner.loop):  # `ask` refuses another loop
+            with self.deadline.for_others(services.gate, self.run), replay.order.busy():
+                inherited: str = await services.ask(partial(services.steps.open, self.run))
+            self._check()
+            if inherited != next((step.key for step in reversed(replay.history.lineage)), ""):
+                with replay.checking():
+                    raise Divergence("more of its steps have arrived since it began", is_accepted=True)
+            self._is_open = True
         self._check()
-        match plan:
-            case Changed(divergence):
-                with self.replay.checking():
-                    raise divergence
-            case Refused(why):
-                raise KeyReused(why)
-            case Begin(is_fresh=True):
-                self._forecast.is_fresh = True
-                return plan
-            case _:
-                return plan
+
+    async def begin(self, operation: Operation, *, is_part: bool = False, may_defer: bool = False) -> None:
+        """Record an operation that has no outcome, and wait until it may run. Raises `StepsChanged`."""
+        replay = self.replay
+        follows_error = self.errors.has_new
+        if follows_error:
+            self.errors.has_new = False
+            await self.open()
+            self.services.tell(partial(self.services.steps.commit_errors_tentatively, self.run))
+        await replay.admit(operation)
+        if not is_part:
+            replay.record(operation, may_defer=may_defer)
+        if follows_error:  # a loop of calls that raise at once must still yield to the event loop
+            await self.services.wait(lambda reply: reply())
+        await replay.before_new(operation)
 
     async def is_recorded(self, label: str) -> bool:
         """See `Context.has_step`."""
@@ -183,50 +196,75 @@ class StepRunner:
             found: bool = await self.services.ask(lambda reply: reply(self.services.steps.has_result(self.run, label)))
         return found
 
-    async def _replay_result(self, step: Call, plan: Known) -> Known:
+    async def _match(self, step: Call) -> None:
+        """Give the call its record and its label."""
+        replay = self.replay
+        labels = replay.labels
+        history = replay.history
+        operation = step.operation
+        free_label = partial(labels.peek, step.name, before=step.before if step.branch else None)
+        if operation.has_key or step.is_part:
+            operation.id = labels.take(labels.next_call(step.name), step.name)
+        label = operation.id or free_label()
+        is_known = step.is_part or (not history.is_empty and labels.is_next_entry(label, step.before, operation))
+        await replay.match(operation, is_known=is_known)
+        operation.id = operation.id or labels.take(free_label(), step.name)
+        if not history.is_empty:
+            labels.saw(operation.id)
+            if operation.is_question:
+                await replay.await_earlier_records(operation)
+            with replay.checking():
+                labels.check_position(operation.id, step.before)
+        if operation.group.type == WAIT and not step.is_part:
+            replay.seal(operation)
+
+    async def _replay_result(self, step: Call, outcome: Outcome) -> Outcome:
         """Load the recorded result, and wait for its turn. An effect does that when it has its receipt too."""
         services = self.services
-        with self.replay.order.ticket(plan.moment, is_alone=step.operation.is_alone) as ticket:
-            packed = await services.values.load(plan.result, self.run, self.deadline)
+        replay = self.replay
+        services.tell(partial(services.steps.replayed.emit, self.run, replay.history.recorded.results[step.label]))
+        with replay.ticket(step.operation, outcome.moment) as ticket:
+            packed = await services.values.load(outcome.packed, self.run, self.deadline)
             try:
+                await asyncio.sleep(0)  # a long replay must not block the event loop
                 if not step.is_effect:
-                    await self.replay.order.turn(ticket)
+                    await replay.order.turn(ticket)
             except asyncio.CancelledError as error:
-                if start_of_wait(plan.label):  # it has lost a race, and its answer is for a later wait
+                if start_of_wait(step.label):  # it has lost a race, and its answer is for a later wait
                     self.raised(step, error)
                 raise
         self._check()
-        self._delivered(step, plan.moment, raised=False)
-        services.watch("step finished", self.run, plan.label)
-        return replace(plan, result=packed)
+        record = step.operation.record
+        self._delivered(step, outcome.moment if record is None else record.ran)
+        services.watch("step finished", self.run, step.label)
+        return replace(outcome, packed=packed)
 
-    async def _begin(self, step: Call, plan: Raised | Begin) -> None:
+    async def _begin(self, step: Call) -> None:
         """Wait until the step may run."""
         services = self.services
-        replay = self.replay
-        if self._resumed.concerns(step.label):
-            with self.deadline.waiting():
-                await self._resumed.resume(step.label, await self.timers(), wall_s=services.world.wall())
-        await replay.before_new(step.operation)
-        await self._await_gate()  # it may have closed on the way from the engine to here
-        replay.matcher.goes_on(step.caller.flow)
-        if step.made is not None and step.made.id != step.label and not step.is_identified:
-            step.made.id = step.label
-            replay.matcher.add_new(step.made, step.caller.flow)
-        if not step.name.startswith(BUILT_IN):
-            step.threads_before = threading.enumerate()
-        if isinstance(plan, Raised) or plan.once_raised:
-            services.watch("step rerun", self.run, plan.label)
-        services.watch("step begun", self.run, plan.label)
+        recorded = self.replay.history.recorded
+        is_upgraded = services.values.blobs.mesh_version >= RECORDS_VERSION
+        await self.begin(step.operation, is_part=step.is_part, may_defer=is_upgraded and not step.is_effect)
+        await self.open()
+        if (wait := recorded.results.get(start_of_wait(step.label))) is not None:
+            await self.resumed.resume(wait.stamp, services.world.wall())
+        await self._await_gate()
+        lazily = services.world.runner.engine_lazily
+        if step.is_identified and not is_upgraded:
+            lazily(partial(services.steps.bind, self.run, step.label, step.before, step.binding()))
+        if step.is_effect:
+            lazily(partial(services.steps.commit_errors, self.run, step.label))
+        step.is_running = not step.name.startswith(BUILT_IN)
+        if any(step.label in known for known in (recorded.released, recorded.outcomes, recorded.cancelled)):
+            services.watch("step rerun", self.run, step.label)
+        services.watch("step begun", self.run, step.label)
 
     async def timers(self) -> Timers:
         """The time limits that the handler has put around the code that runs here."""
         return await Timers.around(self._main)
 
-    def _delivered(self, step: Call, moment: Moment, *, raised: bool) -> None:
-        caller = step.caller
-        is_awaited = step.operation.is_awaited
-        self.replay.matcher.step_delivered(step.anchor, moment, caller.flow, is_awaited=is_awaited, raised=raised)
+    def _delivered(self, step: Call, ran: Moment) -> None:
+        self.replay.delivered(step.operation, ran=BEGINNING if step.name.startswith(BUILT_IN) else ran)
 
     async def _await_gate(self) -> None:
         services = self.services
@@ -240,26 +278,22 @@ class StepRunner:
         services = self.services
         order = self.replay.order
         label = step.label
-        step.threads_before = None
+        self._function_ended(step)
         services.watch("step ran", self.run, label)
         packed = services.values.pack(f"the result of step {label!r}", value, with_notes=has_model(returns))
         result = _restore(packed, returns, label)
-        before = step.before
-        if step.is_positional and services.values.blobs.keeps_notes:
-            before += MARK + step.caller.site.mark.hex()
         try:
             with Hold() as hold:
                 stored = await services.values.store(packed, self.run, self.deadline, hold=hold)
-                with order.ticket(None, is_alone=step.operation.is_alone) as ticket:
+                with self.replay.ticket(step.operation) as ticket:
                     with self.deadline.for_others(services.gate, self.run):
-                        await services.wait(partial(services.steps.finish, self.run, label, before, stored))
+                        await services.wait(partial(services.steps.finish, self.run, label, step.before, stored))
                     await order.turn(ticket)
         except asyncio.CancelledError as error:
-            if not step.is_effect:  # the handler goes on without the result, and so must a replay
-                self.raised(step, error)
+            self.raised(step, error)  # the handler goes on without the result, and so must a replay
             raise
         self._check()
-        self._delivered(step, NOW, raised=False)
+        self._delivered(step, NOW)
         services.watch("step finished", self.run, label)
         return result
 
@@ -282,7 +316,7 @@ class StepRunner:
         """Register a call where the handler makes it, which fixes its order. Pass it to `perform`.
 
         Args:
-            is_draw: it reads a clock or draws a number. That has no place in the order which `StepsChanged` checks.
+            is_draw: it reads a clock or draws a number. That has no place in the fingerprints.
         """
         options = step if isinstance(step, Step) else Step(step)
         name = keyed_name(options)
@@ -291,7 +325,8 @@ class StepRunner:
         if options.key is None:
             check_has_position(f"step {name!r}")
         is_ordered = self.is_main_flow()
-        has_site = options.key is None and not name.startswith(BUILT_IN)
+        has_key = options.key is not None
+        is_wait = name.startswith(WAITS)
         self.has_waited_for_message |= name.startswith(MESSAGES)
         self.thread_writes.own_threads.add(threading.get_ident())
         if options.key is not None or not is_ordered:
@@ -309,31 +344,28 @@ class StepRunner:
             args=args,
             kwargs=kwargs,
             returns=result_type(fn) if options.returns is None else options.returns,
-            caller=self.replay.caller(has_site=has_site),
+            operation=self.replay.declare(
+                EFFECT if is_effect else WAIT if is_wait else STEP, options.name, has_key=has_key
+            ),
+            is_part=name.startswith(SUBSTEP) or (is_wait and (has_key or bool(start_of_wait(name)))),
             is_effect=is_effect,
             is_per_branch=is_draw,
             relayed=origin.get(),
         )
+        operation = made.operation
+        if operation.legacy_branch == THREAD_BRANCH.legacy:
+            operation.legacy_branch = of_plain_arguments(args, kwargs)
+        if is_effect or not (has_key or name.startswith(BUILT_IN)):
+            operation.describe(made.identity)
         self._calls.add(made, is_ordered=is_ordered)
-        if has_site and is_ordered and not made.is_identified:
-            self._describe(made)
         return made
-
-    def _describe(self, step: Call) -> None:
-        """Record a call's site and arguments where name and position say too little.
-
-        That is so for an effect, in a function that several places may call, and after parallel work.
-        """
-        if step.is_effect or len(step.caller.site.frames) > 1 or self.replay.is_parallel:
-            group = Group(EFFECT if step.is_effect else STEP, step.name, "")
-            step.made = self.replay.describe(group, bytes.fromhex(step.identity.digest), step.caller)
 
     async def perform(self, step: Call) -> Any:
         """The step's recorded or new result."""
         with self.under_way(step), ObservedStep(self.services.telemetry, self.run, step.options.name) as observed:
             known = await self.known(step)
             if known is not None:
-                return _restore(known.result, step.returns, step.label)
+                return _restore(known.packed, step.returns, step.label)
             observed.mark_new()
             retries = 0
             while True:
@@ -357,7 +389,7 @@ class StepRunner:
         with self.under_way(step), ObservedStep(self.services.telemetry, self.run, step.options.name) as observed:
             known = run_async(lambda: self.known(step))
             if known is not None:
-                return _restore(known.result, step.returns, step.label)
+                return _restore(known.packed, step.returns, step.label)
             observed.mark_new()
             retries = 0
             while True:
@@ -394,13 +426,13 @@ class StepRunner:
         if not step.is_effect:
             self.run.doing.add(activity)
         try:
-            with self.replay.operation(step.caller) as step.operation:
+            with self.replay.under_way(step.operation):
                 yield
         finally:
             self.run.doing.discard(activity)
             self._calls.remove(step)
 
-    async def known(self, step: Call) -> Known | None:
+    async def known(self, step: Call) -> Outcome | None:
         """Give the call its label, and return its recorded result, or None if it must run now.
 
         Raises:
@@ -411,43 +443,29 @@ class StepRunner:
         if step.refusal is not None:
             raise step.refusal
         _check_outside(step.name)
-        replay = self.replay
-        flow = step.caller.flow
-        signature = step.signature
-        replay.check()
-        is_rerun = not replay.history.is_empty
-        if is_rerun and step.made is not None and not step.is_identified:
-            with replay.checking():
-                signature = replay.matcher.match_call(step.made, flow, signature)
-        replay.let_others_begin(step.operation)
-        plan = await self._ask(step.name, step.before, signature)
-        step.label = plan.label
-        if is_rerun:
-            with replay.checking():
-                replay.matcher.check_question(step.label, flow, may_skip_steps=replay.may_skip_steps)
-        if isinstance(plan, Raised) or plan.once_raised:
-            self._calls.failed(step)
-        if isinstance(plan, Known):
-            if step.is_positional:
-                replay.check_namesakes(step.name, step.label, step.caller)
-            return await self._replay_result(step, plan)
-        if isinstance(plan, Raised):
-            rebuilt = rebuild_error(plan.error, self.home)
-            if not rebuilt.is_complete:
-                self.services.tell(partial(self.services.steps.distrust, self.run, step.label))
-            if rebuilt.is_catchable:
-                await replay.deliver_recorded(step.operation, replay.history.ended.get(step.label, plan.moment))
-                self._delivered(step, plan.moment, raised=True)
-                self.if_uncaught(rebuilt.error, partial(self.services.steps.release, self.run, step.label))
-                raise rebuilt.error
-        await self._begin(step, plan)
+        self.replay.check()
+        check_reads(self.run)
+        if not self.replay.history.is_empty:  # a first run records the call first, since it may be cancelled meanwhile
+            await self.open()
+        await self._match(step)
+        step.arguments = Arguments(step.args, step.kwargs)
+        try:
+            await self.errors.replay(step.operation, step.label)
+        except (Exception, asyncio.CancelledError):
+            self._restore_arguments(step)
+            raise
+        outcome = self.replay.history.recorded.outcomes.get(step.label)
+        if outcome is not None and not outcome.raised:
+            known = await self._replay_result(step, outcome)
+            self._restore_arguments(step)
+            return known
+        try:
+            await self._begin(step)
+        except asyncio.CancelledError as error:
+            self.raised(step, error)
+            raise
         self.services.on_call(self.run, step)
         return None
-
-    @property
-    def home(self) -> str:
-        """The name of the handler's module."""
-        return str(getattr(self.run.spec.handler, "__module__", ""))
 
     async def _call(self, step: Call) -> Any:
         timeout_s = step.options.timeout_s
@@ -483,44 +501,44 @@ class StepRunner:
         """Describes the calls of `ctx.effect` that have not returned."""
         return [f"effect {call.name!r}" for call in self._calls.all() if call.is_effect]
 
+    # Arguments
+
+    def _function_ended(self, step: Call) -> None:
+        if step.is_running and step.arguments and (changes := step.arguments.changes()):
+            self.replay.note(Note.CHANGED, step.label, changes)
+        step.is_running = False
+
+    def recorded_changes(self, operation: Operation) -> bytes:
+        """What the call whose outcome is replayed has changed in its arguments."""
+        note = self.replay.history.argument_changes.get(operation.id)
+        is_current = note is not None and operation.record is not None and moment_of(note) > operation.record.ran
+        return note.result if note is not None and is_current else b""
+
+    def _restore_arguments(self, step: Call) -> None:
+        changes = self.recorded_changes(step.operation)
+        if changes and step.arguments and not step.arguments.restore(changes):
+            self.changes_lost(step.label)
+
+    def changes_lost(self, label: str) -> None:
+        """Raise `StepsChanged` for changes that `Arguments.restore` could not make."""
+        with self.replay.checking():
+            raise Divergence(
+                f"step {label!r} has put something into an argument that cannot be stored, and does not run again: "
+                "return the value from the step, and add it after"
+            )
+
     # Errors
 
     def raised(self, step: Call, error: BaseException) -> None:
-        """The step ends with this error, which is recorded if the handler goes on to finish another one. Any thread."""
-        if isinstance(error, GeneratorExit):  # the coroutine is being collected, perhaps on the engine thread
-            return
-        self._forecast.is_off = True  # a loop of steps that raise at once must still yield to the event loop
-        steps = self.services.steps
-        before = CANCELLED if isinstance(error, asyncio.CancelledError) else step.before
-        packed = pack_error(error) if isinstance(error, Exception) and not is_control(error) else RELEASED
-        self._calls.failed(step)
-        self.services.tell(partial(steps.raised, self.run, step.label, before, packed))
-        if packed != RELEASED or before == CANCELLED:
-            self.if_uncaught(error, partial(steps.release, self.run, step.label))
+        """As `CaughtErrors.raised`. Any thread."""
+        if not isinstance(error, GeneratorExit):
+            self._function_ended(step)
+        self.errors.raised(step.operation, step.label, step.before, error)
 
     async def deliver_error(self, step: Call, error: BaseException) -> None:
         """Wait until the error that a step has just raised may reach the handler."""
         if not is_control(error):
             await self.replay.deliver_new(step.operation, step.label)
-            self._delivered(step, NOW, raised=True)
-
-    def commit_errors_tentatively(self) -> None:
-        """See `Steps.commit_errors_tentatively`."""
-        if self._errors:
-            self.services.world.runner.engine_lazily(partial(self.services.steps.commit_errors_tentatively, self.run))
-
-    def if_uncaught(self, error: BaseException, action: Callable[[], None]) -> None:
-        """Run `action` on the engine if this error, or one raised from it, ends the attempt."""
-        self._errors.append((error, action))
-
-    def attempt_failed(self, error: BaseException) -> None:
-        """The handler raised this error."""
-        if self.replay.divergence is not None:  # the history must still fit the code that wrote it
-            return
-        causes = {id(one) for one in related(error, implicit=True)}
-        for known, action in self._errors:
-            if id(known) in causes:
-                self.services.tell(action)
 
 
 def _check_outside(name: str) -> None:

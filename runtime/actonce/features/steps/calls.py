@@ -1,4 +1,4 @@
-"""The calls of steps that one attempt has under way, and the signature that each needs to be found in a replay."""
+"""The calls of steps that one attempt has under way."""
 
 from __future__ import annotations
 
@@ -9,15 +9,14 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
-from weakref import WeakKeyDictionary
 
 from actonce.core.errors import ActonceError, KeyReused
 from actonce.features.steps import identity
-from actonce.features.steps.history import Anchor, Flow, Made
-from actonce.features.steps.identity import Identity
-from actonce.features.steps.labels import PLAIN, Signature
+from actonce.features.steps.arguments import Arguments
+from actonce.features.steps.identity import Branch, Identity
+from actonce.features.steps.legacy import pack_binding
+from actonce.features.steps.operations import Operation
 from actonce.features.steps.options import Step
-from actonce.features.steps.sites import Site
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,9 +24,9 @@ class Origin:
     """Where a call was made, if that was in a worker process. The task that relays it here says nothing about that."""
 
     is_main_flow: bool
-    branch: str
+    branch: Branch
     identity: Identity | None = None
-    site: Site = field(default_factory=Site)
+    statement: bytes = b""
     is_handling_error: bool = False
     has_timer: bool = False
     """The handler has put a time limit of its own around the call."""
@@ -36,27 +35,6 @@ class Origin:
 
 
 origin: ContextVar[Origin | None] = ContextVar("actonce_origin", default=None)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Caller:
-    """Where the handler makes an operation, as seen at the call."""
-
-    flow: Flow
-    site: Site
-    follows_error: bool
-    task: asyncio.Task[Any] | None
-    """None in a thread, and in a worker process."""
-
-
-@dataclass(eq=False, slots=True)
-class Operation:
-    """A step, a post or a gather outside any step, while it is under way."""
-
-    is_awaited: bool
-    """Its caller waits for it, and has not made a task of it."""
-    is_alone: bool
-    """The main flow awaits it, and no other one has been under way beside it."""
 
 
 @dataclass(eq=False, kw_only=True)
@@ -71,54 +49,43 @@ class Call:
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
     returns: Any
-    caller: Caller
+    operation: Operation
+    is_part: bool = False
+    """It belongs to a wait or a step that has begun, and has no record of its own."""
     is_effect: bool = False
     is_per_branch: bool = False
     """Calls from different tasks or threads are different calls, even with equal arguments."""
     relayed: Origin | None = None
-    label: str = ""
-    """Known once it has begun."""
     refusal: ActonceError | None = None
     """Raised when it begins."""
-    branch: str = ""
     is_identified: bool = False
     overlaps: bool = False
     ambiguous: bool = False
-    made: Made | None = None
-    """Set if its site and its arguments are recorded."""
-    operation: Operation = field(init=False)
-    """Set while it is under way."""
-    threads_before: list[threading.Thread] | None = None
-    """Once its function runs: the threads that the function cannot have started."""
+    arguments: Arguments | None = None
+    is_running: bool = False
 
     @cached_property
     def identity(self) -> Identity:
         """Of its function and arguments, as they were when this was first read."""
+        if self.relayed is not None and self.relayed.identity is not None:
+            return self.relayed.identity
         return identity.of_call(self.fn, self.args, self.kwargs)
 
     @property
-    def is_positional(self) -> bool:
-        """Whether a rerun finds its record by name and position alone."""
-        return self.made is None and not self.is_identified and bool(self.caller.site.frames)
+    def label(self) -> str:
+        """Known once it has begun."""
+        return self.operation.id
 
     @property
-    def anchor(self) -> Anchor:
-        """What a post or a child that follows it records of it."""
-        has_digest = "identity" in vars(self)
-        return Anchor(self.options.name, self.label, self.identity.digest if has_digest else "")
+    def branch(self) -> str:
+        """The legacy digest of its asyncio task or thread, which tells functions apart."""
+        return self.operation.legacy_branch
 
-    @property
-    def signature(self) -> Signature:
-        """For `Labels.assign`."""
-        if not self.is_identified:
-            return Signature(is_effect=True) if self.is_effect else PLAIN
-        return Signature(
-            digest=self.identity.digest,
-            branch=self.branch,
-            overlaps=self.overlaps,
-            ambiguous=self.ambiguous,
-            is_effect=self.is_effect,
-            site=self.caller.site if self.branch else Site(),
+    def binding(self) -> bytes:
+        """The note by which a replica of an earlier release finds it."""
+        digest = self.identity.legacy
+        return pack_binding(
+            self.name, digest=digest, branch=self.branch, overlaps=self.overlaps, is_ambiguous=self.ambiguous
         )
 
 
@@ -136,14 +103,9 @@ class OpenCalls:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._open: dict[str, _OfName] = {}
-        self._failed: dict[str, set[str]] = {}
-        """Name -> digests of its calls that raised, in this attempt or an earlier one."""
-        self._branches: WeakKeyDictionary[asyncio.Task[Any], str] | None = None
 
     def add(self, call: Call, *, is_ordered: bool) -> None:
-        """Register a call in the task or thread that makes it, and identify it if its position is not enough."""
-        if (relayed := origin.get()) is not None and relayed.identity is not None:
-            call.identity = relayed.identity
+        """Register a call, and refuse it if nothing tells it from another one that is under way."""
         with self._lock:
             others = self._open.get(call.name)
             if others is None:
@@ -151,8 +113,7 @@ class OpenCalls:
             if call.options.key is not None:
                 if others.calls:
                     call.refusal = KeyReused(f"two steps {call.name!r} at once: give each its own key")
-            elif others.calls or not is_ordered or call.name in self._failed:
-                call.branch = "" if is_ordered else self._branch(call)
+            elif others.calls or not is_ordered:
                 if others.calls:
                     first = next(iter(others.calls))  # any later one overlaps already
                     self._identify(first, others)
@@ -166,8 +127,8 @@ class OpenCalls:
             return
         call.is_identified = True
         mine = call.identity
-        call.ambiguous = mine.digest in self._failed.get(call.name, ()) or (bool(call.branch) and call.is_per_branch)
-        twins = others.by_digest.setdefault(mine.digest, {})
+        call.ambiguous = bool(call.branch) and call.is_per_branch
+        twins = others.by_digest.setdefault(mine.legacy, {})
         for twin in twins:
             if not mine.is_interchangeable(twin.identity):
                 twin.ambiguous = True
@@ -178,25 +139,6 @@ class OpenCalls:
                         f"give each a key, as in Step({call.name!r}, key=...)"
                     )
         twins[call] = None
-
-    def _branch(self, call: Call) -> str:
-        if (relayed := origin.get()) is not None:
-            return relayed.branch or identity.of_plain_arguments(call.args, call.kwargs)
-        task = current_task()
-        frame = getattr(task.get_coro(), "cr_frame", None) if task is not None else None
-        if task is None or frame is None:
-            return identity.of_plain_arguments(call.args, call.kwargs)
-        if self._branches is None:
-            self._branches = WeakKeyDictionary()
-        if task not in self._branches:  # once, because the coroutine may change its arguments
-            self._branches[task] = identity.of_branch(frame)
-        return self._branches[task]
-
-    def failed(self, call: Call) -> None:
-        """The call raises, or once did. Later calls of its name may be retries, which a replay may leave out."""
-        if call.options.key is None and not call.is_effect:
-            with self._lock:
-                self._failed.setdefault(call.name, set()).add(call.identity.digest)
 
     def all(self) -> list[Call]:
         """The calls of every name."""
@@ -211,7 +153,7 @@ class OpenCalls:
             if not others.calls:
                 del self._open[call.name]
             elif call.is_identified:
-                del others.by_digest[call.identity.digest][call]
+                del others.by_digest[call.identity.legacy][call]
 
 
 def current_task() -> asyncio.Task[Any] | None:

@@ -22,6 +22,9 @@ inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
 skippable: ContextVar[str] = ContextVar("actonce_skippable", default="")
 """Names the code that runs here if a rerun of the handler may skip it; else ""."""
 
+latest: ContextVar[Any] = ContextVar("actonce_latest", default=None)
+"""The operation that was made last here, or before this task began; in a worker process, the number of its request."""
+
 
 @dataclass(slots=True)
 class _Worker:
@@ -39,12 +42,14 @@ _return_types: WeakKeyDictionary[FunctionType, Any] = WeakKeyDictionary()
 def within(label: str | None) -> Iterator[None]:
     """The function of this step runs here."""
     token = inside.set(label)
+    outer = latest.set(None if label else latest.get())
     try:
         yield
     except SystemExit as error:  # of one of several steps at once it would end the process, and the next one's
         raise RuntimeError(f"step {label!r} ended with SystemExit: {error}") from error
     finally:
         inside.reset(token)
+        latest.reset(outer)
 
 
 @contextmanager

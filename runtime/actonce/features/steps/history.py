@@ -2,131 +2,29 @@
 
 from __future__ import annotations
 
-import re
+from base64 import b64decode
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
-from enum import IntEnum
-from typing import NamedTuple
+from functools import cached_property
 
-from actonce.features.steps.recorded import BEGINNING, NOW, Moment, Recorded, moment_of
-from actonce.features.steps.sites import Site
-from actonce_crdt import (
-    LOOSE_EPOCH,
-    EffectState,
-    Intent,
-    Note,
-    Step,
-    pack_value,
-    read_note,
-    unpack_value,
-    value_digest,
+from actonce.features.steps import legacy
+from actonce.features.steps.contents import members_of
+from actonce.features.steps.recorded import (
+    BEGINNING,
+    CALL,
+    GATHER,
+    NOW,
+    RECORD_MARK,
+    SUBSTEP,
+    VOID_ANSWER,
+    WAITS,
+    Moment,
+    Recorded,
+    moment_of,
+    start_of_wait,
 )
-
-INPUT_BYTES = 8
-MAIN = ""
-"""The digest of the main flow."""
-POST = "post"
-CHILD = "child"
-STEP = "step"
-EFFECT = "effect"
-
-_NUMBERED = re.compile(r"(?P<scope>.*)#(?P<number>[1-9][0-9]{0,8})")
-
-
-class Group(NamedTuple):
-    """The operations that can be mistaken for each other."""
-
-    type: str
-    target: str
-    """The sink, the kind of task, or the name of the step or effect."""
-    scope: str
-    """The label of the enclosing step, or ""."""
-
-
-class Anchor(NamedTuple):
-    """The step that a flow had awaited last. It tells the rounds of a loop apart."""
-
-    name: str = ""
-    label: str = ""
-    arguments: str = ""
-    """Their digest, where the step has one."""
-
-
-@dataclass(eq=False, slots=True)
-class Flow:
-    """The handler's own code, or one asyncio task that it has started."""
-
-    digest: str
-    anchor: Anchor = field(default_factory=Anchor)
-    has_error: bool = False
-    """The step that it awaited last has raised."""
-    reached: Moment = BEGINNING
-    """The latest recorded outcome that it has had."""
-    newest: Moment = BEGINNING
-    """The latest outcome that it has awaited, which may be a new one."""
-    asked: Moment = BEGINNING
-    """The latest of its posts since its last question, which may be a new one."""
-    last_post: Made | None = None
-    differing: str = ""
-    """The latest effect since its last question that was sent with other content."""
-
-
-class Pin(IntEnum):
-    """What may still match a record that was once mistaken."""
-
-    SITE = 1
-    INPUT = 2
-
-
-@dataclass(eq=False, kw_only=True)
-class Made:
-    """One operation without a key, as a run makes it or as it is recorded."""
-
-    group: Group
-    input: bytes
-    site: Site = field(default_factory=Site)
-    flow: str | None = None
-    """The digest of the asyncio task that made it; "" for the main flow, and None if an earlier release did."""
-    anchor: Anchor = field(default_factory=Anchor)
-    attempt: int = 0
-    follows_error: bool = False
-    """The handler was dealing with an error."""
-    id: str = ""
-    """The key of the effect, the id of the child, or the label of the step."""
-    number: int = 0
-    moment: Moment = NOW
-    is_sent: bool = True
-
-    def pack(self) -> bytes:
-        """The content of its note."""
-        site = self.site.to_data()
-        return pack_value(
-            [*self.group, self.number, self.input, site, self.flow, list(self.anchor), self.attempt, self.follows_error]
-        )
-
-    @classmethod
-    def unpack(cls, subject: str, note: Step) -> Made:
-        """The inverse of `pack`."""
-        its_type, target, scope, number, digest, site, flow, anchor, attempt, follows_error, *_ = unpack_value(
-            note.result
-        )
-        return cls(
-            group=Group(its_type, target, scope),
-            input=digest,
-            site=Site.from_data(site),
-            flow=flow,
-            anchor=Anchor(*anchor),
-            attempt=attempt,
-            follows_error=follows_error,
-            id=subject,
-            number=number,
-            moment=moment_of(note),
-        )
-
-
-def input_digest(stored: bytes) -> bytes:
-    """Of a body or a payload, packed or as an entry holds it."""
-    return value_digest(stored)[:INPUT_BYTES]
+from actonce.features.steps.records import CHILD, POST, WAIT, Group, Pin, Record
+from actonce_crdt import LOOSE_EPOCH, ClaimId, EffectState, Intent, Note, Step, read_note, unpack_value
 
 
 class History:
@@ -140,6 +38,7 @@ class History:
         lineage: Sequence[Step],
         effects: Iterable[EffectState],
         reopened: int,
+        payload: bytes = b"",
     ) -> None:
         """
         Args:
@@ -149,43 +48,105 @@ class History:
         self.task = task
         self.recorded = Recorded(lineage, reopened)
         self.lineage = lineage
-        self.is_redone = any(read_note(step)[0] in (Note.RESTARTED, Note.REWOUND) for step in lineage)
-        """Finished steps were voided, so the operations behind them may get other input."""
+        self._payload = payload
         self.intents: dict[str, Intent] = {}
         self.ended: dict[str, Moment] = {}
-        """When the posts ended, and the parallel gathers and errors."""
+        """When the posts and gathers ended, and the cancelled calls and parallel errors."""
         self.answered: set[str] = set()
         """The effects that a rerun does not send."""
         for effect in effects:
             if effect.intent is not None:
                 self._add_effect(effect.intent, effect)
         self.is_empty = not steps and not self.intents
-        self.made: dict[str, Made] = {}
-        """By id, oldest first."""
-        self.horizons: dict[str, Moment] = {}
-        """What was recorded after its horizon does not show that a run has passed an operation."""
+        self.records: dict[str, Record] = {}
+        """By id, in the order in which they began."""
+        self.cancelled_after_s: dict[str, list[float]] = {}
+        """How long each cancelled call had lasted, and how long its run."""
+        self.argument_changes: dict[str, Step] = {}
+        self.reads: dict[str, Step] = {}
         self.pins: dict[str, Pin] = {}
         self.repeated: set[str] = set()
         self.patches: dict[str, bool] = {}
         self.thread_writes: list[tuple[str, str]] = []
         """(label, name in memory)"""
         self.reported: set[str] = set()
-        rewound = max((moment_of(one) for one in lineage if read_note(one)[0] is Note.REWOUND), default=BEGINNING)
-        for note in sorted((step for step in steps if step.epoch == LOOSE_EPOCH), key=moment_of):
-            self._add_note(note, rewound)
-        self._add_posts_without_notes(task)
-        self.made = dict(sorted(self.made.items(), key=lambda item: item[1].moment))
+        self.restarted = BEGINNING
+        self.rewound = BEGINNING
+        if not self.is_empty:
+            self._read(sorted(steps, key=moment_of))
 
     def current_key(self, key: str) -> str:
-        """The key of an effect, which gains a "+" each time that an operator has it repeated."""
+        """The key of an effect or a child, which gains a "+" each time that an operator has it repeated."""
         while key in self.repeated:
             key += "+"
         return key
+
+    def intent_of(self, subject: str) -> Intent | None:
+        """That of the post with this key, or of the effect with this label."""
+        intents = self.intents
+        return intents.get(self.current_key(subject)) or intents.get(self.current_key(f"{self.task}/{subject}#0"))
+
+    def distrust(self, label: str) -> None:
+        """The handler may not get the recorded error of this call again, so what followed it is provisional."""
+        self.recorded.distrust(label)
+        for record in self.records.values():
+            record.is_provisional |= self.recorded.is_provisional(record.ran)
 
     def moment_at(self, stamp: int) -> Moment:
         """The moment of an entry that states no epoch."""
         moments = [*map(moment_of, self.lineage), *((one.epoch, one.stamp) for one in self.intents.values())]
         return max((epoch for epoch, at in moments if at < stamp), default=0), stamp
+
+    def end_of(self, label: str) -> Moment:
+        """When the handler got the outcome of a call; `NOW` if it has not."""
+        outcome = self.recorded.outcomes.get(label) or self.recorded.cancelled.get(label)
+        if outcome is None:
+            return self.ended.get(label, NOW)
+        return self.ended.get(label, outcome.moment) if outcome.raised else outcome.moment
+
+    def ends_of_waits(self) -> list[tuple[Moment, str]]:
+        """The boundaries of the segments, the latest first."""
+        recorded = self.recorded
+        ends = [(self.end_of(one), one) for one in (*recorded.outcomes, *recorded.cancelled) if start_of_wait(one)]
+        ends += [(self.end_of(CALL + one), one) for one in self.records if one.startswith(GATHER)]
+        return sorted((end for end in ends if not recorded.is_provisional(end[0])), reverse=True)
+
+    def open_records(self) -> list[Record]:
+        """The records that a run may come to: none inside a finished step, and none that a later run has replaced."""
+        latest: dict[tuple[Group, str], tuple[float, int]] = {}
+        found = []
+        for record in reversed(self.records.values()):
+            key = (record.group, record.position.branch)
+            if record.is_binding:
+                latest.setdefault(key, (record.began[0], record.attempt))
+            elif not record.is_legacy and latest.get(key, (0, 0)) > (record.ran[0], record.attempt):
+                continue
+            if record.group.scope not in self.recorded.results:
+                found.append(record)
+        return found[::-1]
+
+    def positional(self) -> dict[str, str]:
+        """See `legacy.misfit`."""
+        found = {}
+        for label, outcome in self.recorded.outcomes.items():
+            record = self.records.get(label)
+            is_plain = record is None or (record.is_legacy and record.group.type == WAIT and not record.position.branch)
+            is_part = label.startswith((CALL, SUBSTEP, VOID_ANSWER)) or start_of_wait(label)
+            if is_plain and not is_part and not outcome.is_kept and not self.recorded.is_provisional(outcome.moment):
+                found[label] = outcome.before
+        return found
+
+    @cached_property
+    def is_legacy(self) -> bool:
+        """Whether an earlier release has run the task, which recorded no gathers."""
+        plain = (label for label in self.positional() if not label.startswith(WAITS))
+        return any(plain) or any(record.is_legacy for record in self.records.values())
+
+    @cached_property
+    def collections(self) -> list[set[bytes]]:
+        """See `contents.members_of`."""
+        results = (step.result for step in self.recorded.results.values())
+        return [members for members in map(members_of, (self._payload, *results)) if len(members) > 1]
 
     def _add_effect(self, intent: Intent, effect: EffectState) -> None:
         self.intents[intent.key] = intent
@@ -194,18 +155,35 @@ class History:
         if effect.receipt is not None or (effect.doubt is not None and effect.doubt.settled in ("skipped", "posted")):
             self.answered.add(intent.key)
 
-    def _add_note(self, step: Step, rewound: Moment) -> None:
+    def _read(self, steps: Sequence[Step]) -> None:
+        latest = {read_note(step)[0]: moment_of(step) for step in self.lineage}
+        self.restarted = latest.get(Note.RESTARTED, BEGINNING)
+        self.rewound = latest.get(Note.REWOUND, BEGINNING)
+        loose = [step for step in steps if step.epoch == LOOSE_EPOCH]
+        for note in loose:
+            self._add_note(note)
+        records = {one.id: one for one in legacy.records_in(self.task, [*loose, *self.lineage], self.intents)}
+        current = {one.id: one for one in self._records_in(steps)}
+        posts = legacy.posts_without_notes(self.task, self.intents, records | current)
+        records |= {one.id: one for one in posts} | current
+        self.records = dict(sorted(records.items(), key=lambda item: item[1].began))
+        for record in self.records.values():
+            self._complete(record)
+
+    def _add_note(self, step: Step) -> None:
         note, subject, _ = read_note(step)
         match note:
-            case Note.MADE:
-                self._add_made(Made.unpack(subject, step))
-            case Note.AHEAD:
-                self.horizons.setdefault(subject, moment_of(step))
             case Note.ENDED:
-                self.ended[subject] = max(moment_of(step), self.ended.get(subject, moment_of(step)))
+                self.ended[subject] = max(moment_of(step), self.ended.get(subject, BEGINNING))
+                if step.result:
+                    self.cancelled_after_s[subject] = unpack_value(step.result)
+            case Note.READ:
+                self.reads[subject] = step
+            case Note.CHANGED:
+                self.argument_changes[subject] = step
             case Note.REPEATED:
                 self.repeated.add(subject)
-            case Note.PATCHED if unpack_value(step.result) or moment_of(step) > rewound:
+            case Note.PATCHED if unpack_value(step.result) or moment_of(step) > self.rewound:
                 self.patches[subject] = self.patches.get(subject, False) or unpack_value(step.result)
             case Note.THREAD_WROTE:
                 self.thread_writes.append((subject, unpack_value(step.result)))
@@ -214,25 +192,38 @@ class History:
             case Note.PINNED:
                 self.pins[subject] = Pin(unpack_value(step.result))
 
-    def _add_made(self, made: Made) -> None:
-        """Of several notes for one post, the last before its intent describes what was sent."""
-        intent = self.intents.get(made.id)
-        if made.group.type == POST:
-            made.is_sent = intent is not None
-        if made.id not in self.made or intent is None or made.moment < (intent.epoch, intent.stamp):
-            self.made[made.id] = made
+    def _records_in(self, steps: Sequence[Step]) -> Iterable[Record]:
+        """Two sides of a partition may give one id to different operations. The side whose outcome counts decides."""
+        inherited = {step.key for step in self.lineage}
+        abandoned: set[ClaimId] = set()
+        by_claim: dict[str, dict[ClaimId, Record]] = defaultdict(dict)
+        began: dict[str, Moment] = {}
+        for step in steps:
+            note, subject, before = read_note(step)
+            claim = (step.epoch or step.base_epoch, step.author)
+            if step.epoch != LOOSE_EPOCH and step.key not in inherited:
+                abandoned.add(claim)
+            if packed := step.result if note is Note.BEGAN else b64decode(before.partition(RECORD_MARK)[2]):
+                record = by_claim[subject][claim] = Record.unpack(subject, packed, moment_of(step))
+                record.began = began.setdefault(subject, record.began)
+                record.is_provisional = claim in abandoned
+        for subject, records in by_claim.items():
+            latest = next(reversed(records.values()))
+            entry = self.intent_of(subject) or self.recorded.results.get(subject)
+            yield latest if entry is None else records.get((entry.epoch, entry.author), latest)
 
-    def _add_posts_without_notes(self, task: str) -> None:
-        """Earlier releases numbered the posts of each scope from 1, which tells them from keys that look alike."""
-        found = ((_NUMBERED.fullmatch(key, len(task) + 1), key) for key in self.intents if key not in self.made)
-        numbered = sorted((int(place["number"]), place["scope"], key) for place, key in found if place is not None)
-        for number, scope, key in numbered:
-            if number == 1 or f"{task}/{scope}#{number - 1}" in self.made:
-                intent = self.intents[key]
-                self.made[key] = Made(
-                    group=Group(POST, intent.sink, scope),
-                    input=input_digest(intent.body),
-                    id=key,
-                    number=number,
-                    moment=(intent.epoch, intent.stamp),
-                )
+    def _complete(self, record: Record) -> None:
+        recorded = self.recorded
+        labels = (record.id, CALL + record.id)
+        has_ended = any(label in recorded.outcomes or label in recorded.cancelled for label in labels)
+        record.has_outcome = has_ended or record.group.target == GATHER
+        record.is_provisional |= recorded.is_provisional(record.ran)
+        if record.group.type == CHILD or self.intent_of(record.id) is not None:
+            record.has_acted = True
+            if record.group.scope in self.records:
+                self.records[record.group.scope].has_acted = True
+        earlier = self.records.get(record.position.after)
+        record.round = earlier.round if earlier is not None and earlier.group.type == POST else record.position.after
+        while record.group.type == WAIT and earlier and earlier.sealed_by is None and earlier.version == record.version:
+            earlier.sealed_by = record
+            earlier = self.records.get(earlier.position.after)

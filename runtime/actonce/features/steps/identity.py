@@ -1,7 +1,9 @@
-"""Digests that tell calls of one step name apart where their order means nothing.
+"""Digests of the data in a call, and in the arguments of an asyncio task.
 
-A digest must be equal on every replica, so it covers only data. Any other object, such as an HTTP client, counts by its
-class. So do lists and dicts that a closure holds, since these are usually shared and change as the handler runs.
+A digest must be equal on every replica, so it covers only data. Any other object, such as an HTTP client, is left
+out. So are lists and dicts that a closure holds, since these are usually shared and change as the handler runs.
+
+Each has a *legacy* twin, which also covers the names of classes and functions. Earlier releases recorded that one.
 """
 
 from __future__ import annotations
@@ -15,18 +17,19 @@ from enum import Enum, auto
 from functools import partial
 from hashlib import blake2b
 from pathlib import PurePath
-from types import FrameType, FunctionType, MethodType
-from typing import Any
+from types import FunctionType, MethodType
+from typing import Any, NamedTuple
 from uuid import UUID
 
 DEPTH_MAX = 12
 VALUES_MAX = 20_000
-"""Values that one digest covers, which bounds its cost. The rest count by their class."""
+"""Values that one digest covers, which bounds its cost. The rest are left out."""
+VALUES_KEPT = 64
 
 SCALARS = (str, bytes, int, float, UUID, Decimal, date, time, timedelta, PurePath)
 
 renames: dict[str, Callable[[str], str]] = {}
-"""Module -> the name that digests hold in place of the qualified name of each of its classes and functions."""
+"""Module -> the name that legacy digests hold in place of the qualified name of each of its classes and functions."""
 
 
 class _Reach(Enum):
@@ -44,7 +47,11 @@ class _Reach(Enum):
 class Identity:
     """What a call is made of."""
 
-    digest: str
+    digest: bytes
+    """Empty if it has no data."""
+    legacy: str
+    values: tuple[object, ...]
+    """Its first texts and numbers."""
     opaque: tuple[object, ...]
     """The objects that the digest does not cover."""
 
@@ -53,15 +60,36 @@ class Identity:
         return all(mine is theirs for mine, theirs in zip(self.opaque, other.opaque, strict=False))
 
 
+class Branch(NamedTuple):
+    """The digests of the code that makes an operation."""
+
+    digest: str
+    legacy: str
+
+
+MAIN_BRANCH = Branch("", "")
+THREAD_BRANCH = Branch("thread", "thread")
+
+
 def of_call(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Identity:
     """The identity of `fn(*args, **kwargs)`."""
     digest = _Digest()
     digest.add((fn, args, kwargs), _Reach.ARGUMENT)
-    return Identity(digest=digest.text(), opaque=tuple(digest.opaque))
+    return Identity(digest.data(), digest.text(), tuple(digest.values), tuple(digest.opaque))
 
 
-def of_branch(frame: FrameType) -> str:
-    """The digest of an asyncio task, from the frame of its coroutine: the function and its plain arguments."""
+def of_value(value: object) -> bytes:
+    """The digest of the data in a value."""
+    digest = _Digest()
+    digest.add(value, _Reach.ARGUMENT)
+    return digest.data()
+
+
+def of_coroutine(coroutine: object) -> Branch:
+    """The digests of an asyncio task, from the plain arguments of its coroutine."""
+    frame = getattr(coroutine, "cr_frame", None)
+    if frame is None:
+        return THREAD_BRANCH
     code = frame.f_code
     names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
     values = frame.f_locals
@@ -69,11 +97,11 @@ def of_branch(frame: FrameType) -> str:
     name = _recorded_name(frame.f_globals.get("__name__"), code.co_qualname)
     digest.add((name, *map(values.get, names)), _Reach.BRANCH)
     digest.add(tuple(map(values.get, code.co_freevars)), _Reach.CAPTURED)
-    return digest.text()
+    return Branch(digest.data(skip=1).hex() or "task", digest.text())  # without the name
 
 
 def of_plain_arguments(args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> str:
-    """Stands in for `of_branch` in a thread, of which nothing else is known."""
+    """The legacy digest of a thread, of which nothing else is known."""
     digest = _Digest()
     digest.add((args, kwargs), _Reach.BRANCH)
     return digest.text()
@@ -81,22 +109,34 @@ def of_plain_arguments(args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> str:
 
 class _Digest:
     def __init__(self) -> None:
-        self._hash = blake2b(digest_size=12)
+        self._all: list[bytes] = []
+        self._data: list[bytes] = []
+        self.values: list[object] = []
         self._left = VALUES_MAX
         self._functions: set[FunctionType] = set()
         self.opaque: list[object] = []
 
     def text(self) -> str:
-        return self._hash.hexdigest()
+        return blake2b(b"".join(self._all), digest_size=12).hexdigest()
+
+    def data(self, *, skip: int = 0) -> bytes:
+        joined = b"".join(self._data[skip:])
+        return blake2b(joined, digest_size=8).digest() if joined else b""
 
     def add(self, value: object, reach: _Reach, depth: int = 0) -> None:
         self._left -= 1
         if value is None:
             self._write("None")
+            if reach is not _Reach.CAPTURED:
+                self._data.append(self._all[-1])
         elif isinstance(value, Enum):
             self._write(f"{type(value).__qualname__}.{value.name}")
+            self._data.append(f"{value.name} ".encode())
         elif isinstance(value, SCALARS):
             self._write(hex(value) if isinstance(value, int) else value)
+            self._data.append(self._all[-1])
+            if len(self.values) < VALUES_KEPT and not isinstance(value, bytes):
+                self.values.append(value if type(value) in (int, float, bool) else str(value))
         elif depth < DEPTH_MAX and self._left > 0 and (parts := self._parts(value, reach)) is not None:
             self._write(f"{type(value).__qualname__}(")
             for part, its_reach in parts:
@@ -122,7 +162,7 @@ class _Digest:
             return ((item, reach) for item in value.copy())
         if isinstance(value, set | frozenset):
             return ((item, reach) for item in sorted(value, key=_sort_key))
-        names = _field_names(value)
+        names = field_names(value)
         return None if names is None else ((getattr(value, name, None), reach) for name in names)
 
     def _parts_of_callable(self, value: Any, reach: _Reach) -> list[tuple[object, _Reach]] | None:
@@ -147,8 +187,7 @@ class _Digest:
 
     def _write(self, value: object) -> None:
         data = value if isinstance(value, bytes) else str(value).encode(errors="surrogatepass")
-        self._hash.update(f"{type(value).__name__} {len(data)} ".encode())
-        self._hash.update(data)
+        self._all.append(f"{type(value).__name__} {len(data)} ".encode() + data)
 
 
 def _name_of(value: Any) -> str:
@@ -168,7 +207,7 @@ def _captured(function: FunctionType) -> list[object]:
     return values
 
 
-def _field_names(value: Any) -> Iterable[str] | None:
+def field_names(value: Any) -> Iterable[str] | None:
     """The fields of a dataclass, a pydantic model or a msgspec struct."""
     cls = type(value)
     if dataclasses.is_dataclass(cls):

@@ -1,547 +1,373 @@
-"""Decides which record an operation of a rerun stands for, or that the rerun has diverged. Pure.
+"""The rules of replay: which record an operation stands for, and whether a new one may act. Pure.
 
 The invariant: a rerun means the same as an uninterrupted run, or it stops. See `runtime/docs/internals/replay.md`.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import replace
-from functools import partial
+from collections import defaultdict
+from collections.abc import Callable, Iterator
 from itertools import chain
 
-from actonce.features.steps.history import CHILD, MAIN, POST, Anchor, Flow, Group, History, Made, Pin
-from actonce.features.steps.labels import Signature, numbered
-from actonce.features.steps.recorded import (
-    BEGINNING,
-    NOW,
-    QUESTIONS,
-    SUBSTEP,
-    VOID_ANSWER,
-    Moment,
-    Outcome,
-    Recorded,
-    start_of_wait,
-)
-from actonce.features.steps.sites import CallMark, Site
-from actonce_crdt import Note, same_value
+from actonce.features.steps.contents import name_different_members
+from actonce.features.steps.history import History
+from actonce.features.steps.operations import ASK_AGAIN, Divergence, Operation
+from actonce.features.steps.recorded import BEGINNING, SIGNALS, Moment
+from actonce.features.steps.records import ACTIONS, MAIN, POST, STEP, WAIT, Group, Pin, Record
 
-ASK_AGAIN = "`actonce dead retry --from STEP --void-answers` asks again"
-
-
-class Divergence(Exception):
-    """A rerun does not fit the recorded history."""
-
-    def __init__(self, why: str, *, restarts: bool = False, pin: tuple[str, Pin] | None = None) -> None:
-        super().__init__(why)
-        self.restarts = restarts
-        """Running the steps again would end it."""
-        self.pin = pin
-        """Pinning this record would end it."""
-        self.is_accepted = False
-        """One of the two applies, and the policy or an operator allows it."""
-
-
-def fit_step(
-    recorded: Recorded, *, name: str, label: str, before: str, call: Signature, taken: Mapping[str, str], by_name: bool
-) -> Outcome | None:
-    """The outcome of a step that is recorded after the same steps; or None if no other step stood in its place.
-
-    Raises:
-        Divergence: neither holds.
-    """
-    outcome = recorded.outcomes.get(label)
-    if by_name or (outcome is not None and (outcome.is_kept or call.label == label)):
-        return outcome
-    if outcome is not None and (outcome.before == before or label in recorded.bindings):
-        return outcome
-    if outcome is not None and not recorded.is_provisional(outcome):
-        why = f"step {label!r} was remembered after other steps than those that come before it now"
-        raise Divergence(why, restarts=True)
-    if outcome is not None and label.startswith(QUESTIONS):
-        return outcome  # to wait again would lose the answer; `Matcher.check_question` sees whether it still counts
-    other = recorded.find_displaced(name, before, taken)
-    if other is not None and other not in call.avoid:
-        raise Divergence(f"step {label!r} comes now where step {other!r} was remembered", restarts=True)
-    return None
+CURE = "roll back, put the change behind ctx.patched, or decide in a step"
 
 
 class Matcher:
-    """The progress of one run through its task's history."""
+    """The progress of one run through its task's records."""
 
     def __init__(
-        self, history: History, *, attempt: int, is_lenient: bool, note: Callable[[Note, str, bytes], None]
+        self,
+        history: History,
+        *,
+        version: bytes,
+        attempt: int,
+        waived_epoch: float,
+        keeps_results: bool,
+        is_running: Callable[[str], bool],
     ) -> None:
         """
         Args:
-            is_lenient: changed code may add operations before recorded ones.
-            note: writes a loose note.
+            waived_epoch: the policy or an operator lets the run depart from the records up to this epoch.
+            keeps_results: it does so without running the steps again.
+            is_running: whether the branch with this digest exists in this run, and has not returned.
         """
         self._history = history
+        self._version = version
         self._attempt = attempt
-        self._is_lenient = is_lenient
-        self._note = note
+        self._waived_epoch = waived_epoch
+        self._keeps_results = keeps_results
+        self._is_running = is_running
+        self.unused: dict[Record, None] = {}
+        """In the order in which they began."""
         self.delivered: set[str] = set()
-        """The labels of the steps whose outcome the handler has had."""
-        self.borrowed: list[Made] = []
-        """The posts and children that stand in for ones from another site."""
-        self.answered_otherwise: list[str] = []
-        """The effects that a recorded question has followed, and whose content this run computes differently."""
-        self._unused: dict[Group, dict[Made, None]] = defaultdict(dict)
-        self._by_input: dict[tuple[Group, bytes], list[Made]] = defaultdict(list)
-        self._ahead: dict[str, dict[Made, None]] = defaultdict(dict)
-        """Flow -> its unused records that it has not passed, oldest first."""
-        self._inexact: dict[tuple[Group, bytes], Made] = {}
-        """The records that were used for another input."""
-        self._used: dict[str, list[Made]] = defaultdict(list)
-        """By scope."""
-        self._recorded_sites: dict[tuple[bytes, ...], Site] = {}
-        self._current_sites: dict[tuple[bytes, ...], Site] = {}
-        """The recorded sites that this run has come to, with the control flow of the code that runs now."""
-        self._highest = Counter[tuple[str, str]]()
-        self._unseen = dict(history.intents)
-        self._reached = BEGINNING
-        self._newest = BEGINNING
-        self._newest_parallel = BEGINNING
-        self._outdated = ""
-        """An effect that went out with other content than this run's steps give it."""
-        for record in history.made.values():
-            self.add(record)
+        """The ids of the operations whose outcome the handler has had."""
+        self.stand_ins: dict[Record, Operation] = {}
+        """The records that were matched by order, with other input or another statement."""
+        self.unconfirmed: list[Record] = []
+        """Those of them that an edit may have put out of step, until an unchanged call matches a later record."""
+        self._index: dict[object, dict[Record, None]] = defaultdict(dict)
+        self._ends_of_waits = history.ends_of_waits()
+        self._last = next(reversed(history.records.values()), None)
+        self._reached: dict[str, Moment] = {}
+        """Branch -> when its latest record began that has matched exactly."""
+        self._used: set[tuple[Group, bytes]] = set()
+        """The group of each used record, with its input and with its statement."""
+        self._successors: dict[bytes, bytes] = {}
+        """A recorded statement -> what an edit has made of it, as equal input has shown."""
+        self._scoped: dict[str, list[Record]] = defaultdict(list)
+        for record in history.open_records():
+            self.offer(record)
 
-    # Records
-
-    @property
-    def has_no_records(self) -> bool:
-        """Whether every operation without a key is new, as in a first run."""
-        return not self._unused
-
-    def add(self, record: Made) -> None:
-        """Take in a record of an earlier run."""
-        self._count(record)
-        self._recorded_sites.setdefault(record.site.calls, record.site)
-        if record.id not in self._history.repeated:
-            self._offer(record)
-
-    def _count(self, record: Made) -> None:
-        counter = (record.group.type, record.group.scope)
-        self._highest[counter] = max(self._highest[counter], record.number)
-
-    def _offer(self, record: Made) -> None:
-        self._unused[record.group][record] = None
-        self._ahead[record.flow or MAIN][record] = None
-        self._by_input[record.group, record.input].append(record)
-
-    def next_number(self, group: Group) -> int:
-        """Of a new post or child. In a first run, that is its position."""
-        return self._highest[group.type, group.scope] + 1
-
-    def add_new(self, made: Made, flow: Flow) -> None:
-        """Record an operation that this run is about to make."""
-        self.goes_on(flow)
-        self._count(made)
-        self._used[made.group.scope].append(made)
-        self._note(Note.MADE, made.id, made.pack())
-        if made.group.type == POST:
-            flow.asked = NOW
-            flow.last_post = made
-
-    def goes_on(self, flow: Flow) -> None:
-        """The flow begins new work. When that is replayed, it must not count as having passed what still lies ahead."""
-        for record in self._ahead.get(flow.digest, ()):
-            if record.id not in self._history.horizons:
-                self._history.horizons[record.id] = NOW
-                self._note(Note.AHEAD, record.id, b"")
+    def offer(self, record: Record) -> None:
+        """Add a record that an operation may take."""
+        self.unused[record] = None
+        for key in _keys_of(record):
+            self._index[key][record] = None
 
     def retry_scope(self, scope: str) -> None:
-        """The function of this step is called again, and will ask for its posts and children again."""
-        for record in self._used.pop(scope, ()):
+        """The function of this step is called again, and will ask for its posts, effects and children again."""
+        for record in self._scoped.pop(scope, ()):
+            self.stand_ins.pop(record, None)
+            record.has_acted = True
             record.attempt = 0
-            self._by_input.pop((record.group, record.input), None)
-            self._inexact.pop((record.group, record.input), None)
-            self._unused[record.group][record] = None
-        for group in [group for group in self._unused if group.scope == scope]:
-            for record in sorted(self._unused.pop(group), key=lambda one: one.number):
-                self._offer(record)
-        self.borrowed = [record for record in self.borrowed if record.group.scope != scope]
+            self._last = record
+            self.offer(record)
 
-    # Operations without a key
+    # Matching
 
-    def match(self, made: Made, flow: Flow, is_present: Callable[[str], bool]) -> Made | None:
-        """The record that this operation stands for; None if it is new.
+    def find(self, operation: Operation) -> Record | None:
+        """The unused record that fits best. Another branch may have a better claim to it."""
+        group = operation.group
+        here = [one for one in self._index.get((group.type, operation.position), ()) if self._fits(operation, one)]
+        for record in here:
+            if operation.has_input_of(record) and operation.has_statement_of(record):
+                return record
+        keys: list[object] = [(group[:2], operation.input), (group[:2], operation.legacy_input)]
+        if not any(one.group == group and operation.has_statement_of(one) for one in here):
+            keys.append(group)
+        others = (one for key in keys for one in self._index.get(key, ()) if self._fits(operation, one))
+        return min(chain(here, others), key=lambda one: (self.distance(operation, one), one.began), default=None)
 
-        Args:
-            is_present: whether the flow with this digest exists in this run, and so may come for its own records.
+    def distance(self, operation: Operation, record: Record) -> tuple[bool, ...]:
+        """The segment counts first, for a post also its round, and then the input. The rest tells equal calls apart."""
+        is_other_statement = not (record.is_legacy or operation.has_statement_of(record))
+        is_other_round = is_other_statement or not (record.is_legacy or record.round == operation.round)
+        return (
+            not self._is_in_segment(operation, record),
+            is_other_statement and not self._is_edited(record),
+            record.group.type == POST and self.is_other_member(operation, record),
+            record.group.type == POST and is_other_round,
+            not operation.has_input_of(record),
+            operation.group != record.group,
+            is_other_statement,
+            not operation.has_branch_of(record),
+            not record.is_legacy and operation.position[1:] != record.position[1:],
+        )
 
-        Raises:
-            Divergence: it may have been made already, or an earlier operation was taken for it.
-        """
-        candidates = partial(self._candidates, made, flow, is_present)
-        record = self._with_input(made)
-        if record is None:
-            self._check_not_mistaken(made)
-            record = _at_site(made, candidates()) or self._borrow(made, candidates()) or self._retargeted(made, flow)
-            if record is not None and made.site.has_lost_twin(record.site) and not self._is_lenient:
-                why = f"one of several equal calls was removed, so this {_title(made)} may not be {record.id!r}"
-                raise Divergence(why, restarts=True)
-        elif not _was_edited(record, made) and not record.site.is_same(made.site) and not made.site.has_twins:
-            record = _at_site(made, candidates()) or record  # the inputs may be equal by chance
-        if record is not None:
-            self._use(record, made, flow)
-        return record
+    def _fits(self, operation: Operation, record: Record) -> bool:
+        is_exact = operation.has_input_of(record)
+        if (operation.has_key or operation.group != record.group) and not self._may_have_moved(operation, record):
+            return False
+        if not self._is_in_segment(operation, record) and not self._fits_across_waits(operation, record):
+            return False
+        if _is_stale(operation, record) and record.group.type == STEP and not record.has_acted:
+            return is_exact and not self._may_be_retry(record)
+        if is_exact and record.input:
+            return True
+        if self._belongs_to_sibling(operation, record):
+            return False
+        if (pin := self._history.pins.get(record.id)) is not None:
+            return pin is Pin.STATEMENT and operation.has_statement_of(record)
+        return is_exact or self._fits_by_order(operation, record)
 
-    def match_keyed(self, made: Made, flow: Flow) -> Made | None:
-        """The record of a post or child that had no key before the handler was edited."""
-        record = None if made.id in self._history.intents else self._with_input(made)
-        if record is None or not self._is_ahead(record) or not _was_edited(record, made):
-            return None
-        self._use(record, made, flow)
-        return record
+    def _may_have_moved(self, operation: Operation, record: Record) -> bool:
+        """Whether it may be this action before that got a key, a step around it, or another sink."""
+        if not record.has_acted or record.group.type not in ACTIONS:
+            return False
+        if operation.group.target != record.group.target:
+            is_renamed = self._is_edited(record) and operation.input == record.input
+            return record.group.type == POST and (is_renamed or operation.has_statement_of(record))
+        if record.version == self._version and operation.position != record.position:
+            return False
+        return operation.has_input_of(record) or (self._is_edited(record) and self.is_waived(record))
 
-    def match_call(self, made: Made, flow: Flow, signature: Signature) -> Signature:
-        """For a step or an effect of the main flow: add where its label is not the one that its position gives.
+    def _fits_by_order(self, operation: Operation, record: Record) -> bool:
+        """Whether it may be this operation although its input differs, as when that holds the time."""
+        if not record.is_binding:
+            return record.is_legacy or (operation.position == record.position and operation.has_statement_of(record))
+        if record.group.type != POST and self.is_other_member(operation, record):
+            return False
+        if operation.has_statement_of(record) or self._successors.get(record.statement) == operation.statement:
+            return True
+        if record.is_legacy:
+            is_apology = self._is_of_failure(operation, record) and record.handles_error
+            return operation.handles_error if is_apology else not self._is_passed(record)
+        if self._is_passed(record) or (record.group, record.statement) in self._used:
+            return False
+        if self._is_of_failure(operation, record):
+            return self._is_edited(record) and operation.handles_error == record.handles_error
+        return self._is_edited(record) or operation.may_be_alternative_of(record)
 
-        It sets the id of `made` if it has found a record.
-        """
-        unused = self._unused.get(made.group)
-        if not unused:
-            return signature
-        name = made.group.target
-        count = 1
-        while numbered(name, count) in self.delivered:
-            count += 1
-        by_position = numbered(name, count)
-        is_bound = any(binding.name == name for binding in self._history.recorded.bindings.values())
-        if is_bound or by_position not in self._history.made:
-            return signature
-        record = self.match(made, flow, lambda digest: True)
-        if record is None:
-            return replace(signature, avoid=frozenset(one.id for one in unused))
-        made.id = record.id
-        has_moved = record.id != by_position or (record.input == made.input and self._newest_parallel > BEGINNING)
-        return replace(signature, label=record.id) if has_moved else signature
+    def is_other_member(self, operation: Operation, record: Record) -> bool:
+        """Whether the two are about different members of the payload or of a result, as in a loop over a set."""
+        mine, theirs = operation.words, record.words
+        return mine != theirs and name_different_members(mine, theirs, self._history.collections)
 
-    def check_namesakes(self, name: str, label: str, site: Site, *, is_on_old_path: bool) -> None:
-        """A step that only its name and position identify is about to get a recorded result. That must be its own.
+    def _may_be_retry(self, record: Record) -> bool:
+        """Whether its input does not tell it from a call that failed, and whose result it may hold."""
+        failed = filter(None, map(self._history.records.get, self._history.recorded.released))
+        return any(one is not record and (one.group, one.input) == (record.group, record.input) for one in failed)
 
-        Args:
-            is_on_old_path: `ctx.patched` has said that the run leaves out new code.
+    def _is_of_failure(self, operation: Operation, record: Record) -> bool:
+        """Whether it may belong to a failure that this attempt does not have, as an apology does."""
+        return _is_stale(operation, record) or (record is self._last and record.attempt < self._attempt)
 
-        Raises:
-            Divergence: it may be that of another call with the same name.
-        """
-        recorded = self._history.recorded
-        outcome = recorded.outcomes.get(label)
-        if outcome is None or not outcome.mark or recorded.is_provisional(outcome):
-            return
-        theirs = CallMark.from_hex(outcome.mark)
-        mine = site.mark
-        is_in_doubt = (theirs.call, theirs.twins) != (mine.call, mine.twins) and theirs.namesakes != mine.namesakes
-        if theirs.twins == mine.twins and theirs.call in site.namesakes:
-            why = f"step {label!r} was recorded for another call with that name"
-        elif is_in_doubt and not is_on_old_path and not recorded.has_other_step_after(name, outcome.before):
-            why = f"a call of step {name!r} was added or removed, so {label!r} may be the result of another one"
-        else:
-            return
-        raise Divergence(f"{why}: {ASK_AGAIN}" if outcome.is_kept else why, restarts=not outcome.is_kept)
+    def _belongs_to_sibling(self, operation: Operation, record: Record) -> bool:
+        return not operation.has_branch_of(record) and self._is_running(record.position.branch)
 
-    def _with_input(self, made: Made) -> Made | None:
-        unused = self._unused.get(made.group, ())
-        alike = (one for one in self._by_input.get((made.group, made.input), ()) if one in unused)
+    def _is_passed(self, record: Record) -> bool:
+        return not record.group.scope and record.began < self._reached.get(record.position.branch, BEGINNING)
 
-        def distance(one: Made) -> tuple[bool, ...]:
-            is_at_site = one.site.is_same(made.site)
-            return not is_at_site, one.flow != made.flow, not self._is_ahead(one), one.anchor != made.anchor
+    def _is_edited(self, record: Record) -> bool:
+        return not record.is_legacy and record.version != self._version
 
-        return min(alike, key=distance, default=None)
+    def is_waived(self, record: Record) -> bool:
+        """Whether the policy or an operator lets the run depart from it."""
+        return record.ran[0] <= self._waived_epoch
 
-    def _is_ahead(self, record: Made) -> bool:
-        return record in self._ahead.get(record.flow or MAIN, ())
+    def use(self, operation: Operation, record: Record) -> None:
+        """The operation takes this record."""
+        operation.record = record
+        operation.id = record.id
+        operation.number = record.number
+        self.unused.pop(record, None)
+        for key in _keys_of(record):
+            self._index[key].pop(record, None)
+        self.add(record)
+        self._used.update({(record.group, record.input), (record.group, operation.statement)})
+        is_exact = operation.has_input_of(record)
+        is_reworded = self._is_edited(record) and not operation.has_statement_of(record)
+        if is_reworded and is_exact:
+            self._successors[record.statement] = operation.statement
+        if record.has_key or (is_exact and (record.input or not is_reworded)):
+            self.unconfirmed = [one for one in self.unconfirmed if is_reworded or one.began > record.began]
+            branch = record.position.branch
+            if not record.is_legacy or record.group.type == WAIT:
+                self._reached[branch] = max(record.began, self._reached.get(branch, BEGINNING))
+        elif record.is_binding:
+            self.stand_ins[record] = operation
+            if is_reworded and not (is_exact and operation.position == record.position):
+                self.unconfirmed.append(record)
 
-    def _candidates(self, made: Made, flow: Flow, is_present: Callable[[str], bool]) -> Iterator[Made]:
-        """The unused records that may be this operation with another input, oldest first."""
-        for record in self._unused.get(made.group, ()):
-            is_pinned = self._history.pins.get(record.id) is Pin.INPUT
-            if not is_pinned and self._may_be(record, made, flow, is_present) and not self._is_overtaken(record, made):
+    def add(self, record: Record) -> None:
+        """Remember what is made inside a step, whose function may be called again."""
+        if record.group.scope:
+            self._scoped[record.group.scope].append(record)
+
+    def mistaken_for(self, operation: Operation) -> Record | None:
+        """The record of this very operation, if an earlier one has taken that by order."""
+        for record, taker in self.stand_ins.items():
+            is_settled = taker.has_statement_of(record) and not self._is_edited(record)
+            if record.group == operation.group and not (is_settled and taker.statement != operation.statement):
+                has_input = operation.has_input_of(record) and not taker.has_input_of(record)
+                if has_input or (operation.has_statement_of(record) and self.is_taken_by_edit(record)):
+                    return record
+        return None
+
+    def is_taken_by_edit(self, record: Record) -> bool:
+        """Whether one of `stand_ins` was taken by another statement of edited code."""
+        return self._is_edited(record) and not self.stand_ins[record].has_statement_of(record)
+
+    def mistake(self, record: Record, *, heals: bool = False) -> Divergence:
+        """The divergence for what `mistaken_for` has found. With `heals`, nothing can depend on the mistake yet."""
+        if self.is_taken_by_edit(record):
+            why = f"a new {record.group} comes before {record.id!r}, which is recorded: {CURE}"
+            return Divergence(why, pin=(record.id, Pin.STATEMENT), is_accepted=self.is_waived(record))
+        why = (
+            f"an earlier {record.group} was taken for {record.id!r}, which comes only now: make such calls in the same "
+            "order in every run, as with sorted(), or give each a key"
+        )
+        return Divergence(why, pin=(record.id, Pin.INPUT), is_accepted=heals or self.is_waived(record))
+
+    # Rule 2: a wait seals the history before it
+
+    def _is_in_segment(self, operation: Operation, record: Record) -> bool:
+        if record.group.scope or operation.position == record.position:
+            return True
+        return not self._is_sealed(record) and not self._is_ahead(record)
+
+    def _is_sealed(self, record: Record) -> bool:
+        return record.sealed_by is not None and record.sealed_by not in self.unused
+
+    def _is_ahead(self, record: Record) -> bool:
+        """Whether it began after the end of a wait that this run has not passed."""
+        ends = self._ends_of_waits
+        while ends and ends[-1][1] in self.delivered:
+            ends.pop()
+        return bool(ends) and ends[-1][0] < record.began
+
+    def _fits_across_waits(self, operation: Operation, record: Record) -> bool:
+        """What an edit or another order has moved is not done again. No other round of a loop takes a post."""
+        is_exact = operation.has_input_of(record) and bool(record.input)
+        if self._is_edited(record) and (self._is_sealed(record) or self.is_waived(record)):
+            return is_exact or operation.has_statement_of(record)
+        return is_exact and record.group.type != POST
+
+    # Rule 3: nothing new acts while a record is unexplained
+
+    def unexplained(self) -> Iterator[Record]:
+        """The unused records that the run must still come to, oldest first."""
+        for record in self.unused:
+            is_optional = record.is_skippable or record.group.scope or (record.has_key and record.group.type == STEP)
+            is_passed_post = record.group.type == POST and self._is_passed(record)
+            if record.is_binding and not (is_optional or is_passed_post or record.is_provisional):
                 yield record
 
-    def _may_be(self, record: Made, made: Made, flow: Flow, is_present: Callable[[str], bool]) -> bool:
-        if record.flow is None:
-            return flow.digest != MAIN or self._is_ahead(record)
-        is_at_site = record.site.is_same(made.site)
-        is_in_round = not self._is_other_round(record, made)
-        if record.flow != flow.digest:  # the arguments of an asyncio task, and so its digest, can differ in a rerun
-            is_same_function = record.flow.rpartition(":")[0] == flow.digest.rpartition(":")[0]
-            is_alike = is_same_function if _was_edited(record, made) else is_in_round
-            return is_at_site and is_alike and not self._has_records(flow) and not is_present(record.flow)
-        if self._is_ahead(record):
-            return is_in_round or _was_edited(record, made)
-        is_moved = is_at_site and _was_edited(record, made) and not made.site.has_lost_twin(record.site)
-        return is_moved and (is_in_round or made.site.has_lost_successor(record.site))
-
-    def _has_records(self, flow: Flow) -> bool:
-        """Whether an earlier run knew this branch by the same digest, so that no other records are its own."""
-        branch = flow.digest.rpartition(":")[2]
-        bindings = self._history.recorded.bindings.values()
-        return bool(branch) and (flow.digest in self._ahead or any(one.signature.branch == branch for one in bindings))
-
-    def _is_other_round(self, record: Made, made: Made) -> bool:
-        """Whether the two follow different calls of one step, other than a call and its retry."""
-        theirs = record.anchor
-        mine = made.anchor
-        if theirs.name != mine.name or theirs.label == mine.label:
-            return False
-        is_retry = bool(mine.arguments) and mine.arguments == theirs.arguments
-        outcomes = self._history.recorded.outcomes
-        if is_retry or theirs.label not in outcomes:
-            return False
-        have_both_ended = theirs.label in self.delivered and mine.label in outcomes and record.flow == made.flow
-        return not (have_both_ended and outcomes[mine.label].moment < record.moment)  # else they changed places
-
-    def _is_overtaken(self, record: Made, made: Made) -> bool:
-        """Whether parallel results have come in another order: this run lacks one that it had, and has a later one."""
-        if self._newest_parallel <= record.moment or made.flow != MAIN or made.group.scope:
-            return False
-        if self._history.is_redone or record.flow is None:
-            return False
-        recorded = self._history.recorded
-        parallel = (recorded.outcomes.get(label) for label in recorded.bindings.keys() - self.delivered)
-        lacking = chain((outcome for _, outcome in self._undelivered()), filter(None, parallel))  # provisional ones too
-        return any(outcome.moment < record.moment for outcome in lacking)
-
-    def _borrow(self, made: Made, candidates: Iterator[Made]) -> Made | None:
-        """The next record that is this operation in other words, or in another branch of an `if`."""
-        for record in candidates:
-            is_like_made = made.site.ends_in_raise or (made.follows_error and not record.site.ends_in_raise)
-            if record.id in self._history.pins or (self._is_apology(record) and not is_like_made):
-                continue
-            fork = self._current_sites.get(record.site.calls, record.site).fork(made.site)
-            if fork is None:
-                return record
-            theirs, mine = fork
-            if mine.precedes(theirs):
-                if self._is_lenient or record.site.is_same_code(made.site) or not record.is_sent:
-                    return None
-                raise Divergence(f"a new {_title(made)} comes before {record.id!r}, which is recorded", restarts=True)
-            if not theirs.precedes(mine) and not self._was_in_sequence(made, record):
-                return record
-        return None
-
-    def _was_in_sequence(self, made: Made, record: Made) -> bool:
-        """Whether the code that made the record had this call too, as when a loop comes round after an edit."""
-        earlier = self._recorded_sites.get(made.site.calls)
-        return earlier is not None and earlier.is_in_sequence_with(record.site)
-
-    def _retargeted(self, made: Made, flow: Flow) -> Made | None:
-        """The record of this post to another sink, as after a sink was renamed. For a child that is a divergence."""
-        if made.group.type not in (POST, CHILD):
+    def obstacle(self, operation: Operation) -> Record | None:
+        """The first record that keeps an operation from running. One that began before waits only for earlier ones."""
+        own = operation.record
+        if operation.group.scope or not (own is None or self._is_edited(own) or own.is_question):
             return None
-        for record in self._ahead.get(flow.digest, ()):
-            its_type, target, scope = record.group
-            if (its_type, scope) != (made.group.type, made.group.scope) or target == made.group.target:
-                continue
-            is_another = record.site.is_in_sequence_with(made.site)
-            is_open = record.is_sent and record.id not in self._history.pins
-            if is_another or not is_open or self._is_other_round(record, made):
-                continue
-            is_alike = record.input == made.input and _was_edited(record, made)
-            is_in_place = record.site.is_same(made.site) and not self._is_overtaken(record, made)
-            if its_type == POST and (is_alike or is_in_place):
+        for record in self.unexplained():
+            if own is not None and record.began > own.began:
+                return None
+            if (own is None or record.ran < own.began) and self._blocks(operation, record):
                 return record
-            if is_alike and record.flow is not None and not self._is_lenient:
-                raise Divergence(f"a new {_title(made)} comes where {record.id!r} is recorded", restarts=True)
         return None
 
-    def _is_apology(self, record: Made) -> bool:
-        """Whether it belongs to a failure of the handler, which a later attempt need not repeat."""
-        error = self._history.recorded.outcomes.get(record.anchor.label)
-        is_replayed = error is not None and error.raised
-        has_failed = record.follows_error and record.attempt < self._attempt and not is_replayed
-        return record.site.ends_in_raise or has_failed
+    def _blocks(self, operation: Operation, record: Record) -> bool:
+        mine = operation.group.type
+        theirs = record.group.type
+        if self._is_edited(record):
+            is_apology = record.handles_error and record.attempt < self._attempt
+            return theirs != POST or (operation.record is None and not is_apology and not self.is_spare(record))
+        if theirs == POST or self._belongs_to_sibling(operation, record):
+            return False
+        if self.is_spare(record) and not operation.has_statement_of(record):
+            return False
+        if mine == POST:
+            return theirs == WAIT and (record.attempt or 1) == self._attempt
+        return not record.is_legacy or (mine in ACTIONS and operation.record is None)  # the gaps among them run again
 
-    def _check_not_mistaken(self, made: Made) -> None:
-        if (record := self._inexact.get((made.group, made.input))) is not None:
-            raise _mistaken(record, Pin.INPUT)
-        for record in self.borrowed:
-            if record.group == made.group and record.site.is_same(made.site) and _was_edited(record, made):
-                raise _mistaken(record, Pin.SITE)
+    def is_spare(self, record: Record) -> bool:
+        """Whether it is a round of a loop that lasts as long as other work, which a replay does at once."""
+        return record.is_parallel and (record.group, record.statement) in self._used
 
-    def _use(self, record: Made, made: Made, flow: Flow) -> None:
-        is_at_site = record.site.is_same(made.site)
-        self._remove(record)
-        self._used[record.group.scope].append(record)
-        if is_at_site:
-            self._current_sites[made.site.calls] = made.site
-        is_in_place = record.flow is None or (is_at_site and record.anchor.label == made.anchor.label)
-        if is_in_place and (record.flow or MAIN) == flow.digest:
-            self._pass(flow, record.moment, record.group.scope)
-        if record.group.type == POST:
-            flow.asked = max(flow.asked, record.moment)
-            flow.last_post = made
-        if record.input == made.input and record.group == made.group:
-            return
-        if not record.is_sent:
-            made.id = record.id
-            made.number = record.number
-            self._note(Note.MADE, record.id, made.pack())
-        elif record.group.type in (POST, CHILD) or self._has_acted(record):
-            self._inexact[record.group, record.input] = record
-            if not is_at_site and record.group.type in (POST, CHILD):
-                self.borrowed.append(record)
-            if record.group.type == POST and not (is_at_site and record.follows_error):
-                self._check_outdated(record.id, record.moment, flow)
-
-    def _has_acted(self, call: Made) -> bool:
-        """Whether a step or an effect has an outcome, or has begun to act."""
-        history = self._history
-        return call.id in history.recorded.outcomes or f"{history.task}/{call.id}#0" in history.intents
-
-    def _remove(self, record: Made) -> None:
-        self._unused[record.group].pop(record, None)
-        self._ahead[record.flow or MAIN].pop(record, None)
-
-    def _pass(self, flow: Flow, moment: Moment, scope: str) -> None:
-        """The flow has replayed what was recorded at this moment, so it has left out its earlier records."""
-        ahead = self._ahead.get(flow.digest, {})
-        passed = []
-        for record in ahead:
-            if record.moment >= moment:
-                break
-            if record.group.scope == scope and moment < self._history.horizons.get(record.id, NOW):
-                passed.append(record)
-        for record in passed:
-            del ahead[record]
-
-    # Progress
-
-    def effect_comes(self, key: str, flow: Flow, *, body: bytes | None) -> None:
-        """The handler makes a post with a key, or an effect. `body` is None if it never equals the recorded one."""
-        intent = self._unseen.pop(key, None)
-        if intent is not None and body is not None and not same_value(body, intent.body):
-            self._check_outdated(key, (intent.epoch, intent.stamp), flow)
-
-    def _check_outdated(self, key: str, moment: Moment, flow: Flow) -> None:
-        """The effect was sent with other content. That is a hazard if a step has since got another result."""
-        flow.differing = key
-        if (self._newest if self._history.is_redone else flow.newest) > moment:
-            self._outdated = self._outdated or key
-
-    def step_delivered(self, anchor: Anchor, moment: Moment, flow: Flow, *, is_awaited: bool, raised: bool) -> None:
-        """The handler gets the outcome of a step.
-
-        Args:
-            moment: of its record; `NOW` if it has just run.
-            is_awaited: the flow that made the step waits for it, and no task of its own does.
-        """
-        self.delivered.add(anchor.label)
-        if (record := self._history.made.get(anchor.label)) is not None:
-            self._remove(record)
-        if not anchor.name.startswith("ctx."):
-            self._newest = max(self._newest, moment)
-            if is_awaited:
-                flow.newest = max(flow.newest, moment)
-        if flow.digest != MAIN or not is_awaited:
-            self._newest_parallel = max(self._newest_parallel, moment)
-        if moment < NOW:
-            flow.reached = max(flow.reached, moment)
-            self._reached = max(self._reached, moment)
-        if is_awaited:
-            flow.anchor = anchor
-            flow.has_error = raised
-            if moment < NOW:
-                self._pass(flow, moment, "")
-
-    def _undelivered(self) -> Iterator[tuple[str, Outcome]]:
-        recorded = self._history.recorded
-        for label, outcome in recorded.outcomes.items():
-            is_due = label not in self.delivered and not label.startswith((VOID_ANSWER, SUBSTEP))
-            if is_due and not recorded.is_provisional(outcome):
-                yield label, outcome
-
-    def is_behind(self, flow: Flow) -> bool:
-        """Whether the history goes on beyond the place where this flow is now."""
-        if any(outcome.moment > flow.reached for _, outcome in self._undelivered()):
-            return True
-        unused = (one for group, records in self._unused.items() if group.type in (POST, CHILD) for one in records)
-        moments = [one.moment for one in unused if one.is_sent and self._is_ahead(one) and not self._is_apology(one)]
-        moments += [(one.epoch, one.stamp) for key, one in self._unseen.items() if key not in self._history.made]
-        return any(moment > self._reached for moment in moments)
-
-    # Answers
-
-    def check_question(self, label: str, flow: Flow, *, may_skip_steps: bool) -> None:
-        """The flow begins a step. If that is a wait for an answer, it must be the answer to what this run has asked.
-
-        Args:
-            may_skip_steps: a framework resumes behind finished steps.
+    def overrule(self, operation: Operation, record: Record) -> None:
+        """An obstacle has not gone away.
 
         Raises:
-            Divergence: it is not.
+            Divergence: unless all obstacles are waived, and no step has to run again.
         """
-        if not label.startswith(QUESTIONS) or start_of_wait(label):
-            return
-        asked = flow.asked
-        differing = flow.differing
-        flow.asked = BEGINNING
-        flow.differing = ""
-        if self._outdated:
-            raise Divergence(
-                f"{label!r} would take an answer to {self._outdated!r} as it was sent, but its content has changed "
-                f"with a step that ran again: {ASK_AGAIN}"
-            )
-        outcome = self._history.recorded.outcomes.get(label)
-        if outcome is None:
-            self._check_no_open_question(label, flow)
-            return
-        if differing:
-            self.answered_otherwise.append(differing)
-        question = self._question_before(outcome.moment, flow)
-        if question is not None and question in self._unused[question.group] and asked > outcome.moment:
-            raise Divergence(f"{label!r} was recorded after {question.id!r}, and now follows another post: {ASK_AGAIN}")
-        has_shown = any((one.epoch, one.stamp) < outcome.moment for one in self._history.intents.values())
-        if outcome.is_kept and self._newest > outcome.moment and not has_shown and not may_skip_steps:
-            for other, left_out in self._undelivered():
-                if left_out.moment < outcome.moment and not other.startswith("ctx."):
-                    why = f"{label!r} was recorded after step {other!r}, which a new step replaces: {ASK_AGAIN}"
-                    raise Divergence(why)
+        new = "a new " if operation.record is None else ""
+        for one in (record, *(one for one in self.unexplained() if new and self._blocks(operation, one))):
+            why = f"{new}{operation.group} comes before {one.id!r}, which is recorded: {CURE}"
+            self._depart(one, why, restarts=operation.group.type in (STEP, WAIT))
 
-    def _check_no_open_question(self, label: str, flow: Flow) -> None:
-        """The last post may be a question whose wait had not begun. After an edit, this wait would get its answer."""
-        mine = flow.last_post
-        ahead = (one for one in reversed(self._ahead.get(flow.digest, {})) if one.group.type == POST and one.is_sent)
-        last = next(ahead, None)
-        if mine is None or last is None or not last.site.is_question or not _was_edited(last, mine):
-            return
-        until = self._history.horizons.get(last.id, NOW)
-        if not any(last.moment < one.moment < until for one in self._history.recorded.outcomes.values()):
-            raise Divergence(
-                f"{label!r} could take the answer to {last.id!r}, which is sent and no longer comes before it: "
-                f"roll back, or go on with `actonce dead retry --repeat {last.id}`"
-            )
+    def check_confirmed(self) -> None:
+        """The run is about to do something, or to succeed.
 
-    def _question_before(self, moment: Moment, flow: Flow) -> Made | None:
-        """The flow's last post before the wait that began at this moment."""
-        for record in reversed(self._history.made.values()):
-            is_own = record.group.type == POST and not record.group.scope and (record.flow or MAIN) == flow.digest
-            if is_own and record.moment < moment and record.is_sent and not self._is_apology(record):
-                return record
-        return None
+        Raises:
+            Divergence: edited code has taken a record by order, and nothing shows that it was the right one.
+        """
+        for record in self.unconfirmed:
+            why = f"{record.id!r} was recorded for a {record.group} that the code no longer makes in that way"
+            if record.group.type in ACTIONS:
+                cure = "roll back; or `actonce dead retry` counts it as done, and with --repeat makes the new one"
+                self._depart(record, f"{why}: {cure}", restarts=False)
+            else:
+                self._depart(record, f"{why}: {CURE}", restarts=True)
+                if record.group.type == STEP and not record.has_acted and not self._keeps_results:
+                    raise Divergence(f"{why}: {ASK_AGAIN}")
+        self.unconfirmed.clear()
 
+    def check_end(self) -> None:
+        """The handler has returned. It may leave records unused, as a retry that finds its work done does.
 
-def _at_site(made: Made, candidates: Iterator[Made]) -> Made | None:
-    return next((record for record in candidates if record.site.is_same(made.site)), None)
+        Raises:
+            Divergence: it would ignore an answer, or the other records of a group may have shifted.
+        """
+        self.check_confirmed()
+        by_order = {record.group for record in self.stand_ins}
+        for record in self.unexplained():
+            if record.group.type == WAIT and record.group.target.startswith(SIGNALS) and not self.is_spare(record):
+                self._depart(
+                    record, f"the handler returns before {record.id!r}, which it had begun: {CURE}", restarts=False
+                )
+            may_have_shifted = record.group in by_order or (record.group, record.input) in self._used
+            if may_have_shifted and record.group.type != POST and not self.is_spare(record):
+                why = f"the handler returns before {record.id!r}, so another {record.group} may have its outcome"
+                if record.is_question:
+                    raise Divergence(f"{why}: {ASK_AGAIN}")
+                self._depart(record, f"{why}: {CURE}", restarts=True)
 
+    def _depart(self, record: Record, why: str, *, restarts: bool) -> None:
+        if not self.is_waived(record):
+            raise Divergence(why)
+        if restarts and not self._keeps_results and record.ran > self._history.restarted:
+            raise Divergence(why, restarts=True, is_accepted=True)
 
-def _was_edited(record: Made, made: Made) -> bool:
-    """Whether the code between the two may have changed."""
-    return record.flow is None or not record.site.is_same_code(made.site)
-
-
-def _mistaken(record: Made, pin: Pin) -> Divergence:
-    why = f"an earlier {_title(record)} was taken for {record.id!r}, which comes only now"
-    return Divergence(why, pin=(record.id, pin))
+    def has_records_ahead(self) -> bool:
+        """Whether an earlier run has got further than this one. Any thread."""
+        for record in list(self.unused):
+            is_left_out = record.position.branch == MAIN and self._is_passed(record)
+            is_apology = record.is_provisional and record.handles_error
+            if record.is_binding and not (is_left_out or is_apology or record.group.scope or self.is_spare(record)):
+                return True
+        return False
 
 
-def _title(made: Made) -> str:
-    joint = {POST: " to", CHILD: " of kind"}.get(made.group.type, "")
-    return f"{made.group.type}{joint} {made.group.target!r}"
+def _is_stale(operation: Operation, record: Record) -> bool:
+    """Whether it followed the error of a step that has succeeded since."""
+    return record.is_provisional and operation.newest > record.ran
+
+
+def _keys_of(record: Record) -> tuple[object, ...]:
+    group = record.group
+    return () if record.has_key else (group, (group.type, record.position), (group[:2], record.input))

@@ -1,14 +1,14 @@
 """Hands the outcomes of parallel operations to a handler one at a time, in the order in which they were recorded.
 
 A first run and its replay follow the same rule, so `asyncio.as_completed`, a race or a shared list sees the same in
-both. Only operations that the handler has begun are ordered: nothing waits for one that may not come.
+both.
 """
 
 from __future__ import annotations
 
 import asyncio
 import heapq
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import count
@@ -29,6 +29,8 @@ class Ticket:
     number: int
     is_alone: bool = field(compare=False)
     """Nothing runs beside it, so there is no news to pass on."""
+    blocks_main_flow: bool = field(compare=False)
+    since_s: float = field(compare=False)
     ready: asyncio.Future[None] | None = field(default=None, compare=False)
     is_over: bool = field(default=False, compare=False)
 
@@ -36,7 +38,10 @@ class Ticket:
 class DeliveryOrder:
     """The deliveries of one attempt. Used on the handler loop."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, earliest_s: Callable[[Ticket], float]) -> None:
+        """`earliest_s` says until when an outcome waits for operations that the handler has not begun yet."""
+        self._earliest_s = earliest_s
+        self._timer: asyncio.TimerHandle | None = None
         self._loop = loop
         self.is_remote = False
         """The handler runs in a thread or in a worker process."""
@@ -54,36 +59,42 @@ class DeliveryOrder:
             yield
         finally:
             self._busy -= 1
-            self._advance_soon()
+            self.advance_soon()
 
     @contextmanager
-    def ticket(self, moment: Moment | None, *, is_alone: bool) -> Iterator[Ticket]:
-        """Hold the place of a recorded moment, or for None the next new one, until it is delivered or given up."""
-        ticket = Ticket(NOW if moment is None else moment, next(self._numbers), is_alone)
+    def ticket(self, moment: Moment, *, is_alone: bool, blocks_main_flow: bool) -> Iterator[Ticket]:
+        """Hold the place of a recorded moment, or for `NOW` the next new one, until it is delivered or given up."""
+        ticket = Ticket(moment, next(self._numbers), is_alone, blocks_main_flow, self._loop.time())
         heapq.heappush(self._queue, ticket)
         try:
             yield ticket
         finally:
             if not ticket.is_over:
                 ticket.is_over = True
-                self._advance_soon()
+                self.advance_soon()
 
     async def turn(self, ticket: Ticket) -> None:
         """Return when the outcome may reach the handler."""
-        if self._head() is ticket and not self._busy and not self._turns_left:
+        if self._head() is ticket and not self._busy and not self._turns_left and self._is_due(ticket):
             self._deliver(ticket)
             return
         ticket.ready = self._loop.create_future()
-        self._advance_soon()
+        self.advance_soon()
         await ticket.ready
 
     async def after_replays(self) -> None:
         """Return when no recorded outcome is due. An operation that lost a race is cancelled before it runs again."""
-        if self._busy or self._turns_left or self._has_replays():
+        if self._busy or self._turns_left or self.has_replays():
             released = self._loop.create_future()
             self._held.append(released)
-            self._advance_soon()
+            self.advance_soon()
             await released
+
+    async def settled(self) -> None:
+        """Return when the tasks that were started with this one have had time to begin their operations."""
+        with self.busy():
+            for _ in range(1 if self.is_remote else SETTLE_TURNS):
+                await asyncio.sleep(SETTLE_S if self.is_remote else 0)
 
     def settle(self) -> None:
         """Deliver nothing until the handler's other tasks have had time to react."""
@@ -107,29 +118,38 @@ class DeliveryOrder:
             heapq.heappop(self._queue)
         return self._queue[0] if self._queue else None
 
-    def _has_replays(self) -> bool:
+    def has_replays(self, before: Moment = NOW) -> bool:
+        """Whether a recorded outcome is on its way to the handler."""
         head = self._head()
-        return head is not None and head.moment < NOW
+        return head is not None and head.moment < before
 
     def _deliver(self, ticket: Ticket) -> None:
         ticket.is_over = True
         if not ticket.is_alone or self._head() is not None or self._held:
             self.settle()
 
-    def _advance_soon(self) -> None:
+    def _is_due(self, ticket: Ticket) -> bool:
+        if self._timer is not None:
+            self._timer.cancel()
+        left_s = self._earliest_s(ticket) - self._loop.time()
+        self._timer = self._loop.call_later(max(left_s, SETTLE_S), self._advance) if left_s > 0 else None
+        return self._timer is None
+
+    def advance_soon(self) -> None:
+        """Deliver what has become due."""
         if self._held or self._head() is not None:
             self._loop.call_soon(self._advance)
 
     def _advance(self) -> None:
         if self._busy or self._turns_left:
             return
-        if not self._has_replays():
+        if not self.has_replays():
             held = self._held
             self._held = []
             for released in held:
                 if not released.done():
                     released.set_result(None)
         head = self._head()
-        if head is not None and head.ready is not None and not head.ready.done():
+        if head is not None and head.ready is not None and not head.ready.done() and self._is_due(head):
             head.ready.set_result(None)
             self._deliver(head)

@@ -1,6 +1,6 @@
 """What the records of a task's steps mean for a new attempt. Pure.
 
-Beside results there are *notes* (see `actonce_crdt.step`): caught errors, bindings, and the errors of effects. An error
+Beside results there are *notes* (see `actonce_crdt.step`): caught errors, and the errors of effects. An error
 is *released* once its step must run again. The handler may then take another path, so the steps that were recorded
 between that error and the step's next outcome are *provisional*: each is used where it still fits, and is no reason for
 `StepsChanged` where not.
@@ -9,12 +9,11 @@ between that error and the step's next outcome are *provisional*: each is used w
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 
 from actonce.features.steps.errors import summary
-from actonce.features.steps.labels import Binding
 from actonce_crdt import Note, Record, Step, read_note, unpack_value
 
 NOTHING_BEFORE = ""
@@ -25,15 +24,24 @@ RELEASED = b""
 CANCELLED = "cancelled"
 """In place of the fingerprint of a released error: the handler itself cancelled the step."""
 MESSAGES = "ctx.next_message"
-QUESTIONS = ("ctx.wait_for ", MESSAGES)
+SIGNALS = "ctx.wait_for "
+QUESTIONS = (SIGNALS, MESSAGES)
 """Begin the labels of the waits that somebody answers."""
 WAITS = ("ctx.sleep", *QUESTIONS)
+IN_BRANCH = " in a branch"
 VOID_ANSWER = "ctx.void_answer "
 """Begins the label of a result that only keeps a signal consumed."""
 SUBSTEP = "ctx.substep "
 """Begins the label of a result that a replay skips once the enclosing step has finished."""
+GATHER = "ctx.gather"
+MEMORY = "ctx.memory"
+"""The subject of the pin after which every run gets the recorded reads."""
+CALL = "ctx.call "
+"""Begins the label under which the error of a post, a child or a gather is recorded."""
 MARK = "@"
-"""From mesh version 3, the fingerprint of a result may be followed by this and a `CallMark`."""
+"""Ends the fingerprint of a result. Release 0.3.0 put a digest of the call behind it."""
+RECORD_MARK = "@@"
+"""From mesh version 4, the fingerprint of a result may be followed by this and the step's record, in Base64."""
 
 Moment = tuple[float, int]
 """Orders the entries of a task: their writer's epoch, and their stamp."""
@@ -59,12 +67,9 @@ class Outcome:
     before: str
     packed: bytes
     raised: bool
-    position: int
-    """Among all records of the task."""
     moment: Moment
     is_kept: bool
     """It has outlasted a restart, and is matched by its label alone."""
-    mark: str
 
 
 class Recorded:
@@ -75,88 +80,73 @@ class Recorded:
         Args:
             steps: the lineage of the attempt's claim.
             reopened_epoch: errors up to this epoch were released by an operator's retry, except those before a
-                question. Its answer holds only for the path that led to it.
+                question, whose answer holds only for the path that led to it, or before a divergence.
         """
         self.outcomes: dict[str, Outcome] = {}
         self.results: dict[str, Step] = {}
         """The records of the outcomes that are no errors, oldest first."""
-        self.bindings: dict[str, Binding] = {}
         self.effect_errors: dict[str, bytes] = {}
         """By effect key."""
         self.released: set[str] = set()
         """Labels whose error was released at some time."""
-        self.cancelled: dict[str, Step] = {}
-        """The waits, and the steps before a question, that the handler cancelled before it went on."""
-        self._error_spans: dict[str, tuple[int, float]] = {}
-        """Label -> the positions of its first error, and of the result that has replaced it."""
+        self.cancelled: dict[str, Outcome] = {}
+        """The calls that the handler cancelled before it went on."""
+        self._error_spans: dict[str, tuple[Moment, Moment]] = {}
+        """Label -> the moments of its first error, and of the outcome that has replaced it."""
         self._distrusted: set[str] = set()
         steps, kept = after_restarts(steps)
-        asked = [position for position, step in enumerate(steps) if is_question(step)]
-        retried_from = max((position for position in asked if steps[position].epoch <= reopened_epoch), default=-1)
+        fixed = [at for at, step in enumerate(steps) if is_question(step) or read_note(step)[0] is Note.DIVERGED]
+        retried_from = max((position for position in fixed if steps[position].epoch <= reopened_epoch), default=-1)
         for position, step in enumerate(steps):
             note, label, before = read_note(step)
-            before, _, mark = before.partition(MARK)
-            if note is None or note is Note.RAISED:
-                self.results.pop(label, None)
-                self.cancelled.pop(label, None)
-                self.outcomes[label] = Outcome(
-                    before, step.result, note is not None, position, moment_of(step), is_kept=position < kept, mark=mark
-                )
-            if note is None:
-                self.results[label] = step
-                if label in self._error_spans:
-                    self._error_spans[label] = (self._error_spans[label][0], position)
-                    self._release(label)
-            elif note is Note.RAISED:
-                is_cancelled = before == CANCELLED
-                if not is_cancelled:
-                    self.distrust(label)  # if it has raised before, it ran again
-                self._error_spans[label] = (self._error_spans.get(label, (position,))[0], math.inf)
-                is_wait_given_up = is_cancelled and label.startswith(WAITS)
-                is_retried = step.epoch <= reopened_epoch and position > retried_from and not is_wait_given_up
-                if step.result == RELEASED or is_retried:
-                    del self.outcomes[label]
-                    self.released.add(label)
-                    if is_retried or not is_cancelled:  # else it changes the path only once it has an outcome
-                        self.distrust(label)
-                if is_wait_given_up or (is_cancelled and not is_retried and asked and position < asked[-1]):
-                    self.cancelled[label] = step
-            elif note is Note.BOUND:
-                self.bindings[label] = Binding.unpack(label, before, step.result)
-            elif note is Note.EFFECT_RAISED:
+            if note is Note.EFFECT_RAISED:
                 self.effect_errors[label] = step.result
+            elif note is None or note is Note.RAISED:
+                before = before.partition(MARK)[0]
+                outcome = Outcome(before, step.result, note is not None, moment_of(step), is_kept=position < kept)
+                self._add(label, step, outcome, is_retried=step.epoch <= reopened_epoch and position > retried_from)
 
-    def _release(self, label: str) -> None:
+    def _add(self, label: str, step: Step, outcome: Outcome, *, is_retried: bool) -> None:
+        for known in (self.results, self.outcomes, self.cancelled):
+            known.pop(label, None)
+        first_error, _ = self._error_spans.get(label, (outcome.moment, NOW))
+        is_cancelled = outcome.before == CANCELLED
+        if label in self._error_spans:  # it ran again
+            self._release(label, first_error, outcome.moment)
+        elif outcome.raised:
+            self._error_spans[label] = (first_error, NOW)
+        if is_cancelled and (label.startswith(WAITS) or not is_retried):
+            self.cancelled[label] = outcome
+        elif outcome.raised and (outcome.packed == RELEASED or is_retried):
+            self._release(label, first_error, NOW)
+            for other in [other for other, one in self.cancelled.items() if one.moment > first_error]:
+                if not other.startswith(WAITS):  # a task group may have cancelled it for this error
+                    self._release(other, self.cancelled.pop(other).moment, NOW)
+        else:
+            self.outcomes[label] = outcome
+            if not outcome.raised:
+                self.results[label] = step
+
+    def _release(self, label: str, start: Moment, end: Moment) -> None:
+        self._error_spans[label] = (start, end)
         self.released.add(label)
-        self.distrust(label)
+        self._distrusted.add(label)
+
+    @property
+    def has_errors(self) -> bool:
+        """Whether any call has raised or was cancelled."""
+        return bool(self._error_spans)
 
     def distrust(self, label: str) -> None:
         """Make the steps after this step's error provisional."""
         if label in self._error_spans:
+            self._error_spans[label] = (self._error_spans[label][0], NOW)
             self._distrusted.add(label)
 
-    def is_provisional(self, outcome: Outcome) -> bool:
-        """Whether it was recorded after an error that the handler may not see again."""
+    def is_provisional(self, moment: Moment) -> bool:
+        """Whether this came after an error that the handler may not see again."""
         spans = (self._error_spans[label] for label in self._distrusted)
-        return any(start < outcome.position < end for start, end in spans)
-
-    def has_other_step_after(self, name: str, before: str) -> bool:
-        """Whether the ordered steps of this name that begin at this fingerprint are followed by one of another name."""
-        labels = {outcome.before: label for label, outcome in self.outcomes.items() if not outcome.is_kept}
-        while (label := labels.get(before := fingerprint(before, name))) is not None:
-            if label.rpartition("#")[0] != name:
-                return True
-        return False
-
-    def find_displaced(self, name: str, before: str, taken: Mapping[str, str]) -> str | None:
-        """The label of another step that was recorded in this place and has not come yet."""
-        for label, outcome in self.outcomes.items():
-            is_firm = outcome.before == before and not outcome.is_kept and not self.is_provisional(outcome)
-            if is_firm and label not in taken:
-                binding = self.bindings.get(label)
-                if binding is None or binding.name != name:  # else it is a parallel call, and may come later
-                    return label
-        return None
+        return any(start < moment < end for start, end in spans)
 
 
 def after_restarts(steps: Sequence[Step]) -> tuple[list[Step], int]:
@@ -194,33 +184,43 @@ def fingerprint(before: str, name: object) -> str:
 
 def is_bookkeeping(record: Record) -> bool:
     """Whether an entry only helps a rerun to find its way, and so is left out of a task's story."""
-    return isinstance(record, Step) and read_note(record)[0] in (Note.MADE, Note.ENDED, Note.AHEAD)
+    notes = (Note.BEGAN, Note.READ, Note.MADE, Note.ENDED, Note.AHEAD)
+    return isinstance(record, Step) and read_note(record)[0] in notes
 
 
 def describe_step(step: Step) -> str:
     """What the author of this record did, for `actonce explain`."""
-    note, label, _ = read_note(step)
+    note, label, before = read_note(step)
+    call = label.removeprefix(CALL) if label.startswith(CALL) else f"step {label!r}"
     match note:
         case None:
             return f"finished step {label!r}"
         case Note.BOUND:
             return f"began step {label!r}"
+        case Note.RAISED if before == CANCELLED:
+            return f"went on after it had cancelled {call}"
         case Note.RAISED if step.result == RELEASED:
-            return f"left step {label!r} to run again"
+            return f"left {call} to run again"
         case Note.RAISED:
-            return f"went on after step {label!r} raised {summary(step.result)!r}"
+            return f"went on after {call} raised {summary(step.result)!r}"
         case Note.EFFECT_RAISED if step.result:
             return f"called the function of {label}, which raised {summary(step.result)!r}"
         case Note.EFFECT_RAISED:
             return f"calls the function of {label} again"
         case Note.RESTARTED:
             return "ran its steps again, from the start or from its last question on"
+        case Note.DIVERGED:
+            return "found that the handler does not fit the history"
         case Note.REWOUND:
             return f"was told to run it again from step {label!r}"
-        case Note.MADE | Note.ENDED | Note.AHEAD:
+        case Note.CHANGED:
+            return f"saw step {label!r} change its arguments"
+        case Note.BEGAN | Note.READ | Note.MADE | Note.ENDED | Note.AHEAD:
             return f"noted the place of {label}"
         case Note.SCHEDULED:
             return "changed a schedule"
+        case Note.PINNED if label == MEMORY:
+            return "went on with what it had read from memory before its waits"
         case Note.PINNED:
             return f"found that {label} was mistaken for another operation"
         case Note.REPEATED:

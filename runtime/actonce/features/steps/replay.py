@@ -1,33 +1,42 @@
-"""One attempt's way through its task's history: where each operation is made, and when its outcome is delivered."""
+"""Leads one attempt through its task's history: holds each operation until the rules can decide, and records it."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import sys
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from functools import cache, partial
+from functools import partial
+from itertools import takewhile
 from typing import Any
-from weakref import WeakKeyDictionary
 
 from actonce.core.errors import StepsChanged
 from actonce.core.thread_bridge import ThreadBridge
-from actonce.features.steps import identity
-from actonce.features.steps.calls import Caller, Operation, current_task, origin
-from actonce.features.steps.history import MAIN, Flow, Group, History, Made
-from actonce.features.steps.matching import Divergence, Matcher
-from actonce.features.steps.order import DeliveryOrder
-from actonce.features.steps.recorded import Moment, moment_of
+from actonce.features.steps.branches import GRACE_S, Branches
+from actonce.features.steps.calls import current_task, origin
+from actonce.features.steps.functions import inside, latest, skippable
+from actonce.features.steps.history import History
+from actonce.features.steps.identity import MAIN_BRANCH, THREAD_BRANCH
+from actonce.features.steps.labels import Labels
+from actonce.features.steps.matching import Matcher
+from actonce.features.steps.operations import Divergence, Operation
+from actonce.features.steps.order import DeliveryOrder, Ticket
+from actonce.features.steps.questions import Questions
+from actonce.features.steps.reads import Reads
+from actonce.features.steps.recorded import BEGINNING, NOW, SUBSTEP, Moment
+from actonce.features.steps.records import ACTIONS, MAIN, POST, Group, Position, Record
 from actonce.features.steps.service import Steps
-from actonce.features.steps.sites import Site, current_site
 from actonce.model.run import Run
+from actonce.tasks.children import check_run
+from actonce.tasks.deadline import AttemptDeadline
 from actonce_crdt import Note, lineage, pack_value
 
 log = logging.getLogger("actonce.handlers")
 
-THREAD = "thread"
-"""The digest of the flows of which nothing is known."""
+POLL_S_MIN = 0.001
+POLL_S_MAX = 0.25
 
 
 class Replay:
@@ -39,101 +48,261 @@ class Replay:
         bridge: ThreadBridge,
         steps: Steps,
         run: Run,
+        deadline: AttemptDeadline,
         is_main_flow: Callable[[], bool],
         before_new: Callable[[Run], Coroutine[Any, Any, None]] | None,
     ) -> None:
         self._bridge = bridge
         self._steps = steps
         self._run = run
+        self._deadline = deadline
         self._is_main_flow = is_main_flow
         self._before_new = before_new
+        self.now = bridge.world.runner.loop.time
+        self.started_s = self.now()
         self.history = History(
             task=run.task,
             steps=run.steps,
             lineage=lineage(run.steps, (run.epoch, steps.author)),
             effects=run.effects,
             reopened=run.reopened_epoch,
+            payload=run.payload,
         )
-        self.is_lenient = _is_lenient(run, self.history)
-        """The policy or an operator allows changed code to go on."""
-        self.matcher = Matcher(self.history, attempt=run.attempt, is_lenient=self.is_lenient, note=self.note)
-        self.order = DeliveryOrder(bridge.world.runner.loop)
+        self._branches = Branches(is_rerun=not self.history.is_empty, now_s=self.started_s)
+        self.waived_epoch = math.inf if run.spec.on_changed in ("restart", "keep") else run.reopened_epoch
+        keeps_results = run.spec.on_changed == "keep"
+        self.matcher = Matcher(
+            self.history,
+            version=run.spec.source.version,
+            attempt=run.attempt,
+            waived_epoch=self.waived_epoch,
+            keeps_results=keeps_results,
+            is_running=self._branches.is_running,
+        )
+        self.labels = Labels(self.history, waived_epoch=self.waived_epoch, keeps_results=keeps_results)
+        self.questions = Questions(self.history, self.matcher)
+        self.reads = Reads(self.history, reopened_epoch=run.reopened_epoch)
+        self.order = DeliveryOrder(bridge.world.runner.loop, self._earliest_delivery_s)
         self.divergence: Divergence | None = None
         self.is_parallel = False
         """An operation has run outside the main flow, or beside another one."""
         self.may_skip_steps = False
         """A framework resumes behind finished steps."""
-        self._named_flows = {MAIN: Flow(MAIN)}
-        self._task_flows: WeakKeyDictionary[asyncio.Task[Any], Flow] = WeakKeyDictionary()
-        self._digests = {MAIN}
+        self.parked: dict[Operation, Moment] = {}
+        """Those that wait to be cancelled again, with the moment at which they were."""
         self._open: dict[Operation, None] = {}
+        self.held: dict[Operation, Record] = {}
+        """Those that wait for a record to be claimed, or to become theirs."""
+        self._newest = BEGINNING
+        self._progress_s = self.started_s
+        self._deciding = {one.position.branch for one in self.matcher.unused if one.group.type != POST}
+        """The branches that do more than post."""
         self._patches = dict(self.history.patches)
+        latest.set(None)
 
     # Where an operation is made
 
-    def caller(self, *, has_site: bool = True) -> Caller:
-        """Describe the code that is calling. Any thread."""
-        flow = self.flow()
+    def declare(self, its_type: str, target: str, *, has_key: bool) -> Operation:
+        """Describe the operation that the calling code makes. Any thread."""
         relayed = origin.get()
-        if relayed is not None:
-            site = relayed.site
-            is_handling = relayed.is_handling_error
-        else:
-            site = current_site() if has_site else Site()
-            is_handling = sys.exception() is not None
         task = current_task() if relayed is None else None
-        return Caller(flow=flow, site=site, follows_error=is_handling or flow.has_error, task=task)
-
-    def flow(self) -> Flow:
-        """The flow that runs here. Any thread."""
         if self._is_main_flow():
-            return self._named_flows[MAIN]
-        relayed = origin.get()
-        task = current_task() if relayed is None else None
-        if task is None:
-            digest = (relayed.branch if relayed is not None else "") or THREAD
-            self._digests.add(digest)
-            return self._named_flows.setdefault(digest, Flow(digest))
-        flow = self._task_flows.get(task)
-        if flow is None:
-            flow = self._task_flows[task] = Flow(_digest_of(task))
-            self._digests.add(flow.digest)
-        return flow
-
-    def describe(self, group: Group, digest: bytes, caller: Caller) -> Made:
-        """An operation as it is matched and recorded."""
-        return Made(
-            group=group,
-            input=digest,
-            site=caller.site,
-            flow=caller.flow.digest,
-            anchor=caller.flow.anchor,
+            branch = MAIN_BRANCH
+        elif relayed is not None:
+            branch = relayed.branch
+            self._branches.add(branch, None)
+        else:
+            branch = THREAD_BRANCH if task is None else self._branches.of_task(task)
+        scope = inside.get()
+        previous: Operation | None = latest.get()
+        if previous is None:
+            position = Position(branch.digest, f"{scope}/" if scope else "")
+        elif previous.has_ended and previous.id:
+            position = Position(branch.digest, previous.id)
+        else:
+            position = Position(branch.digest, previous.position.after, previous.position.offset + 1)
+        source = self._run.spec.source
+        operation = Operation(
+            group=Group(its_type, target, scope or ""),
+            position=position,
+            has_key=has_key,
+            version=source.version,
+            statement=source.calling_statement() if relayed is None else relayed.statement,
             attempt=self._run.attempt,
-            follows_error=caller.follows_error,
+            is_skippable=bool(skippable.get()),
+            handles_error=sys.exception() is not None if relayed is None else relayed.is_handling_error,
+            task=task,
+            round=previous.round if previous is not None and previous.group.type == POST else position.after,
+            legacy_branch=branch.legacy,
+            follows_own=previous is not None and previous.position.branch == branch.digest,
+            newest=self._newest if branch is MAIN_BRANCH else BEGINNING if previous is None else previous.newest,
         )
+        if scope is not None and not target.startswith(SUBSTEP):  # a pool's thread outlives the run
+            latest.set(operation)
+        return operation
 
-    def match(self, made: Made, caller: Caller) -> Made | None:
-        """As `Matcher.match`. Raises `StepsChanged`."""
-        if self.matcher.has_no_records:
-            return None
+    @contextmanager
+    def under_way(self, operation: Operation) -> Iterator[None]:
+        """The block in which an operation begins and ends. Any thread."""
+        reached_s = self._branches.reached_s
+        operation.started_s = now_s = self.now()
+        operation.delay_ms = int((now_s - reached_s.get(operation.position.after, now_s)) * 1000)
+        operation.is_awaited = operation.task is None or operation.task is current_task()
+        if not operation.group.scope:
+            operation.is_parallel = bool(self._open)
+            operation.is_alone = _blocks_main_flow(operation) and not self._open
+            if len(self._open) == 1:
+                for other in list(self._open):
+                    other.is_alone = False
+            self.order.is_remote = operation.task is None
+            self.is_parallel |= not operation.is_alone
+            self._open[operation] = None
+        try:
+            yield
+        finally:
+            self._open.pop(operation, None)
+            operation.has_ended = True
+            if operation.id:
+                reached_s[operation.id] = self.now()
 
-        @cache
-        def unknown_siblings() -> set[str]:
-            """The digests of the tasks that run the caller's function, and have made no operation yet."""
-            tasks = asyncio.all_tasks().difference(self._task_flows) if caller.task is not None else ()
-            return {_digest_of(task) for task in tasks if _code_of(task) is _code_of(caller.task)}
+    # Matching
 
-        def is_present(digest: str) -> bool:
-            return digest in self._digests or digest in unknown_siblings()
+    async def match(self, operation: Operation, *, is_known: bool = False) -> None:
+        """Give an operation its record. Without one, return when it may be new. One with a key has its id already.
 
-        with self.checking():
-            return self.matcher.match(made, caller.flow, is_present)
+        Args:
+            is_known: an earlier release has made it under this key, and left no record.
 
-    def check_namesakes(self, name: str, label: str, caller: Caller) -> None:
-        """As `Matcher.check_namesakes`. Raises `StepsChanged`."""
-        if self._run.spec.on_changed != "keep":
+        Raises:
+            StepsChanged: it has no record, and another one stays unexplained.
+        """
+        self.check()
+        matcher = self.matcher
+        record = self.history.records.get(operation.id)
+        if record is None and not is_known and (matcher.unused or matcher.stand_ins):
+            record = await self._hold(operation, matcher.find)
+        if record is not None:
+            matcher.use(operation, record)
+            self._progress_s = self.now()
+            self._branches.came(record, operation.started_s)
+            self.order.advance_soon()
+        self.let_others_begin(operation)
+
+    async def _hold(self, operation: Operation, find: Callable[[Operation], Record | None]) -> Record | None:
+        """The record that it takes, once no other branch can be expected to claim that, or to explain an obstacle."""
+        matcher = self.matcher
+        record = find(operation)
+        if record is not None and not any(matcher.distance(operation, record)):
+            return record
+        self._branches.find_siblings(operation.task)
+        pause_s = 0.0
+        try:
+            while True:
+                record = find(operation)
+                if operation.record is None:
+                    self._check_not_mistaken(operation, record)
+                awaited = record or matcher.obstacle(operation)
+                if awaited is None:
+                    return None
+                if pause_s and self._can_decide(operation, awaited, is_obstacle=record is None):
+                    break
+                self.held[operation] = awaited
+                with self._deadline.waiting():
+                    await (asyncio.sleep(pause_s) if pause_s else self.order.settled())
+                pause_s = min(POLL_S_MAX, max(POLL_S_MIN, 1.5 * pause_s))
+                check_run(self._run)
+                self.check()
+        finally:
+            self.held.pop(operation, None)
+            self.order.advance_soon()
+        if record is None:
             with self.checking():
-                self.matcher.check_namesakes(name, label, caller.site, is_on_old_path=not all(self._patches.values()))
+                matcher.overrule(operation, awaited)
+        return record
+
+    def _check_not_mistaken(self, operation: Operation, found: Record | None) -> None:
+        is_own = found is not None and operation.has_input_of(found) and operation.has_statement_of(found)
+        record = None if is_own or operation.has_key else self.matcher.mistaken_for(operation)
+        if record is not None and (record.group.type != POST or self.matcher.is_taken_by_edit(record)):
+            with self.checking():
+                raise self.matcher.mistake(record)
+
+    def _can_decide(self, operation: Operation, record: Record, *, is_obstacle: bool) -> bool:
+        matcher = self.matcher
+        if not is_obstacle:
+            distance = matcher.distance(operation, record)
+            rivals = (one for one, its in self.held.items() if its is record and one.group == record.group)
+            if any(matcher.distance(one, record) < distance and matcher.find(one) is record for one in rivals):
+                return False
+            if self._is_own(operation, record):
+                return True
+        if _blocks_main_flow(operation) and record.position.branch == MAIN and not record.is_legacy:
+            return True
+        if self.order.has_replays(record.ran) or any(moment < record.ran for moment in self.parked.values()):
+            return False
+        due_s = self._branches.due_s(takewhile(lambda one: one.began <= record.began, matcher.unused))
+        if is_obstacle and not matcher.is_waived(record):
+            due_s = max(due_s, self._progress_s + GRACE_S)
+        elif self._branches.has_silent_sibling(operation.task):
+            due_s = max(due_s, self._branches.reached_s.get(record.position.after, self.started_s) + GRACE_S)
+        return self.now() >= due_s
+
+    def _is_own(self, operation: Operation, record: Record) -> bool:
+        """Whether no other branch can have a better claim to it."""
+        branch = record.position.branch
+        is_exact = operation.has_input_of(record)
+        if not operation.has_branch_of(record):
+            continues = operation.follows_own and operation.position[1:] == record.position[1:]
+            return (continues or (is_exact and bool(record.input))) and not self._branches.is_running(branch)
+        if record.is_legacy:
+            return is_exact or branch == MAIN or self._branches.is_unique(branch)
+        is_only_flow = branch == MAIN or bool(record.group.scope) or self._branches.is_unique(branch)
+        if operation.position == record.position:
+            return (is_exact or operation.has_statement_of(record)) and (is_only_flow or operation.follows_own)
+        return is_exact and bool(record.input) and is_only_flow
+
+    async def admit(self, operation: Operation) -> None:
+        """Wait until a matched operation without an outcome may run. Raises `StepsChanged`."""
+        if self.history.is_empty:
+            return
+        await self.await_earlier_records(operation)
+        with self.checking():
+            self.matcher.check_confirmed()
+            if operation.group.type in ACTIONS:
+                self.questions.check_action(operation)
+
+    async def await_earlier_records(self, operation: Operation) -> None:
+        """Hold an operation that has a record until those before it are explained. Raises `StepsChanged`."""
+        if operation.record is not None:
+            await self._hold(operation, lambda _: None)
+
+    def seal(self, wait: Operation) -> None:
+        """The run has come to a wait. Raises `StepsChanged` if it has got there in another way than before."""
+        written = {write.name for write in self._run.writes}
+        reads = self.reads.wait_begins(wait.id, written.__contains__)
+        if reads and (wait.record is None or not wait.record.has_outcome):
+            self.note(Note.READ, wait.id, reads)
+        if wait.is_question and not self.history.is_empty:
+            with self.checking():
+                if self.questions.ask(wait) and (cure := self.reads.cure()) is not None:
+                    raise cure
+
+    def record(self, operation: Operation, *, may_defer: bool = False) -> None:
+        """Record that an operation begins, unless its record describes what was sent. See `Steps.begun`."""
+        self._branches.reached_s[f"{operation.id}/"] = self.now()
+        known = operation.record
+        if known is None:
+            self.matcher.add(operation)
+        elif known.is_binding and (operation.group.type in ACTIONS or known.has_outcome):
+            return
+        begun = partial(self._steps.begun, self._run, operation.id, operation.pack(), may_defer=may_defer)
+        self._bridge.world.runner.engine_lazily(begun)
+
+    def delivered(self, operation: Operation, *, ran: Moment = BEGINNING) -> None:
+        """The handler gets an outcome. `ran` is given for the result of a step, on which later work may depend."""
+        self.matcher.delivered.add(operation.id)
+        operation.newest = max(operation.newest, ran)
+        self._newest = max(self._newest, ran)
 
     # Divergence
 
@@ -144,9 +313,8 @@ class Replay:
         try:
             yield
         except Divergence as divergence:
-            divergence.is_accepted = self.is_lenient and (divergence.restarts or divergence.pin is not None)
-            self.divergence = divergence.with_traceback(None)
-            raise StepsChanged(str(divergence)) from divergence
+            self.divergence = self.reads.cure() or divergence.with_traceback(None)
+            raise StepsChanged(str(self.divergence)) from self.divergence
 
     def check(self) -> None:
         """Stop a handler that has caught `StepsChanged`. Any thread."""
@@ -155,46 +323,53 @@ class Replay:
 
     # Order
 
-    @contextmanager
-    def operation(self, caller: Caller) -> Iterator[Operation]:
-        """The block in which an operation is under way. Any thread."""
-        is_awaited = caller.task is None or caller.task is current_task()
-        operation = Operation(is_awaited, is_alone=caller.flow.digest == MAIN and is_awaited and not self._open)
-        if len(self._open) == 1:
-            for other in list(self._open):
-                other.is_alone = False
-        self.order.is_remote = caller.task is None
-        self.is_parallel |= not operation.is_alone
-        self._open[operation] = None
-        try:
-            yield operation
-        finally:
-            del self._open[operation]
-
     def let_others_begin(self, operation: Operation) -> None:
         """Before a replay is delivered, the tasks that were started with this one get the chance to ask for theirs."""
         if not operation.is_alone and not self.history.is_empty:
             self.order.settle()
 
+    def _earliest_delivery_s(self, ticket: Ticket) -> float:
+        """An outcome waits for the operations that began before it came, though not long for a heartbeat."""
+        if any(record.ran < ticket.moment and one.group == record.group for one, record in self.held.items()):
+            return self.now() + POLL_S_MAX
+        due_s = -math.inf
+        for record in takewhile(lambda one: one.began < ticket.moment, self.matcher.unused):
+            branch = record.position.branch
+            is_certain = not (record.is_legacy or record.is_provisional or record.is_skippable or record.group.scope)
+            if is_certain and branch in self._deciding and not (branch == MAIN and ticket.blocks_main_flow):
+                is_bounded = self.matcher.is_spare(record) or record.has_key or self.matcher.is_waived(record)
+                limit_s = ticket.since_s + GRACE_S if is_bounded else math.inf
+                due_s = max(due_s, min(limit_s, self._branches.due_s([record])))
+        return due_s
+
+    @contextmanager
+    def ticket(self, operation: Operation, moment: Moment = NOW) -> Iterator[Ticket]:
+        """As `DeliveryOrder.ticket`."""
+        blocks = _blocks_main_flow(operation)
+        with self.order.ticket(moment, is_alone=operation.is_alone, blocks_main_flow=blocks) as ticket:
+            yield ticket
+
     async def before_new(self, operation: Operation | None) -> None:
-        """Wait until an operation without a record may begin. None stands for one inside a step."""
-        if operation is not None and not self.history.is_empty:
+        """Wait until no recorded outcome is due, before an operation runs or, for None, before the task succeeds."""
+        if operation is not None and not operation.group.scope and not self.history.is_empty:
             await self.order.after_replays()
         self.check()
         if self._before_new is not None:
             await self._before_new(self._run)
 
-    async def deliver_new(self, operation: Operation, subject: str) -> None:
-        """Wait for the turn of an outcome that has no record from which a replay could tell its place."""
-        if not operation.is_alone:
-            with self.order.ticket(None, is_alone=False) as ticket:
+    async def deliver_new(self, operation: Operation, subject: str, *, is_noted: bool = False) -> None:
+        """Wait for the turn of an outcome that has no entry from which a replay could tell its place."""
+        if is_noted or not operation.is_alone:
+            with self.ticket(operation) as ticket:
                 self.note(Note.ENDED, subject, b"")
                 await self.order.turn(ticket)
+        self.delivered(operation)
 
     async def deliver_recorded(self, operation: Operation, moment: Moment) -> None:
         """Wait for the turn of a recorded outcome."""
-        with self.order.ticket(moment, is_alone=operation.is_alone) as ticket:
+        with self.ticket(operation, moment) as ticket:
             await self.order.turn(ticket)
+        self.delivered(operation)
 
     # Notes
 
@@ -209,29 +384,24 @@ class Replay:
             log.warning("task %s: %s", self._run.task, text)
             self._bridge.tell(partial(self._steps.report, self._run, text))
 
+    def expects_records(self) -> bool:
+        """Whether a branch may still be on its way to an unexplained record."""
+        return self.order.has_replays() or self.now() < self._branches.due_s(self.matcher.unexplained())
+
+    def is_behind(self) -> bool:
+        """Whether an earlier run has got further than this one. Any thread."""
+        return self.matcher.has_records_ahead() or self.labels.has_entries_ahead()
+
     def patched(self, name: str) -> bool:
         """See `Context.patched`. Any thread."""
         self.check()
         if name not in self._patches:
-            self._patches[name] = not self.matcher.is_behind(self.flow())
+            self._patches[name] = not self.is_behind()
             self._bridge.tell(
                 partial(self._steps.write_note, self._run, Note.PATCHED, name, pack_value(self._patches[name]))
             )
         return self._patches[name]
 
 
-def _is_lenient(run: Run, history: History) -> bool:
-    """An operator's retry releases a held task once: a later deploy holds it again."""
-    if run.spec.on_changed != "hold":
-        return run.spec.on_changed != "fail" or run.reopened
-    results = history.recorded.results.values()
-    return run.reopened and all(moment_of(step)[0] <= run.reopened_epoch for step in results)
-
-
-def _code_of(task: asyncio.Task[Any] | None) -> object:
-    return task and getattr(task.get_coro(), "cr_code", None)
-
-
-def _digest_of(task: asyncio.Task[Any]) -> str:
-    frame = getattr(task.get_coro(), "cr_frame", None)
-    return THREAD if frame is None else f"{frame.f_code.co_name}:{identity.of_branch(frame)}"
+def _blocks_main_flow(operation: Operation) -> bool:
+    return operation.position.branch == MAIN and operation.is_awaited

@@ -11,9 +11,10 @@ from dataclasses import dataclass, field
 
 from actonce.core.errors import PayloadInvalid, WrongState
 from actonce.features.effects.function_sink import SINK_PREFIX
-from actonce.features.steps.history import CHILD, History
+from actonce.features.steps.history import History
 from actonce.features.steps.recorded import (
     BEGINNING,
+    CALL,
     NOTHING_BEFORE,
     VOID_ANSWER,
     Moment,
@@ -24,6 +25,7 @@ from actonce.features.steps.recorded import (
     start_of_wait,
     substep_name,
 )
+from actonce.features.steps.records import CHILD
 from actonce.features.steps.service import last_loose_number, write_loose_note
 from actonce.storage.ledger import Ledger
 from actonce_crdt import NO_BASE, Intent, Note, Signal, Step, lineage, note_fields, pack_value, read_note, step_key
@@ -101,7 +103,8 @@ def plan_rewind(ledger: Ledger, task: str, request: RewindRequest) -> Rewind:
 
 
 def _find(records: Sequence[Step], label: str, task: str) -> int:
-    labels = [found if note in (None, Note.RAISED) else "" for note, found, _ in map(read_note, records)]
+    notes = map(read_note, records)
+    labels = [found if note in (None, Note.RAISED) and not found.startswith(CALL) else "" for note, found, _ in notes]
     if not label or label not in labels or start_of_wait(label) or label.startswith(VOID_ANSWER):
         steps = [one for one in dict.fromkeys(labels) if one and not start_of_wait(one)]
         raise WrongState(
@@ -114,7 +117,7 @@ def _find(records: Sequence[Step], label: str, task: str) -> int:
 
 def _not_behind(history: History, rewind: Rewind, key: str) -> WrongState:
     where = "outside its steps" if rewind.step is None else f"from step {rewind.step!r} on"
-    is_earlier = key not in history.repeated and (key in history.intents or key in history.made)
+    is_earlier = key not in history.repeated and (key in history.intents or key in history.records)
     advice = "give --from with its step, or one before it" if is_earlier else f"it has: {_some(list(rewind.behind))}"
     return WrongState(f"task {rewind.task!r} has made no {key!r} {where}; {advice}")
 
@@ -141,9 +144,11 @@ def _behind(history: History, since: Moment | None, labels: set[str]) -> dict[st
         for key, intent in history.intents.items()
         if is_behind(key.removeprefix(f"{history.task}/"), _moment(intent))
     ]
-    children = (one for one in history.made.values() if one.group.type == CHILD)
+    children = (one for one in history.records.values() if one.group.type == CHILD)
     found += [
-        (one.moment, one.id, one.group.target) for one in children if is_behind(f"{one.group.scope}#", one.moment)
+        (one.began, history.current_key(one.id), one.group.target)
+        for one in children
+        if is_behind(f"{one.group.scope}#", one.began)
     ]
     return {key: target for _, key, target in sorted(found) if key not in history.repeated}
 

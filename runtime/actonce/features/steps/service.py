@@ -10,30 +10,30 @@ nothing. Steps of a side that lost a long partition are not used: see `actonce_c
 Nothing is recorded under a claim until every successor is certain to take a higher epoch. Otherwise a record that only
 a dead replica's disk holds could come back and displace the steps that a successor has finished.
 
-A step's error is written in the same update as the first step, post or child that began after it.
+A call's error is written when the next operation begins, or when the handler is unloaded.
 
 Not promised: that a step's function runs only once. It runs again if its replica dies before the step is finished.
 """
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 
-from actonce.core.errors import GateClosed, KeyReused
+from actonce.core.errors import GateClosed
 from actonce.core.events import Event
 from actonce.core.ownership import CLAIMS_OF_A_VIEW
-from actonce.features.steps.labels import PLAIN, Binding, Labels, Mismatch, Signature
-from actonce.features.steps.matching import Divergence, fit_step
+from actonce.features.effects.function_sink import SINK_PREFIX
 from actonce.features.steps.recorded import (
-    CANCELLED,
+    BEGINNING,
     MESSAGES,
     NOTHING_BEFORE,
+    RECORD_MARK,
     RELEASED,
-    Moment,
     Recorded,
     is_question,
+    moment_of,
     start_of_wait,
 )
 from actonce.mesh.membership import Membership
@@ -41,52 +41,6 @@ from actonce.model.run import Run
 from actonce.storage.step_log import StepLog
 from actonce.tasks.barrier import Barrier
 from actonce_crdt import LOOSE_EPOCH, NO_BASE, ClaimId, Note, Step, lineage, note_fields, step_key
-
-
-@dataclass(frozen=True, slots=True)
-class Known:
-    """Plan: the step ran before, with this result."""
-
-    result: bytes
-    label: str
-    once_raised: bool
-    moment: Moment
-
-
-@dataclass(frozen=True, slots=True)
-class Raised:
-    """Plan: the step raised this error before, and the handler went on."""
-
-    error: bytes
-    label: str
-    moment: Moment
-
-
-@dataclass(frozen=True, slots=True)
-class Begin:
-    """Plan: run the step now."""
-
-    label: str
-    once_raised: bool
-    is_fresh: bool = False
-    """The run inherits no records, so its plain steps may use `Steps.begun`."""
-
-
-@dataclass(frozen=True, slots=True)
-class Changed:
-    """Plan: the recorded steps do not match the current handler."""
-
-    divergence: Divergence
-
-
-@dataclass(frozen=True, slots=True)
-class Refused:
-    """Plan: the step cannot have a label."""
-
-    why: str
-
-
-Plan = Known | Raised | Begin | Changed | Refused
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,15 +58,14 @@ class _Memory:
     recorded: Recorded
     results: dict[str, Step]
     """By label: the inherited ones and its own."""
-    labels: Labels
+    inherited: str
+    """The key of the last entry of its lineage, when it was loaded."""
     base: ClaimId
     base_number: int
     number: int
     """Of the last step recorded under this claim."""
     is_read: bool
     """All that it inherits is known to every member in play, and no successor can reuse its epoch."""
-    is_fresh: bool
-    """It inherits nothing, and `is_read` held from the start."""
     errors: list[_Error] = field(default_factory=list)
     """Those that steps of this run raised, in order."""
     errors_written: int = 0
@@ -120,6 +73,8 @@ class _Memory:
     """Label of a running step -> how many of `errors` came before it began."""
     errors_firm: int = 0
     """How many of them a step or an effect has followed. The other written ones hold only if the attempt succeeds."""
+    has_gone_on: bool = False
+    """It has finished a step or begun an effect, which makes the inherited errors firm."""
 
 
 class Steps:
@@ -133,6 +88,8 @@ class Steps:
         self._barrier = barrier
         self._memories: dict[str, _Memory] = {}
         self._loose_numbers: dict[Run, int] = {}
+        self._deferred: dict[Run, tuple[str, bytes]] = {}
+        """The label and the record of a running step, after which the run has written nothing."""
         self.recorded: Event[[Run, Step]] = Event()
         """This run has recorded the result of a step. What a subscriber writes goes into the same update."""
         self.replayed: Event[[Run, Step]] = Event()
@@ -143,88 +100,60 @@ class Steps:
         memory = self._memories.get(run.task)
         return list(memory.results.values()) if memory is not None and memory.run is run else ()
 
-    def begin(self, run: Run, name: str, before: str, call: Signature, reply: Callable[[Plan], None]) -> None:
-        """What to do about the next step called `name`, which follows steps with the fingerprint `before`.
+    def open(self, run: Run, reply: Callable[[str], None]) -> None:
+        """Reply when the run may use and record outcomes, with the key of the last one that it inherits.
 
         Raises:
             GateClosed: the run is over, or another replica has the task.
         """
-        memory = self._memory_of(run, name)
-        decide = partial(self._decide, memory, name, before, call, reply)
-        if memory.is_read:
-            decide()
-        else:
-            self._barrier.when_all_read(run, decide)
+        memory = self._memory_of(run)
 
-    def begun(self, run: Run, name: str, before: str, label: str) -> None:
-        """In place of `begin`: a fresh run has begun a plain step under the label that it foresaw."""
+        def opened() -> None:
+            memory.is_read = True
+            reply(memory.inherited)
+
+        if memory.is_read:
+            opened()
+        else:
+            self._barrier.when_all_read(run, opened)
+
+    def begun(self, run: Run, subject: str, record: bytes, *, may_defer: bool) -> None:
+        """Write the record of an operation, after the errors that it follows.
+
+        Args:
+            may_defer: if the step's result is the next entry of the run, that holds the record and saves an entry.
+        """
+        self.commit_errors_tentatively(run)
+        self._write_deferred(run)
         memory = self._current(run)
-        if memory is None:
-            return
-        assigned = memory.labels.assign(name, before, PLAIN)
-        assert assigned == label, f"step {label!r} of task {run.task!r} should have had the label {assigned!r}"
-        if memory.errors:
-            memory.errors_before[label] = len(memory.errors)
+        if memory is not None and memory.errors:
+            memory.errors_before[subject] = len(memory.errors)
+        if may_defer and not run.revoked:
+            self._deferred[run] = (subject, record)
+        else:
+            self.write_note(run, Note.BEGAN, subject, record)
+
+    def _write_deferred(self, run: Run) -> None:
+        if (deferred := self._deferred.pop(run, None)) is not None:
+            self.write_note(run, Note.BEGAN, *deferred)
+
+    def bind(self, run: Run, label: str, before: str, binding: bytes) -> None:
+        """Write the note by which a replica of an earlier release finds a parallel step."""
+        memory = self._current(run)
+        if memory is not None:
+            self._note(memory, Note.BOUND, label, before, binding)
 
     def has_result(self, run: Run, label: str) -> bool:
-        """Whether the run has inherited or recorded a result with this label. Raises as `begin` does."""
-        return label in self._memory_of(run, label).results
+        """Whether the run has inherited or recorded a result with this label. Raises as `open` does."""
+        return label in self._memory_of(run).results
 
-    def _memory_of(self, run: Run, name: str) -> _Memory:
+    def _memory_of(self, run: Run) -> _Memory:
         if run.revoked:  # what outlived its handler (a thread, a task of its own) must not take the next run's place
-            raise GateClosed(f"task {run.task!r} was taken over: step {name!r} does not begin")
+            raise GateClosed(f"task {run.task!r} was taken over: its step does not begin")
         memory = self._memories.get(run.task)
         if memory is None or memory.run is not run:
             memory = self._memories[run.task] = self._load(run)
         return memory
-
-    def _decide(self, memory: _Memory, name: str, before: str, call: Signature, reply: Callable[[Plan], None]) -> None:
-        memory.is_read = True
-        try:
-            label = memory.labels.assign(name, before, call)
-        except KeyReused as error:
-            reply(Refused(str(error)))
-            return
-        except Mismatch as error:
-            why = f"effect {str(error)!r} was recorded with other arguments: give parallel effects a key each"
-            reply(Changed(Divergence(why)))
-            return
-        plan = self._plan(memory, name, label, before, call)
-        shift = memory.labels.shift(name, call)
-        if label in memory.recorded.released and not isinstance(plan, Raised):
-            memory.labels.shifted[name].add(label)
-        if memory.errors:
-            memory.errors_before[label] = len(memory.errors)
-        if isinstance(plan, Known):
-            self.replayed.emit(memory.run, memory.results[label])
-        if not isinstance(plan, Begin):
-            reply(plan)
-            return
-
-        def start() -> None:
-            if self._current(memory.run) is memory:
-                if call.digest and label not in memory.labels.bindings:
-                    self._bind(memory, Binding(label=label, name=name, before=before, signature=call, shift=shift))
-                if call.is_effect:
-                    self.commit_errors(memory.run, label)
-            reply(plan)
-
-        self._barrier.when_open(memory.run, start)
-
-    def _plan(self, memory: _Memory, name: str, label: str, before: str, call: Signature) -> Plan:
-        recorded = memory.recorded
-        by_name = memory.run.spec.on_changed == "keep"
-        taken = memory.labels.taken
-        try:
-            outcome = fit_step(recorded, name=name, label=label, before=before, call=call, taken=taken, by_name=by_name)
-        except Divergence as divergence:
-            return Changed(divergence.with_traceback(None))
-        once_raised = label in recorded.released
-        if outcome is None:
-            return Begin(label, once_raised, is_fresh=memory.is_fresh)
-        if outcome.raised:
-            return Raised(outcome.packed, label, outcome.moment)
-        return Known(outcome.packed, label, once_raised, outcome.moment)
 
     def finish(self, run: Run, name: str, before: str, result: bytes, reply: Callable[[], None]) -> None:
         """Remember that the step labelled `name` returned `result`; `reply` comes when it is finished, or the run was
@@ -236,21 +165,20 @@ class Steps:
         memory = self._current(run)
         if memory is None:
             raise GateClosed(f"task {run.task!r} was taken over: step {name!r} is not remembered")
-        memory.recorded.distrust(name)
+        if self._deferred.get(run, ("", b""))[0] == name:
+            before += RECORD_MARK + b64encode(self._deferred.pop(run)[1]).decode()
         self._write_errors(memory, name)
         memory.results[name] = self._record(memory, name, before, result)
         self.recorded.emit(run, memory.results[name])
         self._barrier.when_safe_nearby(run, reply)
 
     def raised(self, run: Run, label: str, before: str, error: bytes) -> None:
-        """The step raised this error, or `RELEASED` for one that must not be replayed. Nothing is written yet."""
-        memory = self._current(run)
-        if memory is not None:
+        """The call raised this error, or `RELEASED` for one that must not be replayed. It is not written yet."""
+        if not run.revoked:
+            self._write_deferred(run)
+            memory = self._memory_of(run)
             memory.errors.append(_Error(label, before, error))
-            if before != CANCELLED:
-                memory.recorded.distrust(label)
             memory.results.pop(label, None)  # it was cancelled before its result had reached the handler
-            memory.labels.shifted[memory.labels.taken.get(label, "")].discard(label)
 
     def commit_errors(self, run: Run, label: str) -> None:
         """The step is about to make an effect, so a replay must come this way again."""
@@ -259,35 +187,38 @@ class Steps:
             self._write_errors(memory, label)
 
     def commit_errors_tentatively(self, run: Run) -> None:
-        """The handler makes a post or a child. A replay must come this way again, unless the attempt fails."""
+        """The handler goes on, or is unloaded. A replay must come this way again, unless the attempt fails."""
         memory = self._current(run)
-        if memory is not None:
+        if memory is not None and memory.is_read:
             self._write_errors_up_to(memory, len(memory.errors))
 
     def release_tentative(self, run: Run) -> None:
-        """The attempt has failed, so the errors that only posts and children have followed are not replayed."""
+        """The attempt has failed, so the errors that no result and no effect has followed are not replayed."""
         memory = self._current(run)
-        for error in memory.errors[memory.errors_firm : memory.errors_written] if memory is not None else ():
+        if memory is None:
+            return
+        for error in memory.errors[memory.errors_firm : memory.errors_written]:
             self.release(run, error.label)
+        if memory.is_read and not memory.has_gone_on:
+            intents = (one.intent for one in run.effects if one.intent and one.intent.sink.startswith(SINK_PREFIX))
+            moments = [*map(moment_of, memory.results.values()), *((one.epoch, one.stamp) for one in intents)]
+            firm = max(moments, default=BEGINNING)
+            for label, outcome in (memory.recorded.outcomes | memory.recorded.cancelled).items():
+                if outcome.raised and outcome.moment > firm:
+                    self.release(run, label)
 
     def release(self, run: Run, label: str) -> None:
         """The step's error has ended the attempt, so the next one runs the step again."""
         memory = self._current(run)
         if memory is None:
             return
-        outcome = memory.recorded.outcomes.get(label)
+        outcome = memory.recorded.outcomes.get(label) or memory.recorded.cancelled.get(label)
         written = memory.errors[: memory.errors_written]
         if (outcome is not None and outcome.raised) or any(error.label == label for error in written):
             self._note(memory, Note.RAISED, label, NOTHING_BEFORE, RELEASED)
         for index in range(memory.errors_written, len(memory.errors)):  # a parallel step may still finish
             if memory.errors[index].label == label:
                 memory.errors[index] = _Error(label, NOTHING_BEFORE, RELEASED)
-
-    def distrust(self, run: Run, label: str) -> None:
-        """The step's recorded error could not be rebuilt exactly, so the handler may take another path."""
-        memory = self._current(run)
-        if memory is not None:
-            memory.recorded.distrust(label)
 
     def effect_error(self, run: Run, key: str) -> bytes:
         """The error that the function of this effect raised, or b""."""
@@ -307,6 +238,12 @@ class Steps:
         if memory is not None and memory.is_read:
             self._note(memory, Note.RESTARTED, "", NOTHING_BEFORE, b"")
 
+    def diverged(self, run: Run) -> None:
+        """Keep the caught errors for a retry, which then follows a rollback or a fix and not a repaired service."""
+        memory = self._current(run)
+        if memory is not None and memory.is_read and (memory.errors or memory.recorded.has_errors):
+            self._note(memory, Note.DIVERGED, "", NOTHING_BEFORE, b"")
+
     def consumed_messages(self, run: Run) -> list[tuple[Step, bool]]:
         """The ends of the task's waits for a message, each with whether it is still the outcome of its wait."""
         steps = lineage(self._ledger.state.steps_of(run.task), (run.epoch, self.author))
@@ -317,6 +254,7 @@ class Steps:
     def write_note(self, run: Run, note: Note, subject: str, packed: bytes) -> None:
         """Write a loose note, unless the run is over."""
         if not run.revoked:
+            self._write_deferred(run)
             number = self._loose_numbers.get(run) or last_loose_number(self._ledger, run.task)
             self._loose_numbers[run] = number + 1
             write_loose_note(self._ledger, run.task, run.epoch, number + 1, note, subject, packed)
@@ -336,6 +274,7 @@ class Steps:
     def forget(self, run: Run) -> None:
         """The run has ended."""
         self._loose_numbers.pop(run, None)
+        self._deferred.pop(run, None)
         memory = self._memories.get(run.task)
         if memory is not None and memory.run is run:
             del self._memories[run.task]
@@ -360,23 +299,21 @@ class Steps:
             base = (steps[-1].epoch, steps[-1].author)
             base_number = steps[-1].number
         recorded = Recorded(steps, run.reopened_epoch)
-        outcomes = {} if run.spec.on_changed == "keep" else recorded.outcomes
-        places = {label: outcome.before for label, outcome in outcomes.items() if not outcome.is_kept}
         is_fresh = not steps and self._membership.is_number_spent(run.epoch // CLAIMS_OF_A_VIEW)
         return _Memory(
             run=run,
             recorded=recorded,
             results=dict(recorded.results),
-            labels=Labels(dict(recorded.bindings), places),
+            inherited=steps[-1].key if steps else "",
             base=base,
             base_number=base_number,
             number=max((step.number for step in own), default=0),
             is_read=is_fresh,
-            is_fresh=is_fresh,
         )
 
     def _write_errors(self, memory: _Memory, label: str) -> None:
         """Write the errors that came before this step began."""
+        memory.has_gone_on = True
         count = memory.errors_before.pop(label, 0)
         memory.errors_firm = max(memory.errors_firm, count)
         self._write_errors_up_to(memory, count)
@@ -386,16 +323,13 @@ class Steps:
             self._note(memory, Note.RAISED, error.label, error.before, error.packed)
         memory.errors_written = max(memory.errors_written, count)
 
-    def _bind(self, memory: _Memory, binding: Binding) -> None:
-        memory.labels.bindings[binding.label] = binding
-        self._note(memory, Note.BOUND, binding.label, binding.before, binding.pack())
-
     def _note(self, memory: _Memory, note: Note, label: str, before: str, packed: bytes) -> None:
         name, marked = note_fields(note, label, before)
         self._record(memory, name, marked, packed)
 
     def _record(self, memory: _Memory, name: str, before: str, result: bytes) -> Step:
         run = memory.run
+        self._write_deferred(run)
         me = self._membership.me.name
         memory.number += 1
         step = Step(

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import threading
 
-from actonce.core.errors import MemoryInvalid
 from actonce.features.steps.calls import OpenCalls, origin
-from actonce.features.steps.matching import Divergence
+from actonce.features.steps.operations import Divergence
 from actonce.features.steps.replay import Replay
 from actonce.model.run import Run
 from actonce_crdt import Note, pack_value
 
 
 class ThreadWrites:
-    """Refuses such a write where that is certain. Otherwise it is noted, and a rerun that lacks it stops."""
+    """Notes such a write, and a rerun that lacks it stops."""
 
     def __init__(self, *, run: Run, calls: OpenCalls, replay: Replay) -> None:
         self._run = run
@@ -24,23 +23,14 @@ class ThreadWrites:
         self._noted: set[tuple[str, str]] = set()
 
     def check(self, name: str) -> None:
-        """This thread is about to write to a name.
-
-        Raises:
-            MemoryInvalid: a running step has started it.
-        """
+        """This thread is about to write to a name."""
         thread = threading.current_thread()
         if origin.get() is None and thread.ident in self.own_threads:
             return
         for step in self._calls.all():
-            if step.threads_before is None or (step.label, name) in self._noted:
-                continue
-            if not self._replay.is_parallel and thread not in step.threads_before:
-                raise MemoryInvalid(
-                    f"a thread of step {step.label!r} cannot write to memory: return the value, and write it after"
-                )
-            self._noted.add((step.label, name))
-            self._replay.note(Note.THREAD_WROTE, step.label, pack_value(name))
+            if step.is_running and (step.label, name) not in self._noted:
+                self._noted.add((step.label, name))
+                self._replay.note(Note.THREAD_WROTE, step.label, pack_value(name))
 
     def check_none_lost(self) -> None:
         """The handler has returned.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import math
-from collections.abc import AsyncGenerator, Coroutine, Generator, Iterable, Iterator
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable, Iterator
 from contextlib import suppress
 from itertools import zip_longest
 from types import FunctionType, MethodType
@@ -17,7 +17,7 @@ from typing import Any
 
 import anyio
 
-from actonce.features.steps.recorded import Recorded, start_of_wait
+from actonce.features.steps.recorded import Moment, Recorded, start_of_wait
 from actonce_crdt import stamp_wall_s
 
 GRACE_S = 1.0
@@ -71,28 +71,29 @@ class Timers:
 class ResumedTimers:
     """Lets the timers around a wait go on in a rerun, and has them end again what they have ended before."""
 
-    def __init__(self, recorded: Recorded, *, retried_stamp: int) -> None:
+    def __init__(self, recorded: Recorded, *, retried_stamp: int, main: Callable[[], object]) -> None:
         self._recorded = recorded
         self._retried_stamp = retried_stamp
+        self._main = main
         self._counted: dict[Timer, float] = {}
 
-    def concerns(self, label: str) -> bool:
-        """Whether an earlier run has been in this wait, or has cancelled this step."""
-        return start_of_wait(label) in self._recorded.results or label in self._recorded.cancelled
+    def elapsed_s(self, began_stamp: int, wall_s: float) -> float:
+        """How long a wait has lasted. A retry after a failure gets its time anew."""
+        return wall_s - stamp_wall_s(max(began_stamp, self._retried_stamp))
 
-    async def resume(self, label: str, timers: Timers, *, wall_s: float) -> None:
-        """Return when the step may begin. A retry after a failure gets its timers anew."""
+    async def resume(self, began_stamp: int, wall_s: float) -> None:
+        """Count the time that an open wait has lasted."""
+        timers = await Timers.around(self._main())
+        timers.advance(self.elapsed_s(began_stamp, wall_s), keep_s=GRACE_S, counted=self._counted)
+
+    async def expire(self, label: str, caller: object, lasted_s: float, cancelled: Moment) -> float:
+        """Count the time after which a call was cancelled. Returns the time until the next timer fires."""
         began = self._recorded.results.get(start_of_wait(label))
-        cancelled = self._recorded.cancelled.get(label)
-        if cancelled is None:
-            assert began is not None
-            elapsed_s = wall_s - stamp_wall_s(max(began.stamp, self._retried_stamp))
-            timers.advance(elapsed_s, keep_s=GRACE_S, counted=self._counted)
-            return
         if began is not None:
-            timers.advance(stamp_wall_s(cancelled.stamp) - stamp_wall_s(began.stamp), keep_s=0.0, counted=self._counted)
-        if timers.left_s() < math.inf:
-            await anyio.sleep(max(0.0, timers.left_s()) + GRACE_S)
+            lasted_s = stamp_wall_s(cancelled[1]) - stamp_wall_s(began.stamp)
+        timers = await Timers.around(caller if began is None else self._main())
+        timers.advance(lasted_s, keep_s=0.0, counted=self._counted)
+        return min(timers.left_s(), (await Timers.around(self._main())).left_s())
 
 
 def _timers_of(task: asyncio.Task[Any]) -> Iterator[Timer]:

@@ -24,6 +24,7 @@ from actonce.core.world import RunAsync
 from actonce.features.steps.api import StepRunner, inside
 from actonce.features.steps.calls import origin
 from actonce.features.steps.options import Step, keyed_name
+from actonce.features.steps.recorded import IN_BRANCH
 from actonce.features.waits.service import SLEEP, OpenWait, Outcome, Waits
 from actonce.features.waits.signals import SIGNAL, Signals, check_label
 from actonce.tasks.values import Values
@@ -142,12 +143,12 @@ class WaitRunner:
             raise ConfigError(
                 f"{spec.call} is called inside step {enclosing!r}, which cannot be resumed halfway: wait between steps"
             )
-        deadline_ms = _deadline_rule(spec.timeout)
+        deadline_ms = deadline_rule(spec.timeout)
         name = f"{spec.call} {spec.name}".rstrip()
         entry = Step(name)
         place = ""
         if in_branch:  # steps are matched by their arguments here, and a computed timeout differs in a replay
-            place = await step(f"{name} in a branch", _own_label, name)
+            place = await step(name + IN_BRANCH, _own_label, name)
             entry = Step(place, key="began")
         repeats = 0
         while True:
@@ -170,6 +171,7 @@ class WaitRunner:
                 self._services.tell(partial(self._services.waits.end, self.run, wait))
             error: ActonceError
             if outcome is not None:
+                self._steps.replay.questions.answered(place or label)
                 if spec.check_answer is not None:
                     with self._steps.replay.checking():
                         spec.check_answer(wait)
@@ -280,10 +282,10 @@ async def _own_label(name: str) -> Any:
 
 def check_deadline(until: Until | None) -> None:
     """For a caller that acts before it waits. Raises `ConfigError` as the wait would."""
-    _deadline_rule(until)
+    deadline_rule(until)
 
 
-def _deadline_rule(until: Until | None) -> Callable[[int], int]:
+def deadline_rule(until: Until | None) -> Callable[[int], int]:
     """From the time of entry to the deadline, in unix milliseconds; 0 for none. A time in the past is due at once.
 
     Raises:

@@ -408,6 +408,7 @@ class Waits:
         if not loaded.blocked or loaded.decided or not loaded.is_replicated or not self._gate.is_open(run):
             return
         if self._executor.idle_waits(run) == len(loaded.blocked) and len(self._needs(run)) <= AFTER_MAX:
+            self._steps.commit_errors_tentatively(run)
             self._executor.unload(run)
             self._publish(loaded, unloaded=True)
             self._unloaded_at.append(self._world.now())

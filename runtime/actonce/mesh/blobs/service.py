@@ -120,6 +120,11 @@ class Blobs:
         """Whether the mesh version allows the notes of typed values. Any thread."""
         return self._ledger.mesh_version >= NOTES_VERSION
 
+    @property
+    def mesh_version(self) -> int:
+        """For code on the handler's side. Any thread."""
+        return self._ledger.mesh_version
+
     def is_inline(self, packed: bytes) -> bool:
         """Whether an entry may hold these very bytes."""
         if len(packed) > self.inline_bytes_max:

@@ -24,7 +24,7 @@ from actonce.engine.calling import ReplayAttempt
 from actonce.engine.context import handling
 from actonce.engine.context_calls import Calls
 from actonce.features.steps.calls import Origin, origin
-from actonce.features.steps.functions import inside, skippable
+from actonce.features.steps.functions import inside, latest, skippable
 from actonce.server.process import messages
 from actonce.server.process.child import END_S, WorkerProcess
 from actonce.server.process.errors import ErrorTable
@@ -163,7 +163,7 @@ class ProcessAttempt:
             return Packed(ended.result)
         for number in ended.causes:
             if (cause := self._errors.get(number)) is not None:
-                self._calls.steps.attempt_failed(cause)
+                self._calls.steps.errors.attempt_failed(cause)
         raise self._errors.receive(ended.error)
 
     async def _clean_up(self, worker: WorkerProcess) -> None:
@@ -270,6 +270,8 @@ class ProcessAttempt:
         scope = request.scope
         enclosing = self._invocations.get(scope.invocation)
         variables = (enclosing[0] if enclosing is not None else self._variables).copy()
+        if scope.is_operation:
+            self._operations.variables[request.number] = variables
         if scope.branch_number:
             self._run.branches.add(scope.branch_number)
         try:
@@ -293,11 +295,12 @@ class ProcessAttempt:
         _request.set(request.number)
         inside.set(scope.step)
         skippable.set(scope.skippable)
+        latest.set(self._operations.made_by(scope.previous))
         origin.set(
             Origin(
                 is_main_flow=scope.is_main_flow,
                 branch=scope.branch,
-                site=scope.site,
+                statement=scope.statement,
                 is_handling_error=scope.is_handling_error,
                 has_timer=scope.has_timer,
             )

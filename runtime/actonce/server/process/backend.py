@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager, nullcontext
 from copy import copy
 from dataclasses import replace
 from functools import partial
@@ -25,7 +26,9 @@ from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending
 from actonce.features.steps import identity
+from actonce.features.steps.arguments import Arguments
 from actonce.features.steps.calls import current_task, is_on_loop
+from actonce.features.steps.errors import is_control
 from actonce.features.steps.functions import inside, result_type
 from actonce.features.steps.inputs import arguments, capture
 from actonce.features.steps.options import Step, keyed_name, wants_retry
@@ -42,7 +45,7 @@ _RECORDED_AS_WORKER = re.compile(r"Context\b|SyncContext(\.(step|sleep|wait_for|
 
 
 def keep_recorded_names() -> None:
-    """Name the contexts in this process's digests as release 0.2.0 did, whose workers had classes of their own.
+    """Name the contexts in this process's legacy digests as release 0.2.0 did, whose workers had classes of their own.
 
     Otherwise a rerun would miss the records of parallel steps and effects whose arguments or branches hold `ctx`.
     """
@@ -53,8 +56,38 @@ def _unchanged(value: Any) -> Any:
     return value
 
 
+class _ArgumentChanges:
+    """Sends what a function has changed in its arguments, or makes those changes if the function is not called."""
+
+    def __init__(self, link: Link, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        self._link = link
+        self._arguments = Arguments(args, kwargs)
+        self._was_called = False
+
+    def send(self) -> None:
+        self._was_called = True
+        if changes := self._arguments.changes():
+            self._link.notify("arguments_changed", changes, inside.get())
+
+    @contextmanager
+    def restoring(self, request: int) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            if not is_control(error):
+                self._restore(request)
+            raise
+        self._restore(request)
+
+    def _restore(self, request: int) -> None:
+        if self._arguments and not self._was_called:
+            label, changes = self._link.call("recorded_changes", request)
+            if changes and not self._arguments.restore(changes):
+                self._link.call("changes_lost", label)
+
+
 class _Declared:
-    """A request whose place in the order is fixed, and the type of its answer. Recorded digests hold this name."""
+    """A request whose place in the order is fixed, and the type of its answer. Legacy digests hold this name."""
 
     def __init__(
         self,
@@ -64,7 +97,9 @@ class _Declared:
         callbacks: Callbacks | None = None,
         convert: Callable[[Any], Any] = _unchanged,
         has_timeout: bool = False,
+        changes: _ArgumentChanges | None = None,
     ) -> None:
+        self._restoring = nullcontext() if changes is None else changes.restoring(number)
         self._link = link
         self._number = number
         self._callbacks = callbacks
@@ -72,12 +107,14 @@ class _Declared:
         self._has_timeout = has_timeout
 
     async def perform(self) -> Any:
-        return self._convert(await self._link.perform(self._number, self._callbacks))
+        with self._restoring:
+            return self._convert(await self._link.perform(self._number, self._callbacks))
 
     def perform_here(self) -> Any:
         if self._has_timeout:  # its function runs in another thread, which can be given up
             return self._link.from_thread(self.perform)
-        return self._convert(self._link.perform_here(self._number, self._callbacks))
+        with self._restoring:
+            return self._convert(self._link.perform_here(self._number, self._callbacks))
 
 
 class _Wait:
@@ -160,6 +197,7 @@ class WorkerBackend:
         options = name if isinstance(name, Step) else Step(name)
         returns = result_type(fn) if options.returns is None else options.returns
         what = f"the result of step {keyed_name(options)!r}"
+        changes = _ArgumentChanges(self._link, args, kwargs)
         callback = Callback(
             fn=fn,
             args=args,
@@ -167,6 +205,7 @@ class WorkerBackend:
             pack=partial(pack_payload, what, fits=returns),
             wants_retry=partial(_wants_retry, options),
             sends_traceback=self.run.records_inputs,
+            on_end=changes.send,
         )
         number = self._link.declare(
             "step",
@@ -179,7 +218,9 @@ class WorkerBackend:
         convert = partial(_restore, annotation=returns, what=what)
         has_timeout = options.timeout_s is not None
         callbacks = {Function.MAIN: callback}
-        return _Declared(self._link, number, callbacks=callbacks, convert=convert, has_timeout=has_timeout)
+        return _Declared(
+            self._link, number, callbacks=callbacks, convert=convert, has_timeout=has_timeout, changes=changes
+        )
 
     def effect(
         self, name: str | Effect, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
@@ -191,7 +232,8 @@ class WorkerBackend:
             raise ConfigError(f"effect {options.name!r} needs a key in a thread that the handler started")
         returns = result_type(fn) if options.returns is None else options.returns
         pack = partial(_pack_receipt, options.name, returns)
-        callbacks = {Function.MAIN: Callback(fn=fn, args=args, kwargs=kwargs, pack=pack)}
+        changes = _ArgumentChanges(self._link, args, kwargs)
+        callbacks = {Function.MAIN: Callback(fn=fn, args=args, kwargs=kwargs, pack=pack, on_end=changes.send)}
         if options.lookup is not None:
             callbacks[Function.LOOKUP] = Callback(fn=options.lookup, pack=partial(_pack_found, options.name, returns))
         sent = copy(options)
@@ -209,7 +251,7 @@ class WorkerBackend:
         def convert(result: Any) -> Any:
             return None if result is None else _restore(result, returns, what=f"the result of effect {options.name!r}")
 
-        return _Declared(self._link, number, callbacks=callbacks, convert=convert).perform()
+        return _Declared(self._link, number, callbacks=callbacks, convert=convert, changes=changes).perform()
 
     def wait_for(self, name: str, timeout: Until | None, returns: Any) -> Pending:
         link = self._link
@@ -243,9 +285,9 @@ def _without_code(options: Step) -> Step:
     return sent
 
 
-def _identify(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, list[int]]:
+def _identify(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> identity.Identity:
     found = identity.of_call(fn, args, kwargs)
-    return found.digest, [id(one) for one in found.opaque]
+    return replace(found, opaque=tuple(map(id, found.opaque)))
 
 
 def _wants_retry(options: Step, error: Exception) -> bool:

@@ -20,13 +20,15 @@ import anyio
 import anyio.to_thread
 
 from actonce.core.errors import ConfigError, GateClosed, SinkRefused
+from actonce.core.handler_source import HandlerSource
+from actonce.core.world import nothing
 from actonce.features.effects.function_sink import with_idempotency_key
 from actonce.features.steps import identity
 from actonce.features.steps.api import awaited
 from actonce.features.steps.calls import current_task, is_on_loop
 from actonce.features.steps.diagnostics import traceback_of
-from actonce.features.steps.functions import inside, skippable, within
-from actonce.features.steps.sites import Site, current_site
+from actonce.features.steps.functions import inside, latest, skippable, within
+from actonce.features.steps.identity import MAIN_BRANCH, THREAD_BRANCH, Branch
 from actonce.features.steps.timers import Timers
 from actonce.features.waits.api import HandlerStopped
 from actonce.server.process import messages
@@ -50,6 +52,8 @@ class Callback:
     kwargs: Mapping[str, Any] | None = None
     wants_retry: Callable[[Exception], bool] = lambda error: False
     sends_traceback: bool = False
+    on_end: Callable[[], None] = nothing
+    """Called before the result or the error of `fn` is sent."""
 
     def call(self, invoke: Invoke) -> Any:
         """Raises `SinkRefused` instead if the gate has closed since the replica passed it."""
@@ -65,8 +69,14 @@ class Link:
     """Any thread may use it."""
 
     def __init__(
-        self, *, send: Callable[[messages.FromWorker], None], loop: asyncio.AbstractEventLoop, home: str
+        self,
+        *,
+        send: Callable[[messages.FromWorker], None],
+        loop: asyncio.AbstractEventLoop,
+        home: str,
+        source: HandlerSource,
     ) -> None:
+        self._source = source
         self._send = send
         self.loop = loop
         self.errors = ErrorTable(home=home, is_worker=True)
@@ -78,7 +88,7 @@ class Link:
         self._threads: set[object] = set()
         self._limiter = anyio.CapacityLimiter(math.inf)
         self._main: object = None
-        self._branches: WeakKeyDictionary[asyncio.Task[Any], tuple[str, int]] = WeakKeyDictionary()
+        self._branches: WeakKeyDictionary[asyncio.Task[Any], tuple[Branch, int]] = WeakKeyDictionary()
 
     # The worker's side
 
@@ -129,13 +139,13 @@ class Link:
         """
         is_main = self.is_main_flow()
         task = current_task()
-        branch = ""
+        branch = MAIN_BRANCH if is_main else THREAD_BRANCH
         number = 0
         if is_step and not is_main:
             if task is not None:
                 branch, number = self._branch(task)
-            if not branch and arguments is not None:
-                branch = identity.of_plain_arguments(*arguments)
+            if branch is THREAD_BRANCH and arguments is not None:
+                branch = branch._replace(legacy=identity.of_plain_arguments(*arguments))
         return Scope(
             step=inside.get(),
             skippable=skippable.get(),
@@ -144,7 +154,9 @@ class Link:
             branch=branch,
             branch_number=number,
             is_alone=is_step and is_main and len(asyncio.all_tasks(self.loop)) == 1,
-            site=current_site() if is_step else Site(),
+            is_operation=is_step,
+            statement=self._source.calling_statement() if is_step else b"",
+            previous=latest.get(),
             is_handling_error=sys.exception() is not None,
         )
 
@@ -153,12 +165,11 @@ class Link:
         timers = await Timers.around(self._main)
         return replace(self.scope(is_step=True), has_timer=timers.left_s() < math.inf)
 
-    def _branch(self, task: asyncio.Task[Any]) -> tuple[str, int]:
+    def _branch(self, task: asyncio.Task[Any]) -> tuple[Branch, int]:
         with self._lock:
             if task not in self._branches:
-                frame = getattr(task.get_coro(), "cr_frame", None)
                 number = next(_numbers) if isinstance(self._main, asyncio.Task) else 0
-                self._branches[task] = (identity.of_branch(frame) if frame is not None else "", number)
+                self._branches[task] = (identity.of_coroutine(task.get_coro()), number)
                 if number:
                     task.add_done_callback(lambda _: self._tell(messages.BranchEnded(number)))
             return self._branches[task]
@@ -173,6 +184,8 @@ class Link:
         """Fix the place of a request in the handler's order. Pass the number to `perform` or `perform_here`."""
         number = next(_numbers)
         self._send_open(self._request(number, operation, scope, Mode.DECLARED, args, kwargs))
+        if scope.is_operation and scope.step is not None:
+            latest.set(number)
         return number
 
     async def perform(self, number: int, callbacks: Callbacks | None = None) -> Any:
@@ -281,11 +294,18 @@ class Link:
     @contextmanager
     def _invoking(self, invoke: Invoke, callback: Callback) -> Iterator[Callable[[Any], None]]:
         """The block in which a function runs. It passes its result to what this yields; its error is sent too."""
+
+        def returned(value: Any) -> None:
+            callback.on_end()
+            self._tell(Returned(number=invoke.number, value=callback.pack(value)))
+
         invocation = _invocation.set(invoke.number)
         try:
             with continuing_trace(invoke.trace), within(invoke.step), with_idempotency_key(invoke.effect_key):
-                yield lambda value: self._tell(Returned(number=invoke.number, value=callback.pack(value)))
+                yield returned
         except Exception as error:
+            with within(invoke.step):
+                callback.on_end()
             sent = self.errors.send(error, traceback=traceback_of(error) if callback.sends_traceback else "")
             self._tell(Returned(number=invoke.number, error=sent, wants_retry=callback.wants_retry(error)))
         finally:

@@ -10,7 +10,7 @@ import io
 import pickle
 import struct
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, TypeAlias
 
@@ -20,7 +20,7 @@ from actonce.core.errors import ConfigError, told
 from actonce.core.logs import LogScope
 from actonce.core.trace_context import TraceContext
 from actonce.core.values.exact.classes import model_class
-from actonce.features.steps.sites import Site
+from actonce.features.steps.identity import MAIN_BRANCH, Branch
 from actonce.server.process.errors import SentError
 from actonce.server.process.target import Target
 from actonce_crdt import Turn
@@ -56,13 +56,15 @@ class Scope:
     invocation: int
     """The `Invoke` whose function makes it, or 0."""
     is_main_flow: bool
-    branch: str = ""
-    """The digest of its asyncio task or thread, if that is not the main flow."""
+    branch: Branch = MAIN_BRANCH
     branch_number: int = 0
     """Names that asyncio task until `BranchEnded`."""
     is_alone: bool = False
     """Nothing else of the handler is running, as far as the worker can see."""
-    site: Site = field(default_factory=Site)
+    is_operation: bool = False
+    statement: bytes = b""
+    previous: int | None = None
+    """The number of the request that it follows."""
     is_handling_error: bool = False
     has_timer: bool = False
     """The handler has put a time limit of its own around the request."""

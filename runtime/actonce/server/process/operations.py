@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Coroutine, Iterator
+from contextvars import Context
 from dataclasses import replace
 from itertools import islice
 from typing import Any, Protocol
@@ -15,11 +16,12 @@ from actonce.features.effects.function_sink import idempotency_key
 from actonce.features.effects.options import Effect
 from actonce.features.quotas.api import Spending
 from actonce.features.steps.calls import Origin, origin
+from actonce.features.steps.functions import latest
 from actonce.features.steps.identity import Identity
 from actonce.features.steps.options import Step
 from actonce.features.waits.api import Until, WaitSpec
 from actonce.server.process.messages import Function
-from actonce_crdt import Json, unpack_value
+from actonce_crdt import Json, Note, unpack_value
 
 _Pending = Coroutine[Any, Any, Any]
 
@@ -42,7 +44,9 @@ class Operations:
     def __init__(self, calls: Calls, *, invoker: Invoker) -> None:
         self._calls = calls
         self._invoker = invoker
-        self._opaque: dict[int, object] = {}
+        self.variables: dict[int | None, Context] = {}
+        """The context variables of each request that makes an operation."""
+        self._opaque: dict[object, object] = {}
         self._cursors: dict[int, Iterator[Any]] = {}
         self._spendings: dict[int, Spending] = {}
 
@@ -54,15 +58,15 @@ class Operations:
 
     # Steps and effects
 
-    def step(self, options: Step, identity: tuple[str, list[int]], *, retries_timeout: bool, input: Any) -> _Pending:
+    def step(self, options: Step, identity: Identity, *, retries_timeout: bool, input: Any) -> _Pending:
         async def function() -> Any:
             return await self._invoker.invoke(Function.MAIN)
 
-        self._identify(*identity, input=input)
+        self._identify(identity, input=input)
         options.retry_on = lambda error: self._invoker.wants_retry(error, on_timeout=retries_timeout)
         return self._calls.step(options, function)
 
-    def effect(self, options: Effect, identity: tuple[str, list[int]], call: bytes, *, has_lookup: bool) -> _Pending:
+    def effect(self, options: Effect, identity: Identity, call: bytes, *, has_lookup: bool) -> _Pending:
         async def function(*shown: Any, **named: Any) -> Any:
             until = min(self._calls.services.gate.until, self._calls.run.until)
             return await self._invoker.invoke(Function.MAIN, key=idempotency_key(), until=until)
@@ -70,17 +74,31 @@ class Operations:
         async def lookup(key: str) -> Any:
             return await self._invoker.invoke(Function.LOOKUP, key)
 
-        self._identify(*identity)
+        self._identify(identity)
         options.lookup = lookup if has_lookup else None
         described: Any = unpack_value(call)
         return self._calls.effects.declare(options, function, tuple(described["args"]), described["kwargs"])
 
-    def _identify(self, digest: str, opaque: list[int], *, input: Any = None) -> None:
+    def _identify(self, identity: Identity, *, input: Any = None) -> None:
         """Each object that the digest does not cover has a stand-in here, by its id in the worker."""
         place: Origin | None = origin.get()
         assert place is not None
-        stand_ins = tuple(self._opaque.setdefault(number, object()) for number in opaque)
-        origin.set(replace(place, identity=Identity(digest=digest, opaque=stand_ins), input=input))
+        stand_ins = tuple(self._opaque.setdefault(number, object()) for number in identity.opaque)
+        origin.set(replace(place, identity=replace(identity, opaque=stand_ins), input=input))
+
+    def made_by(self, request: int | None) -> Any:
+        """The latest operation of the request with this number; None if there is none."""
+        return self.variables[request].get(latest) if request in self.variables else None
+
+    def arguments_changed(self, changes: bytes, label: str) -> None:
+        self._calls.steps.replay.note(Note.CHANGED, label, changes)
+
+    def recorded_changes(self, request: int) -> tuple[str, bytes]:
+        operation = self.made_by(request)
+        return ("", b"") if operation is None else (operation.id, self._calls.steps.recorded_changes(operation))
+
+    def changes_lost(self, label: str) -> None:
+        self._calls.steps.changes_lost(label)
 
     # Typed waits
 

@@ -114,7 +114,7 @@ class _Worker:
 
     async def _attempt(self, begin: Begin, spec: TaskSpec) -> Ended:
         home = str(getattr(spec.handler, "__module__", ""))
-        link = self._link = Link(send=self.send, loop=asyncio.get_running_loop(), home=home)
+        link = self._link = Link(send=self.send, loop=asyncio.get_running_loop(), home=home, source=spec.source)
         log_scope.set(begin.log_scope)
         self.send(messages.Began())
         try:

@@ -267,7 +267,7 @@ def test_parallel_effects_whose_arguments_changed_are_not_repeated():
         await asyncio.gather(*(ctx.effect("mail", script.send, f"{text} {script.crashes}") for text in "ab"))
         await script.crash()
 
-    assert "give parallel effects a key each" in script.run()[1]
+    assert script.run() == (True, None)
     assert len(script.sent) == 2
 
 

@@ -67,7 +67,8 @@ def test_so_it_is_in_a_sync_handler():
     assert script.calls["primary"] == 1
 
 
-def test_without_a_later_step_it_runs_again():
+@pytest.mark.parametrize(("has_gone_on", "result"), [(False, "primary"), (True, None)])
+def test_an_error_is_fixed_once_the_next_operation_has_begun(has_gone_on, result):
     script = Script()
 
     @script.task()
@@ -75,9 +76,9 @@ def test_without_a_later_step_it_runs_again():
         try:
             return await ctx.step("primary", flaky(script))
         except Unavailable:
-            await ctx.step("fallback", script.crash)
+            await (ctx.step("fallback", script.crash) if has_gone_on else script.crash())
 
-    assert script.run() == (True, "primary")
+    assert script.run() == (True, result)
 
 
 def test_a_step_that_ran_beside_it_is_no_later_step():
@@ -178,7 +179,7 @@ def test_after_dead_retry_a_loop_of_retries_does_not_shift_results(arguments):
     assert script.calls["model"] == {"plain": 4, "hidden": 5}[arguments]
 
 
-def test_a_cancelled_step_runs_again_and_may_change_the_path():
+def test_a_cancelled_step_does_not_run_again():
     script = Script()
 
     async def primary():
@@ -195,7 +196,8 @@ def test_a_cancelled_step_runs_again_and_may_change_the_path():
         await script.crash()
         return await ctx.step("summary", str.upper, answer)
 
-    assert script.run() == (True, "PRIMARY")
+    assert script.run() == (True, "FALLBACK 1")
+    assert script.calls["primary"] == 1
 
 
 def test_an_error_that_cannot_be_rebuilt_runs_its_step_again():
@@ -229,7 +231,7 @@ def test_changed_code_is_still_noticed_after_a_replayed_error():
             await ctx.step(f"fallback {script.crashes}", dict)
         await script.crash()
 
-    assert script.run() == (False, "StepsChanged: step 'fallback 1' comes now where step 'fallback 0' was remembered")
+    assert script.run()[1].startswith("StepsChanged: a new step 'fallback 1' comes before 'fallback 0'")
 
 
 @pytest.mark.parametrize("how", ["step", "handler", "wrapped", "group"])

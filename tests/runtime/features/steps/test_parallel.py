@@ -126,10 +126,11 @@ def test_the_main_flow_and_a_branch_share_a_name():
         async def branch():
             return await script.step(ctx, "text", "b")
 
-        early = await asyncio.create_task(branch()) if script.crashes else None
+        early = asyncio.create_task(branch()) if script.crashes else None
+        await asyncio.sleep(0)
         found = await script.step(ctx, "text", "a")
         await script.crash()
-        return [found, early]
+        return [found, await early]
 
     assert script.run() == (True, ["A", "B"])
 

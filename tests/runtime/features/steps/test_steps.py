@@ -12,6 +12,7 @@ from tests.runtime.harness import Lab, run, turns
 from actonce.core.errors import ActonceError
 from actonce.core.settings import PAYLOAD_BYTES_MAX
 from actonce.engine.context import Context, SyncContext
+from actonce.features.steps.matching import CURE
 from actonce.lab.sim.feed import FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, OnChanged
@@ -87,15 +88,15 @@ def test_a_further_attempt_gets_what_was_remembered() -> None:
 @pytest.mark.parametrize(
     ("then", "says"),
     [
-        (["one", "other"], "step 'other' comes now where step 'two' was remembered"),
-        (["two"], "step 'two' was remembered after other steps than those that come before it now"),
-        (["one", "new", "two"], "step 'new' comes now where step 'two' was remembered"),
+        (["one", "other"], "a new step 'other' comes before 'two'"),
+        (["two", "new"], "a new step 'new' comes before 'one'"),
+        (["one", "new", "two"], "a new step 'new' comes before 'two'"),
     ],
 )
 def test_changed_code_gives_up_and_says_why(then: list[str], says: str) -> None:
     book = Book()
     ok, error = booked(book, "book", then)
-    assert (ok, error) == (False, f"StepsChanged: {says}")
+    assert (ok, error) == (False, f"StepsChanged: {says}, which is recorded: {CURE}")
     assert book.ran == ["one", "two"]
 
 
@@ -137,7 +138,7 @@ def test_changed_code_is_noticed_in_a_group_of_steps(on_changed: OnChanged) -> N
         await lab.form()
         return await lab.outcome("group")
 
-    says = "StepsChanged: step 'b' was remembered after other steps than those that come before it now"
+    says = f"StepsChanged: a new step 'c' comes before 'a', which is recorded: {CURE}"
     assert run(scenario) == ((False, says) if on_changed == "fail" else (True, ["B", "C"]))
 
 

@@ -1,0 +1,126 @@
+"""`ctx.gather`: a wait for other tasks. A result never changes, so only failures and timeouts are recorded."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+import anyio
+
+from actonce.core.errors import PayloadInvalid, TaskFailed, WaitTimeout
+from actonce.engine.actions import Actions
+from actonce.engine.services import HandlerServices
+from actonce.features.steps.api import StepRunner
+from actonce.features.steps.identity import of_value
+from actonce.features.steps.operations import Operation
+from actonce.features.steps.recorded import BEGINNING, CALL, GATHER
+from actonce.features.waits.api import Until, deadline_rule
+from actonce.model.agent import unpack_result
+from actonce.tasks.children import check_run
+from actonce.tasks.values import check_reads
+from actonce_crdt import Done, unpack_value
+
+REASONS_BYTES_MAX = 64 * 1024
+"""Of all failures of one gather, which must fit into a recorded error."""
+
+
+class TasksFailed(Exception):
+    """The recorded outcome of a gather in which tasks have failed. Its name is stored."""
+
+    def __init__(self, reasons: list[str | None]) -> None:
+        super().__init__(f"{len(reasons) - reasons.count(None)} of {len(reasons)}")
+        self.reasons = reasons
+        """In the order of the sorted ids; None for a success."""
+
+
+class Gathering:
+    """One call of `Context.gather`."""
+
+    def __init__(
+        self, services: HandlerServices, steps: StepRunner, actions: Actions, operation: Operation, tasks: Sequence[str]
+    ) -> None:
+        self._services = services
+        self._steps = steps
+        self._actions = actions
+        self._operation = operation
+        self._tasks = tasks
+        self._sorted = sorted(set(tasks))
+
+    async def results(self, *, return_exceptions: bool, limit: Until | None) -> list[Any]:
+        """See `Context.gather`."""
+        steps = self._steps
+        if steps.run.task in self._tasks:
+            raise PayloadInvalid(f"task {steps.run.task!r} waits for itself: it would never end")
+        failures = {}
+        with steps.replay.under_way(self._operation):
+            try:
+                packed = await self._perform(limit)
+            except TasksFailed as failed:
+                for task, reason in zip(self._sorted, failed.reasons, strict=True):
+                    if reason is not None:
+                        failures[task] = TaskFailed(f"task {task!r} failed: {reason}")
+                        steps.errors.release_if_uncaught(failures[task], CALL + self._operation.id)
+                if not return_exceptions:
+                    raise next(failures[task] for task in self._tasks if task in failures) from None
+                with steps.replay.order.busy():
+                    packed = await self._outcomes([task for task in self._sorted if task not in failures], math.inf)
+        return [failures.get(task) or unpack_result(self._services.agent, task, packed[task]) for task in self._tasks]
+
+    async def _perform(self, limit: Until | None) -> dict[str, bytes]:
+        services = self._services
+        steps = self._steps
+        replay = steps.replay
+        operation = self._operation
+        deadline_ms = deadline_rule(limit)
+        with replay.order.busy():
+            if steps.run.turn is not None:
+                await services.wait(partial(services.conversations.check_gather, steps.run, self._tasks))
+            known: list[Done] | None = await services.ask(lambda reply: reply(services.children.outcomes(self._tasks)))
+
+        async def wait() -> dict[str, bytes]:
+            now_s = since_s = services.world.wall()
+            if operation.record is not None and known is None:
+                since_s -= steps.resumed.elapsed_s(operation.record.began[1], now_s)
+                await steps.resumed.resume(operation.record.began[1], now_s)
+            is_limited = limit is not None and known is None
+            left_s = deadline_ms(int(since_s * 1000)) / 1000 - now_s if is_limited else math.inf
+            return await self._outcomes(self._sorted, left_s)
+
+        if operation.group.scope:
+            return await wait()
+        operation.id = replay.labels.next_call(f"{GATHER} {of_value(self._sorted).hex()}")
+        is_legacy = operation.id not in replay.history.records and replay.history.is_legacy
+        await replay.match(operation, is_known=is_legacy)
+        replay.seal(operation)
+        has_succeeded = known is not None and all(one.ok for one in known)
+        is_replayed = has_succeeded and (is_legacy or CALL + operation.id in replay.history.ended)
+        return await self._actions.carry_out(operation, wait, ended=BEGINNING if is_replayed else None)
+
+    async def _outcomes(self, tasks: Sequence[str], left_s: float) -> dict[str, bytes]:
+        """The packed results.
+
+        Raises:
+            TasksFailed, WaitTimeout: not all have one.
+        """
+        services = self._services
+        run = self._steps.run
+        deadline = self._steps.deadline
+        check_run(run)
+        check_reads(run)
+        with deadline.waiting(), anyio.move_on_after(max(0.0, left_s)) as scope:
+            done: list[Done] = await services.ask_unless(lambda reply: services.children.gather(run, tasks, reply))
+        check_run(run)
+        if scope.cancelled_caught:
+            raise WaitTimeout(f"the gathered tasks did not all end in time: {', '.join(tasks):.200}")
+        packed = [await services.values.load(one.result, run, deadline) for one in done]
+        if failed := sum(not one.ok for one in done):
+            room = REASONS_BYTES_MAX // failed
+            pairs = zip(done, packed, strict=True)
+            raise TasksFailed([None if one.ok else _reason(result, room) for one, result in pairs])
+        return dict(zip(tasks, packed, strict=True))
+
+
+def _reason(packed: bytes, room: int) -> str:
+    return str(unpack_value(packed)).encode()[:room].decode(errors="ignore")

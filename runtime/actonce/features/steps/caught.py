@@ -1,0 +1,120 @@
+"""Rule 1 for errors and cancellations: once the handler has gone on, a rerun gets them again."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from functools import partial
+
+from actonce.core.thread_bridge import ThreadBridge
+from actonce.features.steps.branches import GRACE_S
+from actonce.features.steps.errors import is_control, pack_error, rebuild_error, related
+from actonce.features.steps.matching import CURE
+from actonce.features.steps.operations import Divergence, Operation
+from actonce.features.steps.recorded import CANCELLED, RELEASED
+from actonce.features.steps.replay import Replay
+from actonce.features.steps.service import Steps
+from actonce.features.steps.timers import ResumedTimers
+from actonce.model.run import Run
+from actonce.tasks.deadline import AttemptDeadline
+from actonce_crdt import Note, pack_value
+
+
+class CaughtErrors:
+    """The errors of one attempt's calls, each under the label of its call."""
+
+    def __init__(
+        self,
+        *,
+        bridge: ThreadBridge,
+        steps: Steps,
+        run: Run,
+        deadline: AttemptDeadline,
+        replay: Replay,
+        timers: ResumedTimers,
+    ) -> None:
+        self._bridge = bridge
+        self._steps = steps
+        self._run = run
+        self._deadline = deadline
+        self._replay = replay
+        self._timers = timers
+        self.home = str(getattr(run.spec.handler, "__module__", ""))
+        """The name of the handler's module."""
+        self.has_new = False
+        """A call has raised since the last operation began."""
+        self._errors: list[tuple[BaseException, Callable[[], None]]] = []
+        """Errors that calls raised, and what the engine does if one ends the attempt."""
+
+    def raised(self, operation: Operation, label: str, before: str, error: BaseException) -> None:
+        """A call ends with this error, which is recorded if the handler goes on. Any thread."""
+        if isinstance(error, GeneratorExit):  # the coroutine is being collected, perhaps on the engine thread
+            return
+        replay = self._replay
+        if replay.divergence is not None:  # the history must still fit the code that wrote it
+            return
+        is_attempt_over = self._deadline.scope is not None and self._deadline.scope.cancel_called
+        if isinstance(error, asyncio.CancelledError) and not is_attempt_over:
+            before = CANCELLED
+            lasted_s = [replay.now() - operation.started_s, replay.now() - replay.started_s]
+            replay.note(Note.ENDED, label, pack_value(lasted_s))
+        packed = pack_error(error) if isinstance(error, Exception) and not is_control(error) else RELEASED
+        self.has_new = True
+        self._bridge.tell(partial(self._steps.raised, self._run, label, before, packed))
+        if packed != RELEASED or before == CANCELLED:
+            self.release_if_uncaught(error, label)
+
+    async def replay(self, operation: Operation, label: str) -> None:
+        """Raise the recorded error of a call, or wait for its cancellation. Return if it has neither."""
+        history = self._replay.history
+        if label in history.recorded.cancelled:
+            await self._park(operation, label)
+        outcome = history.recorded.outcomes.get(label)
+        if outcome is not None and outcome.raised:
+            rebuilt = rebuild_error(outcome.packed, self.home)
+            if not rebuilt.is_complete:  # so the handler may take another path
+                history.distrust(label)
+            if rebuilt.is_catchable:
+                await self._replay.deliver_recorded(operation, history.end_of(label))
+                self.release_if_uncaught(rebuilt.error, label)
+                raise rebuilt.error
+
+    async def _park(self, operation: Operation, label: str) -> None:
+        """It does not run again, unless nothing cancels it in time and the policy or an operator allows that."""
+        replay = self._replay
+        history = replay.history
+        lasted_s, run_s = history.cancelled_after_s.get(label, (0.0, 0.0))
+        replay.parked[operation] = history.end_of(label)
+        try:
+            with self._deadline.waiting():
+                await replay.deliver_recorded(operation, history.end_of(label))
+                left_s = await self._timers.expire(label, operation.task, lasted_s, history.end_of(label))
+                await asyncio.sleep(max(run_s, left_s if left_s < math.inf else 0.0) + GRACE_S)
+        except asyncio.CancelledError as error:
+            replay.delivered(operation)
+            self.release_if_uncaught(error, label)
+            raise
+        finally:
+            del replay.parked[operation]
+        if label in history.cancelled_after_s and history.end_of(label)[0] > replay.waived_epoch:
+            with replay.checking():
+                raise Divergence(f"the handler has cancelled {operation.id!r} before, and no longer does: {CURE}")
+        history.distrust(label)
+
+    def release_if_uncaught(self, error: BaseException, label: str) -> None:
+        """The call runs again if this error, or one raised from it, ends the attempt."""
+        self.if_uncaught(error, partial(self._steps.release, self._run, label))
+
+    def if_uncaught(self, error: BaseException, action: Callable[[], None]) -> None:
+        """Run `action` on the engine if this error, or one raised from it, ends the attempt."""
+        self._errors.append((error, action))
+
+    def attempt_failed(self, error: BaseException) -> None:
+        """The handler raised this error."""
+        if self._replay.divergence is not None:
+            return
+        causes = {id(one) for one in related(error, implicit=True)}
+        for known, action in self._errors:
+            if id(known) in causes:
+                self._bridge.tell(action)

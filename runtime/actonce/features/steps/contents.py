@@ -1,0 +1,65 @@
+"""Looks into inputs that differ from the recorded ones, to tell another subject from another time of day. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from zlib import crc32
+
+from actonce_crdt import parse_ref, unpack_value, without_notes
+
+WORDS_MAX = 16
+WORD_BYTES = 3
+NAME_CHARS_MAX = 80
+_WORD = re.compile(r"\w+(?:[-.:/@]\w+)*")
+"""An address, a date or a time is one word."""
+
+
+def values_in(stored: bytes, *, with_keys: bool = False) -> Iterator[object]:
+    """The scalars of a stored value. A blob has none."""
+    pending = [unpack_value(without_notes(stored))] if stored and parse_ref(stored) is None else []
+    while pending:
+        value = pending.pop()
+        if isinstance(value, dict):
+            yield from value if with_keys else ()
+            pending += reversed(value.values())
+        elif isinstance(value, list):
+            pending += reversed(value)
+        else:
+            yield value
+
+
+def word_digests(values: Iterable[object]) -> bytes:
+    """Short hashes of the first texts of an input, and of their first words."""
+    texts = [one[:200] for one in islice(values, WORDS_MAX) if isinstance(one, str)]
+    names = [text for text in texts if len(text) <= NAME_CHARS_MAX]
+    words = dict.fromkeys([*names, *_WORD.findall(" ".join(texts))])
+    return b"".join(map(_hash, islice(words, WORDS_MAX)))
+
+
+def members_of(stored: bytes) -> set[bytes]:
+    """The hashes of the short texts in a payload or a result, over which a handler may loop."""
+    values = values_in(stored, with_keys=True)
+    return {_hash(one) for one in values if isinstance(one, str) and len(one) <= NAME_CHARS_MAX}
+
+
+def name_different_members(mine: bytes, theirs: bytes, collections: Iterable[set[bytes]]) -> bool:
+    """Whether each of two `word_digests` has a member of one collection that the other lacks."""
+    only_mine = _split(mine) - _split(theirs)
+    only_theirs = _split(theirs) - _split(mine)
+    return bool(only_mine and only_theirs) and any(only_mine & one and only_theirs & one for one in collections)
+
+
+def wording(values: Iterable[object]) -> str:
+    """The words of texts and numbers, with a space around each, so that `in` finds only whole words."""
+    texts = (str(one) for one in values if one is not None and not isinstance(one, bool | bytes))
+    return f" {' '.join(_WORD.findall(' '.join(texts)))} "
+
+
+def _hash(text: str) -> bytes:
+    return crc32(text.encode(errors="replace")).to_bytes(4)[:WORD_BYTES]
+
+
+def _split(digests: bytes) -> set[bytes]:
+    return {digests[start : start + WORD_BYTES] for start in range(0, len(digests), WORD_BYTES)}

@@ -1,0 +1,86 @@
+"""An operation of the running handler, and the error for one that does not fit the history. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import islice
+
+from actonce.features.steps.contents import values_in, word_digests
+from actonce.features.steps.identity import VALUES_KEPT, Identity
+from actonce.features.steps.recorded import BEGINNING, Moment
+from actonce.features.steps.records import Pin, Record, input_digest
+
+READ_BYTES_MAX = 1 << 20
+ASK_AGAIN = "`actonce dead retry --from STEP --void-answers` asks again"
+
+
+class Divergence(Exception):
+    """A rerun does not fit the recorded history."""
+
+    def __init__(
+        self, why: str, *, restarts: bool = False, pin: tuple[str, Pin] | None = None, is_accepted: bool = False
+    ) -> None:
+        super().__init__(why)
+        self.restarts = restarts
+        """Running the steps again would end it."""
+        self.pin = pin
+        """Pinning this record would end it."""
+        self.is_accepted = is_accepted
+        """The handler is to start again after that, and the task goes on."""
+
+
+@dataclass(eq=False, kw_only=True, slots=True)
+class Operation(Record):
+    """A step, effect, post, child or wait, from the moment at which the handler makes it."""
+
+    task: object = None
+    """The asyncio task that has made it; None for a thread or a worker process."""
+    legacy_input: bytes | None = None
+    legacy_branch: str = ""
+    """With `legacy_input`: the digests that earlier releases have recorded."""
+    values: Sequence[object] = ()
+    """The first scalars of its input."""
+    body: bytes = b""
+    """Of a post."""
+    follows_own: bool = False
+    """Its own asyncio task has made the operation that it follows."""
+    newest: Moment = BEGINNING
+    """When the latest step ran whose result it may depend on."""
+    record: Record | None = None
+    """The one that it was matched with."""
+    is_awaited: bool = True
+    """Its caller waits for it, and has not made a task of it."""
+    is_alone: bool = True
+    """The main flow awaits it, and no other one has been under way beside it."""
+    started_s: float = 0.0
+    has_ended: bool = False
+
+    def describe(self, call: Identity) -> None:
+        """Set the input of a step or an effect."""
+        self.input = call.digest
+        self.legacy_input = bytes.fromhex(call.legacy)
+        self.values = call.values
+        self.words = word_digests(call.values)
+
+    def describe_body(self, packed: bytes) -> None:
+        """Set the input of a post or a child."""
+        self.input = input_digest(packed)
+        self.values = list(islice(values_in(packed), VALUES_KEPT)) if len(packed) <= READ_BYTES_MAX else ()
+        self.words = word_digests(self.values)
+
+    def has_input_of(self, record: Record) -> bool:
+        """Whether the data of the two is equal, and goes to the same place."""
+        return record.group.target == self.group.target and record.input in (self.input, self.legacy_input)
+
+    def has_branch_of(self, record: Record) -> bool:
+        """Whether their asyncio tasks have equal arguments."""
+        return record.position.branch == (self.legacy_branch if record.is_legacy else self.position.branch)
+
+    def has_statement_of(self, record: Record) -> bool:
+        """Whether their calls read the same."""
+        return record.statement[:-1] == self.statement[:-1]
+
+    def may_be_alternative_of(self, record: Record) -> bool:
+        """Whether their calls could be the two arms of an `if`."""
+        return self.has_branch_of(record) and record.statement[-1:] == self.statement[-1:]

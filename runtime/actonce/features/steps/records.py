@@ -1,0 +1,148 @@
+"""What is recorded of an operation when it begins. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import NamedTuple
+
+import msgpack
+
+from actonce.features.steps.recorded import NOW, QUESTIONS, Moment
+from actonce_crdt import value_digest
+
+INPUT_BYTES = 8
+MAIN = ""
+"""The branch of the handler's own asyncio task or thread."""
+
+POST = "post"
+CHILD = "child"
+STEP = "step"
+EFFECT = "effect"
+WAIT = "wait"
+ACTIONS = (POST, CHILD, EFFECT)
+
+
+class Group(NamedTuple):
+    """The operations that can be mistaken for each other."""
+
+    type: str
+    target: str
+    """The sink, the kind of task, or the name of the step, effect or wait."""
+    scope: str
+    """The label of the enclosing step, or ""."""
+
+    def __str__(self) -> str:
+        joint = {POST: " to", CHILD: " of kind"}.get(self.type, "")
+        return f"{self.type}{joint} {self.target!r}"
+
+
+class Position(NamedTuple):
+    """Where in a run an operation is made."""
+
+    branch: str = MAIN
+    """The digest of the plain arguments of its asyncio task."""
+    after: str = ""
+    """The id of the operation that it follows."""
+    offset: int = 0
+    """How many others follow that one and run beside it, as the arguments of one `asyncio.gather` do."""
+
+
+class Pin(IntEnum):
+    """What may still match a record that was once mistaken."""
+
+    STATEMENT = 1
+    INPUT = 2
+
+
+@dataclass(eq=False, kw_only=True, slots=True)
+class Record:
+    """One operation, as a run makes it or as an earlier run has made it."""
+
+    group: Group
+    position: Position
+    id: str = ""
+    """The key of the post, the id of the child, or the label of any other."""
+    number: int = 0
+    """Of a post or child without a key, within its scope."""
+    has_key: bool = False
+    input: bytes = b""
+    """The digest of its data; empty if it has none."""
+    words: bytes = b""
+    """See `contents.word_digests`."""
+    version: bytes = b""
+    statement: bytes = b""
+    """With `version`: see `HandlerSource`. Both are empty in a record of an earlier release."""
+    attempt: int = 0
+    delay_ms: int = 0
+    """How long the handler took to come to it from the operation that it follows."""
+    is_skippable: bool = False
+    is_parallel: bool = False
+    """Another operation was under way."""
+    handles_error: bool = False
+
+    # Not stored: `History` derives these.
+    began: Moment = NOW
+    ran: Moment = NOW
+    """When it last began, which differs from `began` if it ran again."""
+    has_acted: bool = False
+    has_outcome: bool = False
+    is_provisional: bool = False
+    """It followed an outcome that the handler may not get again, such as a released error."""
+    round: str = ""
+    """The id of the last operation before it that is no post."""
+    sealed_by: Record | None = None
+    """The next wait after it."""
+
+    @property
+    def is_legacy(self) -> bool:
+        """Whether an earlier release has made it."""
+        return not self.version
+
+    @property
+    def is_binding(self) -> bool:
+        """Whether anything has come of it."""
+        return self.has_acted or self.has_outcome
+
+    @property
+    def is_question(self) -> bool:
+        """Whether it is a wait that somebody answers."""
+        return self.group.type == WAIT and self.group.target.startswith(QUESTIONS)
+
+    def pack(self) -> bytes:
+        """The content of its note."""
+        packed: bytes = msgpack.packb([self.group, self.position, *(getattr(self, name) for name in _STORED)])
+        return packed
+
+    @classmethod
+    def unpack(cls, subject: str, packed: bytes, moment: Moment) -> Record:
+        """The inverse of `pack`."""
+        group, position, *values = msgpack.unpackb(packed)
+        fields = dict(zip(_STORED, values, strict=False))
+        return cls(group=Group(*group), position=Position(*position), id=subject, began=moment, ran=moment, **fields)
+
+
+_STORED = (
+    "number",
+    "has_key",
+    "input",
+    "words",
+    "version",
+    "statement",
+    "attempt",
+    "delay_ms",
+    "is_skippable",
+    "is_parallel",
+    "handles_error",
+)
+"""In the order of the stored format, which may only be extended."""
+
+
+def input_digest(stored: bytes) -> bytes:
+    """Of a body or a payload, packed or as an entry holds it."""
+    return value_digest(stored)[:INPUT_BYTES]
+
+
+def numbered(name: str, count: int) -> str:
+    """The label of the `count`-th call of a name."""
+    return name if count == 1 else f"{name}#{count}"

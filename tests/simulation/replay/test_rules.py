@@ -1,0 +1,350 @@
+"""The three rules of replay, and each trap around them."""
+
+import asyncio
+import itertools
+import time
+from dataclasses import dataclass, field
+
+import pytest
+from tests.simulation.replay.deploying import deployed, release
+
+from actonce import ConfigError, TaskFailed, WaitTimeout
+from actonce.testing import Harness
+
+clock = time.perf_counter_ns
+
+
+async def echo(value, *ignored):
+    return value
+
+
+def with_helpers(handler, **options):
+    agent = release(handler, **options)
+
+    @agent.task("slow")
+    async def slow(ctx, payload):
+        await ctx.sleep("1h")
+        return "late"
+
+    @agent.task("flaky", retries=0)
+    async def flaky(ctx, payload):
+        return 1 / (ctx.attempt - 1)
+
+    @agent.task("set")
+    async def set_memory(ctx, values):
+        for name, value in values.items():
+            ctx.memory[name] = value
+
+    return agent
+
+
+# What the handler saw, it sees again
+
+
+def test_the_timeout_of_a_gather_survives_a_restart_and_is_replayed():
+    async def job(ctx, payload):
+        try:
+            [found] = await ctx.gather(await ctx.spawn("slow", None), timeout="10m")
+        except WaitTimeout:
+            found = "fallback"
+        await ctx.post("out", found)
+        await ctx.sleep("2h")
+        return found
+
+    with Harness(with_helpers(job)) as bot:
+        task = bot.submit("job")
+        bot.skip("6m")
+        bot.crash()
+        bot.skip("3m")
+        assert bot.posts() == []
+        bot.skip("2m")
+        assert bot.posts() == ["fallback"]
+        assert (task.result(within="3h"), bot.tasks("slow")[0].result()) == ("fallback", "late")
+
+
+def test_a_sync_gather_checks_its_timeout_and_waits_anew_after_a_retry():
+    def job(ctx, payload):
+        child = ctx.spawn("slow", None)
+        with pytest.raises(ConfigError):
+            ctx.gather(child, timeout="soon")
+        return ctx.gather(child, timeout="40m")
+
+    with Harness(with_helpers(job)) as bot:
+        task = bot.submit("job")
+        with pytest.raises(TaskFailed, match="did not all end in time"):
+            task.result(within="45m")
+        task.retry()
+        assert task.result(within="1h") == ["late"]
+
+
+@pytest.mark.parametrize("is_caught", [True, False])
+def test_a_failed_child_stays_failed_only_for_a_parent_that_went_on(is_caught):
+    async def job(ctx, payload):
+        [found] = await ctx.gather(await ctx.spawn("flaky", None), return_exceptions=is_caught)
+        await ctx.sleep("1h")
+        return type(found).__name__
+
+    with Harness(with_helpers(job, retries=0)) as bot:
+        task = bot.submit("job")
+        bot.tasks("flaky")[0].retry()
+        if not is_caught:
+            task.retry()
+        assert task.result(within="2h") == ("TaskFailed" if is_caught else "float")
+
+
+def shop(done, limit_s):
+    async def job(ctx, payload):
+        try:
+            async with asyncio.timeout(limit_s):
+                await ctx.step("stock", asyncio.sleep, 0 if done else 60)
+        except TimeoutError:
+            await ctx.effect("refund", done.append, "refund")
+        else:
+            await ctx.effect("ship", done.append, "ship")
+        await ctx.sleep("1h")
+
+    return release(job)
+
+
+def test_a_step_that_is_no_longer_cancelled_stops_the_task_and_a_rollback_keeps_its_path():
+    done = []
+    with Harness(shop(done, 10)) as bot:
+        task = bot.submit("job")
+        bot.deploy(shop(done, None))
+        with pytest.raises(TaskFailed, match="has cancelled 'stock' before"):
+            task.result(within="2h")
+        bot.deploy(shop(done, 10))
+        task.retry()
+        task.result(within="2h")
+        assert done == ["refund"]
+
+
+def test_the_timeout_of_an_attempt_fixes_no_cancellation():
+    async def job(ctx, payload):
+        return await ctx.step("work", asyncio.sleep, 60 if ctx.attempt == 1 else 0, "done")
+
+    with Harness(release(job, timeout=5)) as bot:
+        assert bot.submit("job").result(within="5m") == "done"
+
+
+@dataclass
+class Basket:
+    items: list = field(default_factory=list)
+    tags: set = field(default_factory=set)
+    notes: dict = field(default_factory=lambda: {"old": 1})
+    total: int = 0
+
+
+@pytest.mark.parametrize("item", ["tea", object()], ids=["data", "object"])
+def test_what_a_step_changes_in_its_arguments_is_restored_or_stops_the_rerun(item):
+    calls = []
+
+    def fill(basket, log):
+        log.append("called")
+        basket.items.append(item)
+        basket.tags.add("hot")
+        basket.notes["new"] = basket.notes.pop("old")
+        basket.total += 3
+
+    async def job(ctx, payload):
+        basket = Basket(items=[clock()])
+        await ctx.step("fill", fill, basket, calls)
+        await ctx.sleep("1h")
+        return [basket.items[1:], sorted(basket.tags), basket.notes, basket.total]
+
+    with Harness(release(job)) as bot:
+        task = bot.submit("job")
+        calls.append("by another task")
+        if item == "tea":
+            assert task.result(within="2h") == [["tea"], ["hot"], {"new": 1}, 3]
+        else:
+            with pytest.raises(TaskFailed, match="return the value from the step"):
+                task.result(within="2h")
+        assert calls == ["called", "by another task"]
+
+
+def test_a_loop_may_poll_memory():
+    async def job(ctx, payload):
+        while not ctx.memory.get("paid"):
+            await ctx.post("out", "please pay")
+            await ctx.sleep("1d")
+        await ctx.post("out", "thanks")
+        ctx.memory["paid"] = False
+
+    with Harness(with_helpers(job)) as bot:
+        task = bot.submit("job")
+        bot.skip("30h")
+        bot.submit("set", {"paid": True})
+        task.result(within="1d")
+        assert (bot.posts(), bot.memory("paid")) == (["please pay", "please pay", "thanks"], False)
+
+
+@pytest.mark.parametrize("writes", [False, True])
+def test_the_approved_price_is_the_one_that_was_read_and_overwrites_no_newer_one(writes):
+    async def job(ctx, payload):
+        price = ctx.memory["price"]
+        await ctx.post("out", f"Pay {price}?")
+        await ctx.wait_for("approval")
+        if writes:
+            ctx.memory["price"] = price + 1
+        await ctx.post("other", [price, ctx.memory["price"]])
+
+    with Harness(with_helpers(job)) as bot:
+        bot.submit("set", {"price": 40})
+        task = bot.submit("job")
+        bot.submit("set", {"price": 400})
+        bot.skip("1h")
+        task.signal("approval")
+        assert (task.state, bot.posts("other")) == (("failed", []) if writes else ("done", [[40, 400]]))
+        assert bot.memory("price") == 400
+
+
+# A wait seals the history before it
+
+
+@pytest.mark.parametrize("uses_draft", [False, True])
+def test_a_question_may_vary_unless_an_action_holds_what_was_not_shown(uses_draft):
+    drafts, mailed = itertools.count(1), []
+
+    async def job(ctx, payload):
+        draft = f"draft {next(drafts)}"
+        await ctx.post("out", f"Send {draft} to ann?")
+        await ctx.wait_for("approval")
+        await ctx.effect("mail", mailed.append, draft if uses_draft else "ann")
+
+    bot, task = deployed(job, job)
+    with bot:
+        task.signal("approval")
+        assert (task.state, mailed) == (("failed", []) if uses_draft else ("done", ["ann"]))
+
+
+def test_an_inserted_question_does_not_take_the_answer_to_the_open_one():
+    async def old(ctx, payload):
+        await ctx.post("out", "Refund?")
+        await ctx.wait_for("approval")
+
+    async def new(ctx, payload):
+        await ctx.post("out", "Close the account?")
+        await ctx.wait_for("approval")
+        await ctx.post("other", "closed")
+        await ctx.post("out", "Refund?")
+        await ctx.wait_for("approval")
+
+    bot, task = deployed(old, new)
+    with bot, pytest.raises(TaskFailed, match="now asks something else"):
+        task.result()
+
+
+# Nothing new acts while a record is unexplained
+
+
+def test_an_added_id_shifts_no_recorded_one_into_an_action():
+    async def old(ctx, payload):
+        order = await ctx.uuid()
+        await ctx.post("out", str(order))
+        await ctx.wait_for("approval")
+
+    async def new(ctx, payload):
+        await ctx.uuid()
+        order = await ctx.uuid()
+        await ctx.post("out", str(order))
+        await ctx.wait_for("approval")
+        await ctx.post("other", str(order))
+
+    bot, task = deployed(old, new)
+    with bot:
+        assert task.state == "failed"
+        task.retry()
+        task.signal("approval")
+        assert bot.posts("other") == bot.posts("out")
+
+
+def test_a_half_finished_loop_over_a_set_tells_nobody_another_ones_result():
+    directions = itertools.chain([1], itertools.repeat(-1))
+
+    async def job(ctx, users):
+        for user in users[:: next(directions)]:
+            await ctx.post("out", [user, await ctx.step("fetch", echo, f"balance of {user}")])
+
+    with Harness(release(job)) as bot:
+        bot.crash(at="after step fetch")
+        task = bot.submit("job", ["ann", "bob"])
+        assert (task.state, bot.posts()) == ("failed", [])
+        task.retry()
+        assert bot.posts() == [["bob", "balance of bob"], ["ann", "balance of ann"]]
+
+
+def test_a_patch_is_false_before_a_child_with_a_key():
+    async def old(ctx, payload):
+        await ctx.spawn("ship", 1, key="parcel")
+
+    async def new(ctx, payload):
+        await ctx.spawn("audit" if ctx.patched("audit") else "ship", 1, key="parcel")
+
+    bot, task = deployed(old, new, "after spawn ship")
+    with bot:
+        assert (task.state, bot.posts()) == ("done", ["ship 1"])
+
+
+def test_a_sibling_may_sleep_for_long_before_it_comes_to_its_record():
+    async def job(ctx, payload):
+        async def late():
+            await asyncio.sleep(100)
+            await ctx.effect("mail", echo, "late")
+
+        async def other():
+            await ctx.step("slow", asyncio.sleep, 120)
+            return await ctx.effect("mail", echo, "other")
+
+        return await asyncio.gather(late(), other())
+
+    bot, task = deployed(job, job, "after step slow")
+    with bot:
+        assert task.result(within="10m") == [None, "other"]
+
+
+@pytest.mark.parametrize("beat", ["post", "effect"])
+def test_a_heartbeat_beside_a_step_neither_stops_a_rerun_nor_swallows_the_answer(beat):
+    async def job(ctx, payload):
+        work = asyncio.create_task(ctx.step("model", asyncio.sleep, 60, "answer"))
+        while not work.done():
+            await (ctx.post("out", f"busy {clock()}") if beat == "post" else ctx.effect("typing", echo, clock()))
+            await asyncio.sleep(4)
+        await ctx.post("out", await ctx.step("polish", echo, work.result()))
+
+    bot, task = deployed(job, job, "after step model")
+    with bot:
+        task.result(within="1m")
+        assert bot.posts()[-1] == "answer"
+
+
+def test_ids_stay_with_their_branches_behind_a_lock_in_any_order():
+    directions = itertools.chain([1], itertools.repeat(-1))
+
+    async def job(ctx, payload):
+        lock = asyncio.Lock()
+
+        async def order(user):
+            async with lock:
+                made = [user, str(await ctx.uuid())]
+                await ctx.post("out", made)
+                return made
+
+        return await asyncio.gather(*map(order, "abc"[:: next(directions)]))
+
+    bot, task = deployed(job, job, "after post out#2")
+    with bot:
+        assert sorted(task.result(within="1m")) == sorted(bot.posts())
+
+
+def test_an_apology_before_a_raise_does_not_swallow_the_answer():
+    async def job(ctx, payload):
+        if ctx.attempt == 1:
+            await ctx.post("out", "sorry")
+            raise ConnectionError
+        else:
+            await ctx.post("out", "answer")
+
+    with Harness(release(job)) as bot:
+        bot.submit("job").result(within="1m")
+        assert bot.posts() == ["sorry", "answer"]
