@@ -1,15 +1,16 @@
 """The text of a handler's file, as it was when the handler was declared. A deploy may replace the file later.
 
-Replay asks it two things where inputs differ: whether the file was edited, and whether the same statement is calling.
+Replay asks it, where inputs differ, whether an edit or another statement may be the reason.
 """
 
 from __future__ import annotations
 
 import inspect
 import linecache
+import re
 import sys
 from collections.abc import Callable
-from functools import partial
+from functools import cached_property, partial
 from hashlib import blake2b
 from itertools import islice
 from types import CodeType, FrameType
@@ -28,6 +29,11 @@ class HandlerSource:
         self._lines = linecache.getlines(self._file)
         self._statements: dict[tuple[CodeType, int], tuple[str, int]] = {}
         self.version = _digest(f"{code and code.co_firstlineno} {''.join(self._lines)}")
+
+    @cached_property
+    def constants(self) -> frozenset[str]:
+        """The texts in quotes."""
+        return frozenset(text for line in self._lines for _, text in re.findall(r"""(["'])(.*?)\1""", line))
 
     def calling_statement(self) -> bytes:
         """A digest of the text of this file's calls on the stack, followed by a byte for their indentation."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
@@ -11,6 +12,7 @@ import anyio
 
 from actonce.core.errors import (
     ActonceError,
+    GateClosed,
     PayloadInvalid,
     PayloadTooLarge,
     StepsChanged,
@@ -155,7 +157,7 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
         log.warning("task %s failed, and is not tried again: %s", run.task, error)
         return Finished(None, str(error), final=True, traceback=traceback_of(error))
     except StepsChanged as error:
-        return _diverged(services, run, error)
+        return await _diverged(services, run, error)
     except WaitTimeout as error:  # it is recorded, so every retry would end the same way
         return Finished(None, _describe(run, error), final=True, timed_out=True, traceback=traceback_of(error))
     except TimeoutError as error:
@@ -172,9 +174,11 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
         return Finished(None, _describe(run, error), final=is_non_retryable(error), traceback=traceback_of(error))
 
 
-def _diverged(services: HandlerServices, run: Run, error: StepsChanged) -> Finished:
+async def _diverged(services: HandlerServices, run: Run, error: StepsChanged) -> Finished:
     """Apply `on_changed`. An operator who retries a task has seen its failure, which counts as "restart"."""
     divergence = error.__cause__
+    with suppress(GateClosed):  # the notes below belong to the lineage
+        await services.ask(partial(services.steps.open, run))
     if isinstance(divergence, Divergence) and divergence.is_accepted:
         log.warning("task %s starts again, because %s", run.task, storable(str(error)))
         if divergence.restarts:

@@ -11,7 +11,10 @@ from tests.simulation.replay.trials import check
 
 def findings_of(seed):
     totals = Counter(programs=1)
-    return list(check(seed, totals)), totals
+    try:
+        return list(check(seed, totals)), totals
+    except Exception as error:
+        return [f"seed {seed}: {error!r}"], totals
 
 
 def main(first, count):

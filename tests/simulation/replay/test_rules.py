@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 import pytest
 from tests.simulation.replay.deploying import deployed, release
 
-from actonce import ConfigError, TaskFailed, WaitTimeout
+from actonce import ConfigError, Effect, TaskFailed, WaitTimeout
 from actonce.testing import Harness
 
 clock = time.perf_counter_ns
@@ -348,3 +348,105 @@ def test_an_apology_before_a_raise_does_not_swallow_the_answer():
     with Harness(release(job)) as bot:
         bot.submit("job").result(within="1m")
         assert bot.posts() == ["sorry", "answer"]
+
+
+class Cart:
+    def __init__(self):
+        self.total = 40
+        self.client = None
+
+    async def discount(self):
+        self.client = self.client or asyncio.Lock()
+        self.total -= 10
+
+
+@pytest.mark.parametrize("kind", ["step", "effect"])
+def test_a_method_keeps_its_change_to_an_object_of_the_handler(kind):
+    async def job(ctx, payload):
+        cart = Cart()
+        await getattr(ctx, kind)("discount", cart.discount)
+        await ctx.post("out", cart.total)
+        await ctx.sleep("1h")
+        return cart.total
+
+    bot, task = deployed(job, job, f"after {kind} discount")
+    with bot:
+        assert (task.result(within="2h"), bot.posts()) == (30, [30])
+
+
+def test_nothing_of_a_shared_object_is_stored_with_a_task():
+    shared = {"cache": {}}
+
+    async def job(ctx, payload):
+        await ctx.step("load", dict.update, shared["cache"], {"other user": "secret"})
+        await ctx.sleep("1h")
+
+    with Harness(release(job)) as bot:
+        steps = bot._replica.engine.ledger.state.steps_of(bot.submit("job").id)
+        assert steps
+        assert not any(b"secret" in step.result for step in steps)
+
+
+def test_a_fallback_that_has_acted_is_taken_again_after_one_of_its_steps_has_failed():
+    done = []
+
+    async def job(ctx, payload):
+        try:
+            await ctx.step("stock", lambda: 1 / (ctx.attempt - 1))
+        except ZeroDivisionError:
+            await ctx.effect("refund", done.append, "refund")
+            await ctx.step("log", lambda: 1 / (ctx.attempt - 1))
+        else:
+            await ctx.effect("ship", done.append, "ship")
+
+    with Harness(release(job)) as bot:
+        bot.submit("job").result(within="1m")
+        assert done == ["refund"]
+
+
+@pytest.mark.parametrize("orders", [["tea", "mug"], [50101, 50102]])
+def test_a_filter_that_a_deploy_adds_to_a_loop_drops_no_other_member(orders):
+    async def old(ctx, orders):
+        for order in orders:
+            await ctx.post("out", f"shipped {order}")
+
+    async def new(ctx, orders):
+        for order in orders[1:]:
+            await ctx.post("out", f"shipped {order}")
+
+    with Harness(release(old)) as bot:
+        bot.deploy(release(new), at="after post out")
+        task = bot.submit("job", orders)
+        assert task.state == "failed"
+        task.retry()
+        assert bot.posts() == [f"shipped {order}" for order in orders]
+
+
+def test_a_constant_that_a_deploy_removes_from_a_loop_gives_its_outcome_to_no_other():
+    async def old(ctx, payload):
+        for team in ("sales", "legal"):
+            await ctx.effect("notify", echo, team)
+            await ctx.sleep("1h")
+
+    async def new(ctx, payload):
+        for team in ("legal",):
+            await ctx.effect("notify", echo, team)
+            await ctx.sleep("1h")
+
+    bot, task = deployed(old, new, "during sleep")
+    with bot:
+        assert task.state == "failed"
+
+
+@pytest.mark.parametrize("then", ["cba", "bc"])
+def test_a_loop_with_keys_may_change_its_order_and_lose_its_finished_items(then):
+    lists, paid = itertools.chain(["abc"], itertools.repeat(then)), []
+
+    async def job(ctx, payload):
+        for item in next(lists):
+            await ctx.effect(Effect("pay", key=item), paid.append, item)
+        await ctx.step("summary", echo, None)
+
+    bot, task = deployed(job, job, "after effect pay")
+    with bot:
+        assert (task.state, sorted(paid)) == ("done", ["a", "b", "c"])

@@ -230,6 +230,9 @@ class DryRuns:
         replay = None if progress.calls is None else progress.calls.steps.replay
         if replay is not None and replay.divergence is not None:
             return of_divergence(replay.divergence, progress.error, spec)
+        is_waiting = replay is not None and bool(replay.held or replay.parked)
+        if not is_in_time and is_waiting:
+            return Finding(Verdict.UNSURE, f"it still waits for a branch or a timer after {self._limit_s:g} s")
         if not is_in_time or isinstance(progress.error, Interrupted):
             return Finding(Verdict.HANGS, f"its replay did not end within {self._limit_s:g} s")
         if progress.error is not None:

@@ -95,7 +95,7 @@ class FunctionEffects:
                 if step.label:
                     steps.errors.if_uncaught(error, partial(self._reopen, self._key(made.label(step.operation))))
                 raise
-            perform = partial(self._perform, made, made.label(step.operation))
+            perform = partial(self._perform, made, made.label(step.operation), step)
             if known is not None:
                 with steps.replay.ticket(step.operation, known.moment) as ticket:
                     result = await perform()
@@ -107,6 +107,8 @@ class FunctionEffects:
                 steps.raised(step, error)
                 await steps.deliver_error(step, error)
                 raise
+            if step.is_running:  # an earlier run has called the function
+                steps.restore_arguments(step)
             await steps.remember(step, None)
         return made.restore(result)
 
@@ -132,7 +134,7 @@ class FunctionEffects:
         """Position 0 of its own step, where no post can be."""
         return self._steps.replay.history.current_key(f"{self._steps.run.task}/{label}#0")
 
-    async def _perform(self, made: _Made, label: str) -> Json:
+    async def _perform(self, made: _Made, label: str, step: Call | None = None) -> Json:
         steps = self._steps
         key = self._key(label)
         if label in self._used or key in self._running:
@@ -147,10 +149,13 @@ class FunctionEffects:
                 steps.services.watch("effect may repeat", steps.run, key)
             try:
                 with within(label):
-                    return await call(self._services, made.fn, made.args, made.kwargs)
+                    result = await call(self._services, made.fn, made.args, made.kwargs)
             except SinkRefused:
                 steps.services.watch("effect may repeat", steps.run, key)
                 raise
+            if step is not None:  # before the receipt, after which the function is never called again
+                steps.function_ended(step)
+            return result
 
         sink = FunctionSink(bridge=self._services, options=made.options, invoke=invoke)
         send = _Send(

@@ -278,7 +278,7 @@ class StepRunner:
         services = self.services
         order = self.replay.order
         label = step.label
-        self._function_ended(step)
+        self.function_ended(step)
         services.watch("step ran", self.run, label)
         packed = services.values.pack(f"the result of step {label!r}", value, with_notes=has_model(returns))
         result = _restore(packed, returns, label)
@@ -448,16 +448,16 @@ class StepRunner:
         if not self.replay.history.is_empty:  # a first run records the call first, since it may be cancelled meanwhile
             await self.open()
         await self._match(step)
-        step.arguments = Arguments(step.args, step.kwargs)
+        step.arguments = Arguments(step.fn, step.args, step.kwargs, self.run.spec.handler)
         try:
             await self.errors.replay(step.operation, step.label)
         except (Exception, asyncio.CancelledError):
-            self._restore_arguments(step)
+            self.restore_arguments(step)
             raise
         outcome = self.replay.history.recorded.outcomes.get(step.label)
         if outcome is not None and not outcome.raised:
             known = await self._replay_result(step, outcome)
-            self._restore_arguments(step)
+            self.restore_arguments(step)
             return known
         try:
             await self._begin(step)
@@ -503,7 +503,8 @@ class StepRunner:
 
     # Arguments
 
-    def _function_ended(self, step: Call) -> None:
+    def function_ended(self, step: Call) -> None:
+        """Record what it has changed in its arguments."""
         if step.is_running and step.arguments and (changes := step.arguments.changes()):
             self.replay.note(Note.CHANGED, step.label, changes)
         step.is_running = False
@@ -514,7 +515,8 @@ class StepRunner:
         is_current = note is not None and operation.record is not None and moment_of(note) > operation.record.ran
         return note.result if note is not None and is_current else b""
 
-    def _restore_arguments(self, step: Call) -> None:
+    def restore_arguments(self, step: Call) -> None:
+        """Make the `recorded_changes`, for a function that is not called. Raises `StepsChanged`."""
         changes = self.recorded_changes(step.operation)
         if changes and step.arguments and not step.arguments.restore(changes):
             self.changes_lost(step.label)
@@ -532,7 +534,7 @@ class StepRunner:
     def raised(self, step: Call, error: BaseException) -> None:
         """As `CaughtErrors.raised`. Any thread."""
         if not isinstance(error, GeneratorExit):
-            self._function_ended(step)
+            self.function_ended(step)
         self.errors.raised(step.operation, step.label, step.before, error)
 
     async def deliver_error(self, step: Call, error: BaseException) -> None:

@@ -1,21 +1,29 @@
 """What a step's function changes in its arguments, so that a rerun which skips the function can change it too. Pure.
 
-It covers lists, dicts, sets, and the public fields of dataclasses and models. A change is made again only where the
-rerun has what the first run had: an object that outlives the run, such as a cache, has moved on and is left alone.
+It covers lists, dicts, sets, the public fields of dataclasses and models, and the attributes of the app's own classes.
+An object that outlives the run, such as a cache, is left alone: nothing is recorded of what a global variable holds,
+and a change is made again only where the rerun has what the first run had.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import inspect
+import sys
+import sysconfig
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from operator import is_
+from types import MethodType
 from typing import Any, NamedTuple
 
-from actonce.features.steps.identity import VALUES_MAX, field_names, of_value
+from actonce.features.steps.identity import VALUES_MAX, captured, field_names, of_value
 from actonce_crdt import ValueInvalid, pack_value, unpack_value
 
 BYTES_MAX = 96 * 1024
 _ATOMS = frozenset((str, int, float, bool, bytes, type(None)))
+_LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
 _ABSENT = object()
 
 
@@ -33,17 +41,19 @@ class _Change(NamedTuple):
 class Arguments:
     """A shallow copy of every container in the arguments of one call."""
 
-    def __init__(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> None:
-        self._copies: dict[str, tuple[Any, Any]] = {}
-        seen: set[int] = set()
-        pending = [(str(name), one) for name, one in (*enumerate(args), *kwargs.items()) if type(one) not in _ATOMS]
-        while pending and len(seen) < VALUES_MAX:
-            path, value = pending.pop()
-            if id(value) not in seen and (content := _content(value)) is not None:
-                seen.add(id(value))
-                self._copies[path] = (value, content)
-                items = content.items() if isinstance(content, dict) else enumerate(content)
-                pending += [(f"{path}/{key!a}", one) for key, one in items if type(one) not in _ATOMS]
+    def __init__(
+        self, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, Any], handler: Callable[..., Any]
+    ) -> None:
+        self._handler = inspect.unwrap(handler)
+        owner = [("self", fn.__self__)] if isinstance(fn, MethodType) else []
+        roots = [(str(name), one) for name, one in (*owner, *enumerate(args), *kwargs.items()) if _has_parts(one)]
+        self._copies = _copies_of(roots, skip=set(map(id, self._shared()))) if roots else {}
+
+    def _shared(self) -> list[object]:
+        """The variables that the handler sees and does not own."""
+        names = getattr(self._handler, "__globals__", {}).copy()
+        closure = captured(self._handler) if inspect.isfunction(self._handler) else []
+        return [*names.values(), *closure, getattr(self._handler, "__self__", None)]
 
     def __bool__(self) -> bool:
         return bool(self._copies)
@@ -51,6 +61,9 @@ class Arguments:
     def changes(self) -> bytes:
         """What has changed since the copy; empty for nothing."""
         found = [one for path, (value, old) in self._copies.items() for one in _changes(path, value, old)]
+        if found:
+            shared = {id(value) for value, _ in _copies_of(enumerate(self._shared()), skip=set()).values()}
+            found = [one for one in found if id(self._copies[one.path][0]) not in shared]
         if not found:
             return b""
         packed = pack_value([list(one) for one in found])
@@ -68,12 +81,42 @@ class Arguments:
         return True
 
 
+def _has_parts(value: object) -> bool:
+    return type(value) not in _ATOMS
+
+
+def _copies_of(roots: Iterable[tuple[object, Any]], *, skip: set[int]) -> dict[str, tuple[Any, Any]]:
+    """Path -> a container and its content, the outermost first."""
+    copies: dict[str, tuple[Any, Any]] = {}
+    pending = deque(roots)
+    while pending and len(copies) < VALUES_MAX:
+        path, value = pending.popleft()
+        if id(value) not in skip and (content := _content(value)) is not None:
+            skip.add(id(value))
+            copies[str(path)] = (value, content)
+            items = content.items() if isinstance(content, dict) else enumerate(content)
+            pending += [(f"{path}/{key!a}", one) for key, one in items if _has_parts(one)]
+    return copies
+
+
+@lru_cache(maxsize=1024)
+def _is_of_app(module: str) -> bool:
+    """The state of a library's objects, such as clients, is no result of a step."""
+    package = module.partition(".")[0]
+    if package in sys.stdlib_module_names or package.startswith("actonce"):
+        return False
+    return not str(getattr(sys.modules.get(module), "__file__", "")).startswith(_LIBRARIES)
+
+
 def _content(value: Any) -> list[Any] | dict[Any, Any] | None:
     if isinstance(value, dict):
         return dict(value)
     if isinstance(value, list | tuple | set):
         return list(value)
-    names = field_names(value)
+    module = str(type(value).__module__)
+    names = None if module.startswith("actonce") else field_names(value)
+    if names is None and _is_of_app(module):
+        return dict(getattr(value, "__dict__", {}))
     return None if names is None else {name: getattr(value, name, None) for name in names if name[0] != "_"}
 
 
@@ -83,6 +126,8 @@ def _changes(path: str, value: Any, old: Any) -> Iterator[_Change]:
         for key in old | new:
             if old.get(key, _ABSENT) is not new.get(key, _ABSENT):
                 stored = _storable([new[key]] if key in new else [])
+                if stored is None and not isinstance(value, dict) and _is_client(new[key]):
+                    continue
                 if _storable([key]) is None:
                     yield _Change(path, None, _state(old, None), _part(value, None), None)
                 else:
@@ -90,6 +135,11 @@ def _changes(path: str, value: Any, old: Any) -> Iterator[_Change]:
     elif len(old) != len(new) or not all(map(is_, old, new)):
         start = [*map(is_, old, new), False].index(False) if isinstance(value, list) else None
         yield _Change(path, start, len(old), _part(value, start), _storable(new[start:]))
+
+
+def _is_client(value: object) -> bool:
+    """Whether it is no data, as a connection that is opened at its first use."""
+    return _content(value) is None and not of_value(value)
 
 
 def _state(content: Any, key: Any) -> bytes | int:

@@ -44,8 +44,8 @@ class CaughtErrors:
         """The name of the handler's module."""
         self.has_new = False
         """A call has raised since the last operation began."""
-        self._errors: list[tuple[BaseException, Callable[[], None]]] = []
-        """Errors that calls raised, and what the engine does if one ends the attempt."""
+        self._errors: list[tuple[BaseException, Callable[[], None], int]] = []
+        """Errors that calls raised, what the engine does if one ends the attempt, and `Replay.commitments` by then."""
 
     def raised(self, operation: Operation, label: str, before: str, error: BaseException) -> None:
         """A call ends with this error, which is recorded if the handler goes on. Any thread."""
@@ -108,13 +108,16 @@ class CaughtErrors:
 
     def if_uncaught(self, error: BaseException, action: Callable[[], None]) -> None:
         """Run `action` on the engine if this error, or one raised from it, ends the attempt."""
-        self._errors.append((error, action))
+        self._errors.append((error, action, self._replay.commitments))
 
     def attempt_failed(self, error: BaseException) -> None:
         """The handler raised this error."""
         if self._replay.divergence is not None:
             return
         causes = {id(one) for one in related(error, implicit=True)}
-        for known, action in self._errors:
-            if id(known) in causes:
+        found = [(known, action, count) for known, action, count in self._errors if id(known) in causes]
+        stated = {id(one) for one in related(error, implicit=False)}
+        latest = max((count for _, _, count in found), default=0)
+        for known, action, count in found:
+            if id(known) in stated or count == latest:  # else a fallback has acted on it, and then a call has failed
                 self._bridge.tell(action)

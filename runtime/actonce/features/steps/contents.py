@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from itertools import islice
 from zlib import crc32
 
@@ -12,6 +13,8 @@ from actonce_crdt import parse_ref, unpack_value, without_notes
 WORDS_MAX = 16
 WORD_BYTES = 3
 NAME_CHARS_MAX = 80
+IDS = range(100, 2**64)
+"""A smaller number may be an hour or a count."""
 _WORD = re.compile(r"\w+(?:[-.:/@]\w+)*")
 """An address, a date or a time is one word."""
 
@@ -32,16 +35,26 @@ def values_in(stored: bytes, *, with_keys: bool = False) -> Iterator[object]:
 
 def word_digests(values: Iterable[object]) -> bytes:
     """Short hashes of the first texts of an input, and of their first words."""
-    texts = [one[:200] for one in islice(values, WORDS_MAX) if isinstance(one, str)]
+    texts = [text[:200] for text in _texts(islice(values, WORDS_MAX))]
     names = [text for text in texts if len(text) <= NAME_CHARS_MAX]
     words = dict.fromkeys([*names, *_WORD.findall(" ".join(texts))])
     return b"".join(map(_hash, islice(words, WORDS_MAX)))
 
 
 def members_of(stored: bytes) -> set[bytes]:
-    """The hashes of the short texts in a payload or a result, over which a handler may loop."""
-    values = values_in(stored, with_keys=True)
-    return {_hash(one) for one in values if isinstance(one, str) and len(one) <= NAME_CHARS_MAX}
+    """The hashes of the short texts and the ids in a payload or a result, over which a handler may loop."""
+    return {_hash(text) for text in _texts(values_in(stored, with_keys=True)) if len(text) <= NAME_CHARS_MAX}
+
+
+@lru_cache(maxsize=16)
+def hashes_of(constants: frozenset[str]) -> set[bytes]:
+    """As `members_of`, for the texts in a handler's file."""
+    return {_hash(text) for text in constants if not text.isdigit()}
+
+
+def names_other(mine: bytes, theirs: bytes, members: set[bytes]) -> bool:
+    """Whether the first of two `word_digests` has one of these that the second lacks."""
+    return not members.isdisjoint(_split(mine) - _split(theirs))
 
 
 def name_different_members(mine: bytes, theirs: bytes, collections: Iterable[set[bytes]]) -> bool:
@@ -55,6 +68,10 @@ def wording(values: Iterable[object]) -> str:
     """The words of texts and numbers, with a space around each, so that `in` finds only whole words."""
     texts = (str(one) for one in values if one is not None and not isinstance(one, bool | bytes))
     return f" {' '.join(_WORD.findall(' '.join(texts)))} "
+
+
+def _texts(values: Iterable[object]) -> Iterator[str]:
+    return (str(one) for one in values if isinstance(one, str) or (isinstance(one, int) and one in IDS))
 
 
 def _hash(text: str) -> bytes:

@@ -178,7 +178,7 @@ class _Digest:
             if value in self._functions:  # closures may hold each other
                 return []
             self._functions.add(value)
-            return [((value.__defaults__, *_captured(value)), _Reach.CAPTURED)]
+            return [((value.__defaults__, *captured(value)), _Reach.CAPTURED)]
         if not isinstance(getattr(value, "__qualname__", None), str):
             return None
         self._write(_name_of(value))
@@ -199,7 +199,8 @@ def _recorded_name(module: object, name: str) -> str:
     return name if rename is None else rename(name)
 
 
-def _captured(function: FunctionType) -> list[object]:
+def captured(function: FunctionType) -> list[object]:
+    """The values in its closure."""
     values = []
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # not assigned yet

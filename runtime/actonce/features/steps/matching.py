@@ -9,13 +9,14 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from itertools import chain
 
-from actonce.features.steps.contents import name_different_members
+from actonce.core.handler_source import HandlerSource
+from actonce.features.steps.contents import hashes_of, name_different_members, names_other
 from actonce.features.steps.history import History
 from actonce.features.steps.operations import ASK_AGAIN, Divergence, Operation
 from actonce.features.steps.recorded import BEGINNING, SIGNALS, Moment
 from actonce.features.steps.records import ACTIONS, MAIN, POST, STEP, WAIT, Group, Pin, Record
 
-CURE = "roll back, put the change behind ctx.patched, or decide in a step"
+CURE = "let a step decide the path, or after a deploy roll back or use ctx.patched"
 
 
 class Matcher:
@@ -25,7 +26,7 @@ class Matcher:
         self,
         history: History,
         *,
-        version: bytes,
+        source: HandlerSource,
         attempt: int,
         waived_epoch: float,
         keeps_results: bool,
@@ -38,7 +39,8 @@ class Matcher:
             is_running: whether the branch with this digest exists in this run, and has not returned.
         """
         self._history = history
-        self._version = version
+        self._source = source
+        self._version = source.version
         self._attempt = attempt
         self._waived_epoch = waived_epoch
         self._keeps_results = keeps_results
@@ -54,6 +56,9 @@ class Matcher:
         self._index: dict[object, dict[Record, None]] = defaultdict(dict)
         self._ends_of_waits = history.ends_of_waits()
         self._last = next(reversed(history.records.values()), None)
+        self._branches = {record.position.branch for record in history.records.values()}
+        self._keyed_before = {(one.group, one.statement) for one in history.records.values() if one.has_key}
+        self._keyed_now: set[tuple[Group, bytes]] = set()
         self._reached: dict[str, Moment] = {}
         """Branch -> when its latest record began that has matched exactly."""
         self._used: set[tuple[Group, bytes]] = set()
@@ -141,7 +146,8 @@ class Matcher:
         """Whether it may be this operation although its input differs, as when that holds the time."""
         if not record.is_binding:
             return record.is_legacy or (operation.position == record.position and operation.has_statement_of(record))
-        if record.group.type != POST and self.is_other_member(operation, record):
+        may_change_places = record.group.type == POST and not self._is_edited(record)
+        if not may_change_places and self.is_other_member(operation, record):
             return False
         if operation.has_statement_of(record) or self._successors.get(record.statement) == operation.statement:
             return True
@@ -155,8 +161,16 @@ class Matcher:
         return self._is_edited(record) or operation.may_be_alternative_of(record)
 
     def is_other_member(self, operation: Operation, record: Record) -> bool:
-        """Whether the two are about different members of the payload or of a result, as in a loop over a set."""
+        """Whether the two are about different members of the payload or of a result, as in a loop over a set.
+
+        After an edit, a constant of the code is another member too, unless the call is a post that picks among those.
+        """
         mine, theirs = operation.words, record.words
+        if mine != theirs and self._is_edited(record) and operation.has_statement_of(record):
+            constants = hashes_of(self._source.constants)
+            is_filler = record.group.type == POST and names_other(theirs, mine, constants)
+            if names_other(mine, theirs, constants) and not is_filler:
+                return True
         return mine != theirs and name_different_members(mine, theirs, self._history.collections)
 
     def _may_be_retry(self, record: Record) -> bool:
@@ -169,6 +183,8 @@ class Matcher:
         return _is_stale(operation, record) or (record is self._last and record.attempt < self._attempt)
 
     def _belongs_to_sibling(self, operation: Operation, record: Record) -> bool:
+        if self._is_edited(record) and operation.position.branch not in self._branches:  # it may have been split off
+            return operation.has_statement_of(record) and self._is_running(record.position.branch)
         return not operation.has_branch_of(record) and self._is_running(record.position.branch)
 
     def _is_passed(self, record: Record) -> bool:
@@ -206,7 +222,9 @@ class Matcher:
                 self.unconfirmed.append(record)
 
     def add(self, record: Record) -> None:
-        """Remember what is made inside a step, whose function may be called again."""
+        """The run makes this operation."""
+        if record.has_key:
+            self._keyed_now.add((record.group, record.statement))
         if record.group.scope:
             self._scoped[record.group.scope].append(record)
 
@@ -287,13 +305,20 @@ class Matcher:
         if self._is_edited(record):
             is_apology = record.handles_error and record.attempt < self._attempt
             return theirs != POST or (operation.record is None and not is_apology and not self.is_spare(record))
-        if theirs == POST or self._belongs_to_sibling(operation, record):
+        if theirs == POST or self._belongs_to_sibling(operation, record) or self._has_other_key(operation, record):
             return False
         if self.is_spare(record) and not operation.has_statement_of(record):
             return False
         if mine == POST:
             return theirs == WAIT and (record.attempt or 1) == self._attempt
         return not record.is_legacy or (mine in ACTIONS and operation.record is None)  # the gaps among them run again
+
+    def _has_other_key(self, operation: Operation, record: Record) -> bool:
+        """Whether unchanged code says by its keys that it does other work: on another item, or in each attempt."""
+        if record.has_key and (record.group, record.statement) in self._keyed_now:
+            return True
+        is_known_call = operation.has_key and (operation.group, operation.statement) in self._keyed_before
+        return is_known_call and (record.has_key or record.attempt < self._attempt)
 
     def is_spare(self, record: Record) -> bool:
         """Whether it is a round of a loop that lasts as long as other work, which a replay does at once."""
@@ -325,7 +350,6 @@ class Matcher:
                 self._depart(record, f"{why}: {CURE}", restarts=True)
                 if record.group.type == STEP and not record.has_acted and not self._keeps_results:
                     raise Divergence(f"{why}: {ASK_AGAIN}")
-        self.unconfirmed.clear()
 
     def check_end(self) -> None:
         """The handler has returned. It may leave records unused, as a retry that finds its work done does.

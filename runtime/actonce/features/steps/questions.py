@@ -12,6 +12,9 @@ from actonce.features.steps.operations import ASK_AGAIN, Divergence, Operation
 from actonce.features.steps.recorded import IN_BRANCH
 from actonce.features.steps.records import POST, STEP, Record
 
+VALUE_CHARS_MIN = 3
+"""A shorter value may equal a day or an hour by chance."""
+
 
 @dataclass(frozen=True, slots=True)
 class _Difference:
@@ -64,7 +67,8 @@ class Questions:
         for post in differing:
             record = post.record
             assert record is not None
-            may_be_redone = record.is_provisional or record.version != post.version or matcher.is_waived(record)
+            is_same_run = (record.version, record.attempt) == (post.version, post.attempt)
+            may_be_redone = not is_same_run or record.is_provisional or matcher.is_waived(record)
             if may_be_redone and post.newest > record.ran and not record.handles_error:
                 raise _other_answer(wait, record, "its content has changed with a step that ran again")
             if post is posts[-1] and (record in matcher.unconfirmed or matcher.is_other_member(post, record)):
@@ -120,7 +124,7 @@ class Questions:
         for one in self._differences:
             for value in action.values if action.group[:2] != one.post.group[:2] else ():
                 words = wording([value])
-                if words in one.current and words not in one.sent:
+                if len(words.strip()) >= VALUE_CHARS_MIN and words in one.current and words not in one.sent:
                     raise Divergence(
                         f"{action.group} has a value that the answered post {one.post.id!r} did not show: compute it "
                         f"in a step, or with ctx.now; {ASK_AGAIN}"
@@ -128,4 +132,5 @@ class Questions:
 
 
 def _other_answer(wait: Operation, post: Record, why: str) -> Divergence:
-    return Divergence(f"{wait.id!r} would take an answer to {post.id!r} as it was sent, but {why}: {ASK_AGAIN}")
+    cure = ASK_AGAIN if wait.record is not None else f"`actonce dead retry --repeat {post.id}` asks again"
+    return Divergence(f"{wait.id!r} would take an answer to {post.id!r} as it was sent, but {why}: {cure}")

@@ -26,7 +26,7 @@ from actonce.features.steps.order import DeliveryOrder, Ticket
 from actonce.features.steps.questions import Questions
 from actonce.features.steps.reads import Reads
 from actonce.features.steps.recorded import BEGINNING, NOW, SUBSTEP, Moment
-from actonce.features.steps.records import ACTIONS, MAIN, POST, Group, Position, Record
+from actonce.features.steps.records import ACTIONS, CHILD, EFFECT, MAIN, POST, Group, Position, Record
 from actonce.features.steps.service import Steps
 from actonce.model.run import Run
 from actonce.tasks.children import check_run
@@ -35,6 +35,7 @@ from actonce_crdt import Note, lineage, pack_value
 
 log = logging.getLogger("actonce.handlers")
 
+CANCEL = "ctx.cancel"
 POLL_S_MIN = 0.001
 POLL_S_MAX = 0.25
 
@@ -73,7 +74,7 @@ class Replay:
         keeps_results = run.spec.on_changed == "keep"
         self.matcher = Matcher(
             self.history,
-            version=run.spec.source.version,
+            source=run.spec.source,
             attempt=run.attempt,
             waived_epoch=self.waived_epoch,
             keeps_results=keeps_results,
@@ -88,6 +89,8 @@ class Replay:
         """An operation has run outside the main flow, or beside another one."""
         self.may_skip_steps = False
         """A framework resumes behind finished steps."""
+        self.commitments = 0
+        """How many effects, children, cancellations and questions the run has come to."""
         self.parked: dict[Operation, Moment] = {}
         """Those that wait to be cancelled again, with the moment at which they were."""
         self._open: dict[Operation, None] = {}
@@ -187,6 +190,8 @@ class Replay:
             self._branches.came(record, operation.started_s)
             self.order.advance_soon()
         self.let_others_begin(operation)
+        if operation.group.type in (EFFECT, CHILD) or operation.group.target == CANCEL or operation.is_question:
+            self.commitments += 1
 
     async def _hold(self, operation: Operation, find: Callable[[Operation], Record | None]) -> Record | None:
         """The record that it takes, once no other branch can be expected to claim that, or to explain an obstacle."""
@@ -236,7 +241,7 @@ class Replay:
                 return False
             if self._is_own(operation, record):
                 return True
-        if _blocks_main_flow(operation) and record.position.branch == MAIN and not record.is_legacy:
+        if self._keeps_from(operation, record):
             return True
         if self.order.has_replays(record.ran) or any(moment < record.ran for moment in self.parked.values()):
             return False
@@ -246,6 +251,16 @@ class Replay:
         elif self._branches.has_silent_sibling(operation.task):
             due_s = max(due_s, self._branches.reached_s.get(record.position.after, self.started_s) + GRACE_S)
         return self.now() >= due_s
+
+    def _keeps_from(self, operation: Operation, record: Record) -> bool:
+        """Whether the only code that could come to the record is waiting for this operation."""
+        branch = record.position.branch
+        if not (operation.is_awaited and operation.has_branch_of(record)):
+            return False
+        if branch == MAIN:  # earlier releases did not say where a post or a child was made
+            return not (record.is_legacy and record.group.type in (POST, CHILD))
+        is_same_task = record.is_legacy or (operation.follows_own and operation.position == record.position)
+        return is_same_task and self._branches.is_unique(branch)
 
     def _is_own(self, operation: Operation, record: Record) -> bool:
         """Whether no other branch can have a better claim to it."""
@@ -282,9 +297,10 @@ class Replay:
         reads = self.reads.wait_begins(wait.id, written.__contains__)
         if reads and (wait.record is None or not wait.record.has_outcome):
             self.note(Note.READ, wait.id, reads)
-        if wait.is_question and not self.history.is_empty:
+        if not self.history.is_empty:
             with self.checking():
-                if self.questions.ask(wait) and (cure := self.reads.cure()) is not None:
+                is_reworded = wait.is_question and self.questions.ask(wait)
+                if (is_reworded or self.matcher.stand_ins) and (cure := self.reads.cure()) is not None:
                     raise cure
 
     def record(self, operation: Operation, *, may_defer: bool = False) -> None:

@@ -59,9 +59,9 @@ def _unchanged(value: Any) -> Any:
 class _ArgumentChanges:
     """Sends what a function has changed in its arguments, or makes those changes if the function is not called."""
 
-    def __init__(self, link: Link, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+    def __init__(self, link: Link, arguments: Arguments) -> None:
         self._link = link
-        self._arguments = Arguments(args, kwargs)
+        self._arguments = arguments
         self._was_called = False
 
     def send(self) -> None:
@@ -197,7 +197,7 @@ class WorkerBackend:
         options = name if isinstance(name, Step) else Step(name)
         returns = result_type(fn) if options.returns is None else options.returns
         what = f"the result of step {keyed_name(options)!r}"
-        changes = _ArgumentChanges(self._link, args, kwargs)
+        changes = _ArgumentChanges(self._link, Arguments(fn, args, kwargs, self.run.spec.handler))
         callback = Callback(
             fn=fn,
             args=args,
@@ -232,7 +232,7 @@ class WorkerBackend:
             raise ConfigError(f"effect {options.name!r} needs a key in a thread that the handler started")
         returns = result_type(fn) if options.returns is None else options.returns
         pack = partial(_pack_receipt, options.name, returns)
-        changes = _ArgumentChanges(self._link, args, kwargs)
+        changes = _ArgumentChanges(self._link, Arguments(fn, args, kwargs, self.run.spec.handler))
         callbacks = {Function.MAIN: Callback(fn=fn, args=args, kwargs=kwargs, pack=pack, on_end=changes.send)}
         if options.lookup is not None:
             callbacks[Function.LOOKUP] = Callback(fn=options.lookup, pack=partial(_pack_found, options.name, returns))

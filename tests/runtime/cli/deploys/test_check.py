@@ -10,6 +10,8 @@ from tests.release.old_release import old_release
 from tests.runtime.cli.deploys.shop import Shop, source
 from tests.runtime.storage.archives import execute
 
+from actonce.features.steps.matching import CURE
+
 pytestmark = pytest.mark.slow
 
 FAULTS = ("raises", "sleeps", "blocks", "threads")
@@ -65,7 +67,7 @@ def test_an_inserted_post_or_step_is_found_with_its_line(shop):
         ["order/1", "heavy/1", "chat/1", "rich/1", "timed/1", "branches/1", *PLAIN], "diverges"
     )
     assert findings["order/1"]["why"] == (
-        "a new post to 'desk' comes before 'order/1/#1', which is recorded; the task would be held"
+        f"a new post to 'desk' comes before 'order/1/#1', which is recorded: {CURE}; the task would be held"
     )
     assert findings["rich/1"]["why"].endswith("the task would restart")
     assert findings["timed/1"]["why"].endswith("the task would fail")
@@ -74,16 +76,14 @@ def test_an_inserted_post_or_step_is_found_with_its_line(shop):
         assert (file, code in lines[int(line) - 1]) == ("new.py", True), task
 
 
-def test_a_patch_passes_and_a_late_child_is_only_noted(shop):
-    done = shop.check("patch", "late")
-    assert (done.returncode, done.stdout.splitlines()) == (
-        0,
-        [
-            "unsure: plain/blocks, plain/raises, plain/sleeps and 1 more",
-            "  an operation without a record comes before the end of its history",
-            "open tasks: 14 (unsure 4, fits 10)",
-        ],
-    )
+def test_a_patch_passes_and_a_late_child_does_not(shop):
+    assert shop.verdicts("patch", "late") == dict.fromkeys(PLAIN, "diverges")
+
+
+def test_a_policy_that_lets_new_work_go_first_fails_the_check(shop):
+    (shop.folder / "lenient.py").write_text(source("late").replace('task("plain")', 'task("plain", on_changed="keep")'))
+    done = shop.run("check", "lenient.py:agent", "--kind=plain")
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "open tasks: 4 (unsure 4)")
 
 
 def test_a_reworded_post_is_only_noted(shop):
