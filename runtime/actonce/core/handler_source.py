@@ -28,6 +28,8 @@ class HandlerSource:
         linecache.checkcache(self._file)
         self._lines = linecache.getlines(self._file)
         self._statements: dict[tuple[CodeType, int], tuple[str, int]] = {}
+        self.line_numbers: dict[bytes, int] = {}
+        """Of the innermost call of each statement that has been seen."""
         self.version = _digest(f"{code and code.co_firstlineno} {''.join(self._lines)}")
 
     @cached_property
@@ -39,6 +41,7 @@ class HandlerSource:
         """A digest of the text of this file's calls on the stack, followed by a byte for their indentation."""
         texts = []
         depth = 0
+        line = 0
         frame: FrameType | None = sys._getframe(1)
         while frame is not None and frame.f_globals.get("__name__") != "asyncio.events":
             if frame.f_code.co_filename == self._file:
@@ -47,9 +50,12 @@ class HandlerSource:
                     self._statements[call] = self._text_of(*call)
                 text, indentation = self._statements[call]
                 texts.append(text)
+                line = line or frame.f_lineno
                 depth += indentation
             frame = frame.f_back
-        return _digest("\n".join(texts)) + bytes([depth % 256])
+        statement = _digest("\n".join(texts)) + bytes([depth % 256])
+        self.line_numbers[statement] = line
+        return statement
 
     def _text_of(self, code: CodeType, offset: int) -> tuple[str, int]:
         """The lines of a call, with how many equal ones its function has before and after them; and its indentation."""

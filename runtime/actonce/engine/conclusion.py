@@ -9,7 +9,7 @@ from actonce.engine.actions import Actions
 from actonce.engine.services import HandlerServices
 from actonce.features.conversations.taking import TAKE
 from actonce.features.steps.api import StepRunner
-from actonce.features.steps.records import ACTIONS
+from actonce.features.steps.records import ACTIONS, CHILD, EFFECT
 from actonce.features.steps.replay import Replay
 from actonce.model.run import Run
 from actonce.tasks.children import check_run, child_key
@@ -33,6 +33,8 @@ async def conclude(services: HandlerServices, steps: StepRunner, actions: Action
     await replay.before_new(None)
     for what in [*actions.unfinished.values(), *steps.unfinished_effects()]:
         replay.report(f"{what} was not awaited, so the task has ended without it: add `await`")
+    if left := [one.id for one in replay.matcher.unexplained() if one.group.type in (EFFECT, CHILD)]:
+        replay.report(f"it has returned before {left[0]!r}, which an earlier run has made")
     for difference in differences_of(replay):
         replay.report(difference)
     if not replay.may_skip_steps:

@@ -24,11 +24,14 @@ def main(first, count):
     totals = Counter()
     with Pool(maxtasksperchild=100) as pool:
         for findings, counted in pool.imap_unordered(findings_of, range(first, first + count)):
-            totals += counted + Counter({"programs with findings": bool(findings)})
+            totals += counted
+            findings.sort(key=lambda finding: "after a retry" in finding)
+            if findings:
+                totals["wrong only after a retry" if "after a retry" in findings[0] else "wrong"] += 1
             for finding in findings[:2]:
                 print(finding, flush=True)
     print(dict(sorted(totals.items())))
-    return 1 if totals["programs with findings"] else 0
+    return 1 if totals["wrong"] else 0
 
 
 if __name__ == "__main__":

@@ -450,3 +450,72 @@ def test_a_loop_with_keys_may_change_its_order_and_lose_its_finished_items(then)
     bot, task = deployed(job, job, "after effect pay")
     with bot:
         assert (task.state, sorted(paid)) == ("done", ["a", "b", "c"])
+
+
+async def shares_a_list(ctx):
+    rows, limit = [], asyncio.Semaphore(2)
+
+    async def load(rows, name):
+        await asyncio.sleep(1)
+        rows.append(name)
+
+    async def one(name):
+        async with limit:
+            await ctx.step("load", load, rows, name)
+
+    await asyncio.gather(*map(one, "abc"))
+    return rows
+
+
+async def races_a_timer(ctx):
+    report = asyncio.create_task(ctx.step("report", asyncio.sleep, 5))
+    on_time, _ = await asyncio.wait([report], timeout=3)
+    await report
+    return bool(on_time)
+
+
+async def counts_after_pauses(ctx):
+    numbers = itertools.count()
+
+    async def one(work_s, pause_s):
+        await ctx.step("work", asyncio.sleep, work_s)
+        await asyncio.sleep(pause_s)
+        await ctx.effect("invoice", echo, number := next(numbers))
+        return number
+
+    return await asyncio.gather(one(1, 1), one(1.8, 0.5))
+
+
+async def has_a_budget(ctx):
+    number = 0
+    try:
+        async with asyncio.timeout(5):
+            while True:
+                number = await ctx.step("read", asyncio.sleep, 1.5, number + 1)
+                await asyncio.sleep(1.6)
+    except TimeoutError:
+        return number
+
+
+@pytest.mark.parametrize("work", [shares_a_list, races_a_timer, counts_after_pauses, has_a_budget])
+def test_steps_that_take_no_time_in_a_rerun_change_no_result(work):
+    async def job(ctx, payload):
+        result = await work(ctx)
+        await ctx.post("out", result)
+        await ctx.sleep("1h")
+        return result
+
+    with Harness(release(job)) as bot:
+        assert [bot.submit("job").result(within="2h")] == bot.posts()
+
+
+def test_a_skipped_round_gives_its_record_to_no_later_one():
+    lists, loaded = iter([[1, 2, 3], [2, 3]]), []
+
+    async def job(ctx, payload):
+        for row in next(lists):
+            await ctx.effect("load", loaded.append, row)
+
+    bot, task = deployed(job, job, "after effect load#2")
+    with bot:
+        assert (task.state, loaded) == ("failed", [1, 2])

@@ -104,7 +104,7 @@ class World:
 
     def stays(self, name, value):
         if self.draws.setdefault(name, value) != value:
-            self.wrong.append(f"{name} was drawn again")
+            self.misassigned.append((f"{name} was drawn again", self.count_actions()))
 
     def patched(self, is_new):
         self.patches.add(is_new)

@@ -71,4 +71,6 @@ def _line(error: BaseException, spec: TaskSpec) -> str:
     code = getattr(inspect.unwrap(spec.handler), "__code__", None)
     file = "" if code is None else code.co_filename
     lines = [line for frame, line in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename == file]
+    if isinstance(error.__cause__, Divergence) and error.__cause__.line:
+        lines.append(error.__cause__.line)
     return f"{Path(file).name}:{lines[-1]}" if lines else ""

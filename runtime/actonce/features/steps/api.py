@@ -34,6 +34,7 @@ from actonce.features.steps.options import Step, keyed_name, wants_retry
 from actonce.features.steps.recorded import (
     BEGINNING,
     BESIDE,
+    DURATION_MARK,
     MESSAGES,
     NOTHING_BEFORE,
     NOW,
@@ -227,6 +228,7 @@ class StepRunner:
             packed = await services.values.load(outcome.packed, self.run, self.deadline)
             try:
                 await asyncio.sleep(0)  # a long replay must not block the event loop
+                await self.resumed.count_step(outcome, step.operation.task, is_alone=step.operation.is_alone)
                 if not step.is_effect:
                     await replay.order.turn(ticket)
             except asyncio.CancelledError as error:
@@ -282,12 +284,15 @@ class StepRunner:
         services.watch("step ran", self.run, label)
         packed = services.values.pack(f"the result of step {label!r}", value, with_notes=has_model(returns))
         result = _restore(packed, returns, label)
+        before = step.before
+        if services.values.blobs.mesh_version >= RECORDS_VERSION and not step.name.startswith(BUILT_IN):
+            before += f"{DURATION_MARK}{int((self.replay.now() - step.operation.started_s) * 1000)}"
         try:
             with Hold() as hold:
                 stored = await services.values.store(packed, self.run, self.deadline, hold=hold)
                 with self.replay.ticket(step.operation) as ticket:
                     with self.deadline.for_others(services.gate, self.run):
-                        await services.wait(partial(services.steps.finish, self.run, label, step.before, stored))
+                        await services.wait(partial(services.steps.finish, self.run, label, before, stored))
                     await order.turn(ticket)
         except asyncio.CancelledError as error:
             self.raised(step, error)  # the handler goes on without the result, and so must a replay
@@ -525,7 +530,7 @@ class StepRunner:
         """Raise `StepsChanged` for changes that `Arguments.restore` could not make."""
         with self.replay.checking():
             raise Divergence(
-                f"step {label!r} has put something into an argument that cannot be stored, and does not run again: "
+                f"step {label!r} has changed an argument in a way that a rerun cannot repeat: "
                 "return the value from the step, and add it after"
             )
 

@@ -1,6 +1,6 @@
 """What a step's function changes in its arguments, so that a rerun which skips the function can change it too. Pure.
 
-It covers lists, dicts, sets, the public fields of dataclasses and models, and the attributes of the app's own classes.
+It covers lists, dicts, sets, deques, the public fields of dataclasses and models, and objects of the app's own classes.
 An object that outlives the run, such as a cache, is left alone: nothing is recorded of what a global variable holds,
 and a change is made again only where the rerun has what the first run had.
 """
@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from operator import is_
-from types import MethodType
+from types import MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from actonce.features.steps.identity import VALUES_MAX, captured, field_names, of_value
@@ -24,6 +24,7 @@ from actonce_crdt import ValueInvalid, pack_value, unpack_value
 BYTES_MAX = 96 * 1024
 _ATOMS = frozenset((str, int, float, bool, bytes, type(None)))
 _LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
+_SELF = "self"
 _ABSENT = object()
 
 
@@ -45,15 +46,17 @@ class Arguments:
         self, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, Any], handler: Callable[..., Any]
     ) -> None:
         self._handler = inspect.unwrap(handler)
-        owner = [("self", fn.__self__)] if isinstance(fn, MethodType) else []
+        self._fn = fn
+        owner = [(_SELF, fn.__self__)] if isinstance(fn, MethodType) else []
         roots = [(str(name), one) for name, one in (*owner, *enumerate(args), *kwargs.items()) if _has_parts(one)]
         self._copies = _copies_of(roots, skip=set(map(id, self._shared()))) if roots else {}
 
     def _shared(self) -> list[object]:
-        """The variables that the handler sees and does not own."""
-        names = getattr(self._handler, "__globals__", {}).copy()
+        """The variables that the handler and the function see, and that outlive the run."""
+        modules = (getattr(one, "__globals__", {}).copy() for one in (self._handler, self._fn))
+        variables = [one for names in modules for name, one in names.items() if not name.startswith("__")]
         closure = captured(self._handler) if inspect.isfunction(self._handler) else []
-        return [*names.values(), *closure, getattr(self._handler, "__self__", None)]
+        return [*variables, *closure, getattr(self._handler, "__self__", None)]
 
     def __bool__(self) -> bool:
         return bool(self._copies)
@@ -70,15 +73,25 @@ class Arguments:
         return packed if len(packed) <= BYTES_MAX else pack_value([list(found[0]._replace(value=None))])
 
     def restore(self, packed: bytes) -> bool:
-        """Make these `changes` again. False if one is lost, because it could not be stored."""
+        """Make these `changes` again. False if one is lost: it could not be stored, or no longer applies."""
         for change in map(_Change._make, unpack_value(packed)):
             value, old = self._copies.get(change.path, (None, None))
-            if old is None or _state(old, change.key) != change.before or _part(value, change.key) == change.after:
+            if old is None or _part(value, change.key) == change.after:
                 continue
+            states = [_state(old, change.key), _state(_content(value), change.key)]  # parallel steps may share it
+            if not _lies_between(change.before, *states):
+                if change.path.startswith(_SELF):  # a service that other tasks use too
+                    continue
+                return False
             if change.value is None:
                 return False
             _apply(value, change.key, change.value)
         return True
+
+
+def _lies_between(state: Any, first: Any, last: Any) -> bool:
+    is_length = all(isinstance(one, int) for one in (state, first, last))
+    return state in (first, last) or (is_length and first < state < last)
 
 
 def _has_parts(value: object) -> bool:
@@ -111,8 +124,10 @@ def _is_of_app(module: str) -> bool:
 def _content(value: Any) -> list[Any] | dict[Any, Any] | None:
     if isinstance(value, dict):
         return dict(value)
-    if isinstance(value, list | tuple | set):
+    if isinstance(value, list | tuple | set | deque):
         return list(value)
+    if isinstance(value, ModuleType) and _is_of_app(value.__name__):
+        return {name: one for name, one in vars(value).copy().items() if not name.startswith("__")}
     module = str(type(value).__module__)
     names = None if module.startswith("actonce") else field_names(value)
     if names is None and _is_of_app(module):
@@ -152,7 +167,7 @@ def _digest(content: Any, key: Any) -> bytes:
 
 def _part(value: Any, key: Any) -> bytes:
     if key is None:
-        return of_value(value)
+        return of_value(list(value) if isinstance(value, deque) else value)
     if isinstance(value, list):
         return of_value([len(value), value[key:]])
     return _digest(value if isinstance(value, dict) else _content(value), key)
@@ -168,6 +183,9 @@ def _storable(items: list[Any]) -> list[Any] | None:
 def _apply(value: Any, key: Any, items: list[Any]) -> None:
     if isinstance(value, list):
         value[key:] = items
+    elif isinstance(value, deque):
+        value.clear()
+        value.extend(items)
     elif isinstance(value, set):
         value.clear()
         value.update(items)

@@ -11,7 +11,9 @@ from weakref import WeakKeyDictionary
 
 from actonce.features.steps import identity
 from actonce.features.steps.identity import Branch
+from actonce.features.steps.recorded import Moment
 from actonce.features.steps.records import Record
+from actonce_crdt import stamp_wall_s
 
 GRACE_S = 10.0
 """How much longer than in the recorded run a branch may take to come to an operation."""
@@ -71,6 +73,15 @@ class Branches:
         after = record.position.after
         if after in self.reached_s:
             self._late_s[after] = max(self._late_s.get(after, -math.inf), at_s - record.delay_ms / 1000)
+
+    def paced_s(self, pausing: Iterable[Record], moment: Moment) -> float:
+        """When an outcome comes as far into the pauses before these records as it did at its recorded moment."""
+        paced_s = -math.inf
+        for record in pausing:
+            if moment < record.ran:
+                into_s = record.delay_ms / 1000 - (stamp_wall_s(record.ran[1]) - stamp_wall_s(moment[1]))
+                paced_s = max(paced_s, self.reached_s.get(record.position.after, -math.inf) + into_s)
+        return paced_s
 
     def due_s(self, records: Iterable[Record]) -> float:
         """When the last of these should have come, of those whose predecessor has ended."""

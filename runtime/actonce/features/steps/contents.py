@@ -49,7 +49,7 @@ def members_of(stored: bytes) -> set[bytes]:
 @lru_cache(maxsize=16)
 def hashes_of(constants: frozenset[str]) -> set[bytes]:
     """As `members_of`, for the texts in a handler's file."""
-    return {_hash(text) for text in constants if not text.isdigit()}
+    return {_hash(text) for text in constants if any(map(str.isalpha, text))}
 
 
 def names_other(mine: bytes, theirs: bytes, members: set[bytes]) -> bool:

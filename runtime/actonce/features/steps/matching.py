@@ -56,7 +56,6 @@ class Matcher:
         self._index: dict[object, dict[Record, None]] = defaultdict(dict)
         self._ends_of_waits = history.ends_of_waits()
         self._last = next(reversed(history.records.values()), None)
-        self._branches = {record.position.branch for record in history.records.values()}
         self._keyed_before = {(one.group, one.statement) for one in history.records.values() if one.has_key}
         self._keyed_now: set[tuple[Group, bytes]] = set()
         self._reached: dict[str, Moment] = {}
@@ -149,6 +148,9 @@ class Matcher:
         may_change_places = record.group.type == POST and not self._is_edited(record)
         if not may_change_places and self.is_other_member(operation, record):
             return False
+        is_skipped_round = self._is_passed(record) and (record.group, record.statement) in self._used
+        if is_skipped_round and not (may_change_places or record.is_parallel or operation.position == record.position):
+            return False
         if operation.has_statement_of(record) or self._successors.get(record.statement) == operation.statement:
             return True
         if record.is_legacy:
@@ -183,8 +185,8 @@ class Matcher:
         return _is_stale(operation, record) or (record is self._last and record.attempt < self._attempt)
 
     def _belongs_to_sibling(self, operation: Operation, record: Record) -> bool:
-        if self._is_edited(record) and operation.position.branch not in self._branches:  # it may have been split off
-            return operation.has_statement_of(record) and self._is_running(record.position.branch)
+        if self._is_edited(record) and record.follows_own and operation.position.after == record.position.after:
+            return False  # it has moved into a task of its own
         return not operation.has_branch_of(record) and self._is_running(record.position.branch)
 
     def _is_passed(self, record: Record) -> bool:
@@ -246,7 +248,8 @@ class Matcher:
         """The divergence for what `mistaken_for` has found. With `heals`, nothing can depend on the mistake yet."""
         if self.is_taken_by_edit(record):
             why = f"a new {record.group} comes before {record.id!r}, which is recorded: {CURE}"
-            return Divergence(why, pin=(record.id, Pin.STATEMENT), is_accepted=self.is_waived(record))
+            line = self._source.line_numbers.get(self.stand_ins[record].statement, 0)
+            return Divergence(why, pin=(record.id, Pin.STATEMENT), is_accepted=self.is_waived(record), line=line)
         why = (
             f"an earlier {record.group} was taken for {record.id!r}, which comes only now: make such calls in the same "
             "order in every run, as with sorted(), or give each a key"
@@ -258,7 +261,9 @@ class Matcher:
     def _is_in_segment(self, operation: Operation, record: Record) -> bool:
         if record.group.scope or operation.position == record.position:
             return True
-        return not self._is_sealed(record) and not self._is_ahead(record)
+        if self._is_sealed(record):
+            return self._is_edited(record) and bool(record.input) and operation.has_input_of(record)
+        return not self._is_ahead(record)
 
     def _is_sealed(self, record: Record) -> bool:
         return record.sealed_by is not None and record.sealed_by not in self.unused

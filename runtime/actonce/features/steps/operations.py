@@ -19,9 +19,17 @@ class Divergence(Exception):
     """A rerun does not fit the recorded history."""
 
     def __init__(
-        self, why: str, *, restarts: bool = False, pin: tuple[str, Pin] | None = None, is_accepted: bool = False
+        self,
+        why: str,
+        *,
+        restarts: bool = False,
+        pin: tuple[str, Pin] | None = None,
+        is_accepted: bool = False,
+        line: int = 0,
     ) -> None:
         super().__init__(why)
+        self.line = line
+        """In the handler's file, if the cause is an earlier call than the one that raises."""
         self.restarts = restarts
         """Running the steps again would end it."""
         self.pin = pin
@@ -43,8 +51,6 @@ class Operation(Record):
     """The first scalars of its input."""
     body: bytes = b""
     """Of a post."""
-    follows_own: bool = False
-    """Its own asyncio task has made the operation that it follows."""
     newest: Moment = BEGINNING
     """When the latest step ran whose result it may depend on."""
     record: Record | None = None

@@ -40,8 +40,9 @@ CALL = "ctx.call "
 """Begins the label under which the error of a post, a child or a gather is recorded."""
 MARK = "@"
 """Ends the fingerprint of a result. Release 0.3.0 put a digest of the call behind it."""
+DURATION_MARK = "@+"
 RECORD_MARK = "@@"
-"""From mesh version 4, the fingerprint of a result may be followed by this and the step's record, in Base64."""
+"""From mesh version 4, a fingerprint may be followed by the step's duration in ms, and then by its record in Base64."""
 
 Moment = tuple[float, int]
 """Orders the entries of a task: their writer's epoch, and their stamp."""
@@ -68,6 +69,7 @@ class Outcome:
     packed: bytes
     raised: bool
     moment: Moment
+    duration_s: float
     is_kept: bool
     """It has outlasted a restart, and is matched by its label alone."""
 
@@ -102,8 +104,15 @@ class Recorded:
             if note is Note.EFFECT_RAISED:
                 self.effect_errors[label] = step.result
             elif note is None or note is Note.RAISED:
-                before = before.partition(MARK)[0]
-                outcome = Outcome(before, step.result, note is not None, moment_of(step), is_kept=position < kept)
+                duration_ms = before.partition(RECORD_MARK)[0].partition(DURATION_MARK)[2]
+                outcome = Outcome(
+                    before=before.partition(MARK)[0],
+                    packed=step.result,
+                    raised=note is not None,
+                    moment=moment_of(step),
+                    duration_s=int(duration_ms or 0) / 1000,
+                    is_kept=position < kept,
+                )
                 self._add(label, step, outcome, is_retried=step.epoch <= reopened_epoch and position > retried_from)
 
     def _add(self, label: str, step: Step, outcome: Outcome, *, is_retried: bool) -> None:

@@ -76,6 +76,10 @@ class Record:
     attempt: int = 0
     delay_ms: int = 0
     """How long the handler took to come to it from the operation that it follows."""
+    follows_own: bool = False
+    """Its own asyncio task has made the operation that it follows."""
+    follows_pause: bool = False
+    """No outcome had just reached the handler, so a timer or other unrecorded work has led to it."""
     is_skippable: bool = False
     is_parallel: bool = False
     """Another operation was under way."""
@@ -131,6 +135,8 @@ _STORED = (
     "statement",
     "attempt",
     "delay_ms",
+    "follows_own",
+    "follows_pause",
     "is_skippable",
     "is_parallel",
     "handles_error",

@@ -36,6 +36,7 @@ from actonce_crdt import Note, lineage, pack_value
 log = logging.getLogger("actonce.handlers")
 
 CANCEL = "ctx.cancel"
+PAUSE_S = 0.02
 POLL_S_MIN = 0.001
 POLL_S_MAX = 0.25
 
@@ -98,6 +99,9 @@ class Replay:
         """Those that wait for a record to be claimed, or to become theirs."""
         self._newest = BEGINNING
         self._progress_s = self.started_s
+        self._ended_s = self.started_s
+        in_branches = (one for one in self.matcher.unused if one.position.branch and not one.group.scope)
+        self._paused = [one for one in in_branches if one.follows_pause and one.follows_own]
         self._deciding = {one.position.branch for one in self.matcher.unused if one.group.type != POST}
         """The branches that do more than post."""
         self._patches = dict(self.history.patches)
@@ -150,6 +154,7 @@ class Replay:
         reached_s = self._branches.reached_s
         operation.started_s = now_s = self.now()
         operation.delay_ms = int((now_s - reached_s.get(operation.position.after, now_s)) * 1000)
+        operation.follows_pause = now_s - self._ended_s > PAUSE_S
         operation.is_awaited = operation.task is None or operation.task is current_task()
         if not operation.group.scope:
             operation.is_parallel = bool(self._open)
@@ -166,7 +171,7 @@ class Replay:
             self._open.pop(operation, None)
             operation.has_ended = True
             if operation.id:
-                reached_s[operation.id] = self.now()
+                reached_s[operation.id] = self._ended_s = self.now()
 
     # Matching
 
@@ -348,7 +353,8 @@ class Replay:
         """An outcome waits for the operations that began before it came, though not long for a heartbeat."""
         if any(record.ran < ticket.moment and one.group == record.group for one, record in self.held.items()):
             return self.now() + POLL_S_MAX
-        due_s = -math.inf
+        pausing = (one for one in self._paused if one.ran[0] == ticket.moment[0] and one in self.matcher.unused)
+        due_s = min(ticket.since_s + GRACE_S, self._branches.paced_s(pausing, ticket.moment))
         for record in takewhile(lambda one: one.began < ticket.moment, self.matcher.unused):
             branch = record.position.branch
             is_certain = not (record.is_legacy or record.is_provisional or record.is_skippable or record.group.scope)

@@ -17,11 +17,13 @@ from typing import Any
 
 import anyio
 
-from actonce.features.steps.recorded import Moment, Recorded, start_of_wait
+from actonce.features.steps.recorded import Moment, Outcome, Recorded, start_of_wait
 from actonce_crdt import stamp_wall_s
 
 GRACE_S = 1.0
 """What a resumed wait keeps of its timer, to find an answer that came while no replica had the task."""
+STEP_S_MIN = 0.05
+"""A shorter step is not worth a search for timers."""
 
 Timer = asyncio.Timeout | anyio.CancelScope | asyncio.TimerHandle
 
@@ -85,6 +87,17 @@ class ResumedTimers:
         """Count the time that an open wait has lasted."""
         timers = await Timers.around(self._main())
         timers.advance(self.elapsed_s(began_stamp, wall_s), keep_s=GRACE_S, counted=self._counted)
+
+    async def count_step(self, outcome: Outcome, caller: object, *, is_alone: bool) -> None:
+        """A replayed step takes no time. Count what it took, and let a timer fire that it has outlasted."""
+        if outcome.duration_s < STEP_S_MIN or caller is None:
+            return
+        if not is_alone:
+            timers = await Timers.around(self._main() if caller is asyncio.current_task() else caller)
+            if (left_s := timers.left_s()) < outcome.duration_s:
+                await asyncio.sleep(left_s + STEP_S_MIN)
+        elif outcome.moment[1] > self._retried_stamp:
+            (await Timers.around(caller)).advance(outcome.duration_s, keep_s=GRACE_S, counted={})
 
     async def expire(self, label: str, caller: object, lasted_s: float, cancelled: Moment) -> float:
         """Count the time after which a call was cancelled. Returns the time until the next timer fires."""
