@@ -8,7 +8,7 @@ from actonce.features.steps.caught import CaughtErrors
 from actonce.features.steps.matching import Matcher
 from actonce.features.steps.order import DeliveryOrder
 
-SEEDS = [3, 0, 1, 7, 9, 15, 17, 44, 65, 66, 110, 116, 127, 150, 158, 209, 228, 257, 284, 296, 306, 502]
+SEEDS = [3, 0, 1, 7, 9, 15, 17, 44, 65, 66, 110, 116, 357, 150, 158, 209, 228, 257, 284, 296, 306, 502]
 
 
 @pytest.mark.seeds(quick=SEEDS[:1], slow=SEEDS[1:], soak=range(5001, 5051))
@@ -61,11 +61,11 @@ def edits_trusted(patch):
 
 PLANTED = [
     (matched_by_input_alone, 9, "it stopped"),
-    (delivered_as_they_come, 127, "it stopped"),
+    (delivered_as_they_come, 357, "it stopped"),
     (cancellations_forgotten, 209, "took both paths"),
     (errors_forgotten, 502, "took both paths"),
     (arguments_not_restored, 3, "got the result of"),
-    (segments_ignored, 66, "was drawn again"),
+    (segments_ignored, 66, "it stopped"),
     (unexplained_records_ignored, 7, "was done 4 times"),
     (members_not_told_apart, 44, "got the result of"),
     (edits_trusted, 296, "is missing"),

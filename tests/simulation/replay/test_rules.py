@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import time
 from dataclasses import dataclass, field
+from functools import partial
 
 import pytest
 from tests.simulation.replay.deploying import deployed, release
@@ -467,6 +468,14 @@ async def shares_a_list(ctx):
     return rows
 
 
+async def moves_an_item(ctx):
+    item = {"done": False}
+    board = {"todo": [item], "doing": []}
+    await ctx.step("start", partial(lambda board: board["doing"].append(board["todo"].pop()), board))
+    item["done"] = True
+    return board
+
+
 async def races_a_timer(ctx):
     report = asyncio.create_task(ctx.step("report", asyncio.sleep, 5))
     on_time, _ = await asyncio.wait([report], timeout=3)
@@ -497,7 +506,7 @@ async def has_a_budget(ctx):
         return number
 
 
-@pytest.mark.parametrize("work", [shares_a_list, races_a_timer, counts_after_pauses, has_a_budget])
+@pytest.mark.parametrize("work", [moves_an_item, shares_a_list, races_a_timer, counts_after_pauses, has_a_budget])
 def test_steps_that_take_no_time_in_a_rerun_change_no_result(work):
     async def job(ctx, payload):
         result = await work(ctx)
@@ -519,3 +528,15 @@ def test_a_skipped_round_gives_its_record_to_no_later_one():
     bot, task = deployed(job, job, "after effect load#2")
     with bot:
         assert (task.state, loaded) == ("failed", [1, 2])
+
+
+def test_a_schedule_that_is_renamed_while_it_is_made_is_not_made_twice():
+    def reminds(name):
+        async def job(ctx, payload):
+            await ctx.schedule(name, "ship", every="1d")
+
+        return job
+
+    bot, task = deployed(reminds("daily"), reminds("morning"), "during step")
+    with bot:
+        assert task.state == "failed"

@@ -150,7 +150,7 @@ def on_own_disk_only(patch: pytest.MonkeyPatch) -> None:
     [
         (recorded_before_it_ran, 1, "where it never ran"),
         (not_acknowledged, 2, "step '.*' began on"),
-        (on_own_disk_only, 1, "step '.*' began on"),
+        (on_own_disk_only, 3, "step '.*' began on"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )

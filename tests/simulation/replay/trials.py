@@ -166,6 +166,7 @@ class Trial:
 
     def finish(self):
         for _ in range(ROUNDS_MAX):
+            self.heal_children()
             if self.task.state != "held" and self.task.state != "running":
                 break
             if not self.answer():
@@ -189,7 +190,6 @@ class Trial:
                 child.retry() if child.state == "failed" else child.signal("go")
 
     def answer(self):
-        self.heal_children()
         for body in self.bot.posts():
             is_due = "signal" in body or ("message" in body and (not self.was_retried or self.waits_for_message()))
             if is_due and body["id"] not in self.answered:

@@ -11,9 +11,9 @@ import inspect
 import sys
 import sysconfig
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from operator import is_
 from types import MethodType, ModuleType
 from typing import Any, NamedTuple
@@ -37,6 +37,8 @@ class _Change(NamedTuple):
     after: bytes
     value: list[Any] | None
     """The new items, or the one new value, or none if it was deleted. None if that cannot be stored."""
+    moved: Sequence[Any] = ()
+    """The index and the former path of each new item that was in the arguments before, and stays the same object."""
 
 
 class Arguments:
@@ -46,6 +48,8 @@ class Arguments:
         self, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, Any], handler: Callable[..., Any]
     ) -> None:
         self._handler = inspect.unwrap(handler)
+        while isinstance(fn, partial):
+            fn, args, kwargs = fn.func, (*fn.args, *args), {**fn.keywords, **kwargs}
         self._fn = fn
         owner = [(_SELF, fn.__self__)] if isinstance(fn, MethodType) else []
         roots = [(str(name), one) for name, one in (*owner, *enumerate(args), *kwargs.items()) if _has_parts(one)]
@@ -69,8 +73,10 @@ class Arguments:
             found = [one for one in found if id(self._copies[one.path][0]) not in shared]
         if not found:
             return b""
+        paths = {id(value): path for path, (value, _) in self._copies.items()}
+        found = [_for_storage(one, paths) for one in found]
         packed = pack_value([list(one) for one in found])
-        return packed if len(packed) <= BYTES_MAX else pack_value([list(found[0]._replace(value=None))])
+        return packed if len(packed) <= BYTES_MAX else pack_value([list(found[0]._replace(value=None, moved=[]))])
 
     def restore(self, packed: bytes) -> bool:
         """Make these `changes` again. False if one is lost: it could not be stored, or no longer applies."""
@@ -83,8 +89,10 @@ class Arguments:
                 if change.path.startswith(_SELF):  # a service that other tasks use too
                     continue
                 return False
-            if change.value is None:
+            if change.value is None or any(path not in self._copies for _, path in change.moved):
                 return False
+            for index, path in change.moved:
+                change.value[index] = self._copies[path][0]
             _apply(value, change.key, change.value)
         return True
 
@@ -140,16 +148,16 @@ def _changes(path: str, value: Any, old: Any) -> Iterator[_Change]:
     if isinstance(old, dict):
         for key in old | new:
             if old.get(key, _ABSENT) is not new.get(key, _ABSENT):
-                stored = _storable([new[key]] if key in new else [])
-                if stored is None and not isinstance(value, dict) and _is_client(new[key]):
+                items = [new[key]] if key in new else []
+                if items and not isinstance(value, dict) and _is_client(new[key]):
                     continue
                 if _storable([key]) is None:
                     yield _Change(path, None, _state(old, None), _part(value, None), None)
                 else:
-                    yield _Change(path, key, _state(old, key), _digest(new, key), stored)
+                    yield _Change(path, key, _state(old, key), _digest(new, key), items)
     elif len(old) != len(new) or not all(map(is_, old, new)):
         start = [*map(is_, old, new), False].index(False) if isinstance(value, list) else None
-        yield _Change(path, start, len(old), _part(value, start), _storable(new[start:]))
+        yield _Change(path, start, len(old), _part(value, start), new[start:])
 
 
 def _is_client(value: object) -> bool:
@@ -171,6 +179,15 @@ def _part(value: Any, key: Any) -> bytes:
     if isinstance(value, list):
         return of_value([len(value), value[key:]])
     return _digest(value if isinstance(value, dict) else _content(value), key)
+
+
+def _for_storage(change: _Change, paths: Mapping[int, str]) -> _Change:
+    """A copy must not stand in for an object that the handler may also hold elsewhere."""
+    items = change.value or []
+    moved = [[index, paths[id(one)]] for index, one in enumerate(items) if id(one) in paths]
+    copied = [None if id(one) in paths else one for one in items]
+    has_old_part = any(id(one) in paths for one, _ in _copies_of(enumerate(copied), skip=set()).values())
+    return change._replace(value=None if has_old_part or change.value is None else _storable(copied), moved=moved)
 
 
 def _storable(items: list[Any]) -> list[Any] | None:

@@ -26,6 +26,8 @@ from actonce.features.steps.recorded import (
 from actonce.features.steps.records import CHILD, POST, WAIT, Group, Pin, Record
 from actonce_crdt import LOOSE_EPOCH, ClaimId, EffectState, Intent, Note, Step, read_note, unpack_value
 
+SCHEDULE_CHANGES = ("ctx.schedule ", "ctx.unschedule ")
+
 
 class History:
     """The entries of one task, as they were when a run began."""
@@ -70,6 +72,7 @@ class History:
         self.thread_writes: list[tuple[str, str]] = []
         """(label, name in memory)"""
         self.reported: set[str] = set()
+        self._scheduled = BEGINNING
         self.restarted = BEGINNING
         self.rewound = BEGINNING
         if not self.is_empty:
@@ -177,6 +180,8 @@ class History:
                 self.ended[subject] = max(moment_of(step), self.ended.get(subject, BEGINNING))
                 if step.result:
                     self.cancelled_after_s[subject] = unpack_value(step.result)
+            case Note.SCHEDULED:
+                self._scheduled = moment_of(step)
             case Note.READ:
                 self.reads[subject] = step
             case Note.CHANGED:
@@ -218,7 +223,8 @@ class History:
         has_ended = any(label in recorded.outcomes or label in recorded.cancelled for label in labels)
         record.has_outcome = has_ended or record.group.target == GATHER
         record.is_provisional |= recorded.is_provisional(record.ran)
-        if record.group.type == CHILD or self.intent_of(record.id) is not None:
+        has_scheduled = record.id.startswith(SCHEDULE_CHANGES) and record.ran < self._scheduled
+        if has_scheduled or record.group.type == CHILD or self.intent_of(record.id) is not None:
             record.has_acted = True
             if record.group.scope in self.records:
                 self.records[record.group.scope].has_acted = True

@@ -211,6 +211,8 @@ class Matcher:
         self._used.update({(record.group, record.input), (record.group, operation.statement)})
         is_exact = operation.has_input_of(record)
         is_reworded = self._is_edited(record) and not operation.has_statement_of(record)
+        if is_exact and record.input and self._is_edited(record) and self.is_waived(record):  # waits may be gone
+            self._ends_of_waits = [end for end in self._ends_of_waits if end[0] > record.began]
         if is_reworded and is_exact:
             self._successors[record.statement] = operation.statement
         if record.has_key or (is_exact and (record.input or not is_reworded)):

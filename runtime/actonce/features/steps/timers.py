@@ -12,7 +12,7 @@ import math
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable, Iterator
 from contextlib import suppress
 from itertools import zip_longest
-from types import FunctionType, MethodType
+from types import CellType, FunctionType, MethodType
 from typing import Any
 
 import anyio
@@ -131,7 +131,8 @@ def _await_chain(awaited: object) -> Iterator[object]:
 
 def _held_by(coroutine: object) -> Iterator[Timer]:
     held = gc.get_referents(coroutine)
-    yield from (one for one in held if isinstance(one, asyncio.TimerHandle))  # as in `asyncio.wait`
+    in_cells = gc.get_referents(*(one for one in held if isinstance(one, CellType)))  # as in `asyncio.wait`
+    yield from (one for one in (*held, *in_cells) if isinstance(one, asyncio.TimerHandle))
     for manager in _open_managers(held):
         if isinstance(manager, asyncio.Timeout | anyio.CancelScope):
             yield manager
