@@ -49,7 +49,9 @@ class Arguments:
     ) -> None:
         self._handler = inspect.unwrap(handler)
         while isinstance(fn, partial):
-            fn, args, kwargs = fn.func, (*fn.args, *args), {**fn.keywords, **kwargs}
+            args = (*fn.args, *args)
+            kwargs = {**fn.keywords, **kwargs}
+            fn = fn.func
         self._fn = fn
         owner = [(_SELF, fn.__self__)] if isinstance(fn, MethodType) else []
         roots = [(str(name), one) for name, one in (*owner, *enumerate(args), *kwargs.items()) if _has_parts(one)]

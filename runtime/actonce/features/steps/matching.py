@@ -53,6 +53,8 @@ class Matcher:
         """The records that were matched by order, with other input or another statement."""
         self.unconfirmed: list[Record] = []
         """Those of them that an edit may have put out of step, until an unchanged call matches a later record."""
+        self._taken_marks: set[bytes] = set()
+        """The inputs and edited statements of `stand_ins`, which spare most searches of them."""
         self._index: dict[object, dict[Record, None]] = defaultdict(dict)
         self._ends_of_waits = history.ends_of_waits()
         self._last = next(reversed(history.records.values()), None)
@@ -222,6 +224,7 @@ class Matcher:
                 self._reached[branch] = max(record.began, self._reached.get(branch, BEGINNING))
         elif record.is_binding:
             self.stand_ins[record] = operation
+            self._taken_marks.update([record.input, record.statement[:-1]] if is_reworded else [record.input])
             if is_reworded and not (is_exact and operation.position == record.position):
                 self.unconfirmed.append(record)
 
@@ -234,6 +237,9 @@ class Matcher:
 
     def mistaken_for(self, operation: Operation) -> Record | None:
         """The record of this very operation, if an earlier one has taken that by order."""
+        marks = (operation.input, operation.legacy_input, operation.statement[:-1])
+        if self._taken_marks.isdisjoint(marks):
+            return None
         for record, taker in self.stand_ins.items():
             is_settled = taker.has_statement_of(record) and not self._is_edited(record)
             if record.group == operation.group and not (is_settled and taker.statement != operation.statement):
