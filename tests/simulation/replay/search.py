@@ -1,29 +1,35 @@
-"""Runs many generated programs: `python -m tests.simulation.replay.search FIRST COUNT`."""
+"""Runs many generated programs: `python -m tests.simulation.replay.search FIRST COUNT [POINTS_MAX]`.
+
+The cost of a program grows with the square of its points, so larger ones can be left uninterrupted.
+"""
 
 import gc
 import logging
 import sys
 from collections import Counter
+from functools import partial
 from multiprocessing import Pool
 
 from tests.simulation.replay.trials import check
 
 
-def findings_of(seed):
-    totals = Counter(programs=1)
+def findings_of(seed, points_max):
+    totals = Counter()
     try:
-        return list(check(seed, totals)), totals
+        return list(check(seed, totals, points_max)), totals
     except Exception as error:
         return [f"seed {seed}: {error!r}"], totals
 
 
-def main(first, count):
+def main(first, count, points_max=sys.maxsize):
     logging.disable(logging.CRITICAL)
     gc.freeze()
     gc.set_threshold(50_000)
     totals = Counter()
     with Pool(maxtasksperchild=100) as pool:
-        for findings, counted in pool.imap_unordered(findings_of, range(first, first + count)):
+        for findings, counted in pool.imap_unordered(
+            partial(findings_of, points_max=points_max), range(first, first + count)
+        ):
             totals += counted
             findings.sort(key=lambda finding: "after a retry" in finding)
             if findings:

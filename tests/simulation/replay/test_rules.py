@@ -540,3 +540,43 @@ def test_a_schedule_that_is_renamed_while_it_is_made_is_not_made_twice():
     bot, task = deployed(reminds("daily"), reminds("morning"), "during step")
     with bot:
         assert task.state == "failed"
+
+
+def test_an_error_that_was_posted_outlasts_the_failure_of_another_step():
+    async def job(ctx, payload):
+        try:
+            verdict = await ctx.step("read", lambda: 1 / (ctx.attempt - 1))
+        except ZeroDivisionError:
+            verdict = "rejected"
+        await ctx.post("out", verdict)
+        await ctx.step("archive", lambda: 1 / (ctx.attempt - 1))
+        return verdict
+
+    with Harness(release(job)) as bot:
+        assert [bot.submit("job").result(within="1m")] == bot.posts() == ["rejected"]
+
+
+@pytest.mark.parametrize("style", ["method", "in a step"])
+def test_members_in_another_order_are_each_served_once(style):
+    directions, served = itertools.chain([1], itertools.repeat(-1)), []
+
+    @dataclass
+    class Contact:
+        name: str
+
+        async def serve(self):
+            served.append(self.name)
+
+    async def job(ctx, names):
+        async def invite():
+            for name in names[:: next(directions)]:
+                await ctx.effect("serve", lambda name, time: served.append(name), name, clock())
+
+        if style == "in a step":
+            return await ctx.step("invite", invite)
+        for name in names[:: next(directions)]:
+            await ctx.effect("serve", Contact(name).serve)
+
+    with Harness(release(job)) as bot:
+        bot.crash(at="before effect serve#3")
+        assert (bot.submit("job", ["ann", "bob", "cyd"]).state, served) == ("done", ["ann", "bob", "cyd"])

@@ -4,6 +4,7 @@ it did."""
 import asyncio
 import itertools
 import linecache
+import math
 import re
 from collections import Counter
 from contextlib import suppress
@@ -20,6 +21,8 @@ SETTINGS = replace(LAN, unload_after_s=1.0)
 OF_CHILDREN = re.compile(r"before return (?!main)|\w+ wait_for go")
 OF_RESTARTS = re.compile("drawn again|both paths|posted the order|is missing")
 """What an operator's retry may cause: it runs the steps again, and counts an action in doubt as done."""
+VARYING_ACTION = re.compile("was recorded for the (effect|child)")
+"""After any edit, the last effect or child stops its task if its input has changed."""
 ORDERS = list(itertools.permutations(range(3)))
 
 
@@ -250,7 +253,8 @@ def judge(outcome, *, old, new, edit):
     doubled = outcome.actions - (old.actions | new.actions)
     yield from (f"{name} was done {outcome.actions[name]} times" for name in doubled)
     if outcome.error:
-        must_go_on = edit in ("same", "patch") and not outcome.is_reordered
+        is_unconfirmed = edit == "patch" and VARYING_ACTION.search(outcome.error)
+        must_go_on = edit in ("same", "patch") and not outcome.is_reordered and not is_unconfirmed
         if "StepsChanged" not in outcome.error or must_go_on:
             yield f"it stopped: {outcome.error}"
         return
@@ -260,7 +264,7 @@ def judge(outcome, *, old, new, edit):
         yield f"memory is {outcome.memory}, not {wanted.memory}"
 
 
-def check(seed, totals=None):
+def check(seed, totals=None, points_max=math.inf):
     """The findings of one program. Every point is tried, in turn with the same code and with an edit."""
     totals = Counter() if totals is None else totals
     generator = Generator(seed)
@@ -268,6 +272,9 @@ def check(seed, totals=None):
     text = source(program)
     old, _ = run(text.replace("world.as_set", "list"))
     yield from (f"seed {seed}, uninterrupted: {one}" for one in judge(old, old=old, new=old, edit="same"))
+    if len(old.points) > points_max:
+        return
+    totals["programs"] += 1
     edited, kind = generator.edit(program)
     new, _ = run(edited.replace("world.as_set", "list"))
     for index, point in enumerate(old.points):

@@ -44,6 +44,7 @@ class CaughtErrors:
         """The name of the handler's module."""
         self.has_new = False
         """A call has raised since the last operation began."""
+        self._actions_before: dict[str, int] = {}
         self._errors: list[tuple[BaseException, Callable[[], None], int]] = []
         """Errors that calls raised, what the engine does if one ends the attempt, and `Replay.commitments` by then."""
 
@@ -104,6 +105,7 @@ class CaughtErrors:
 
     def release_if_uncaught(self, error: BaseException, label: str) -> None:
         """The call runs again if this error, or one raised from it, ends the attempt."""
+        self._actions_before[label] = self._replay.actions
         self.if_uncaught(error, partial(self._steps.release, self._run, label))
 
     def if_uncaught(self, error: BaseException, action: Callable[[], None]) -> None:
@@ -116,6 +118,9 @@ class CaughtErrors:
             return
         causes = {id(one) for one in related(error, implicit=True)}
         found = [(known, action, count) for known, action, count in self._errors if id(known) in causes]
+        if found:  # the retry is for that call, and not for errors on which the handler has acted before
+            acted_on = [label for label, count in self._actions_before.items() if count < self._replay.actions]
+            self._bridge.tell(partial(self._steps.keep, self._run, acted_on))
         stated = {id(one) for one in related(error, implicit=False)}
         latest = max((count for _, _, count in found), default=0)
         for known, action, count in found:

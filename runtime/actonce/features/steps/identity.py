@@ -16,8 +16,9 @@ from decimal import Decimal
 from enum import Enum, auto
 from functools import partial
 from hashlib import blake2b
+from itertools import islice
 from pathlib import PurePath
-from types import FunctionType, MethodType
+from types import FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -51,7 +52,7 @@ class Identity:
     """Empty if it has no data."""
     legacy: str
     values: tuple[object, ...]
-    """Its first texts and numbers."""
+    """Its first texts and numbers; without any, those of its objects, as in `customer.notify`."""
     opaque: tuple[object, ...]
     """The objects that the digest does not cover."""
 
@@ -75,7 +76,8 @@ def of_call(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, 
     """The identity of `fn(*args, **kwargs)`."""
     digest = _Digest()
     digest.add((fn, args, kwargs), _Reach.ARGUMENT)
-    return Identity(digest.data(), digest.text(), tuple(digest.values), tuple(digest.opaque))
+    values = digest.values or islice(_attributes(digest.opaque), VALUES_KEPT)
+    return Identity(digest.data(), digest.text(), tuple(values), tuple(digest.opaque))
 
 
 def of_value(value: object) -> bytes:
@@ -188,6 +190,13 @@ class _Digest:
     def _write(self, value: object) -> None:
         data = value if isinstance(value, bytes) else str(value).encode(errors="surrogatepass")
         self._all.append(f"{type(value).__name__} {len(data)} ".encode() + data)
+
+
+def _attributes(objects: Iterable[object]) -> Iterable[object]:
+    for one in (one for one in objects if not isinstance(one, ModuleType)):
+        names = field_names(one)
+        found = {name: getattr(one, name, None) for name in names} if names else getattr(one, "__dict__", {})
+        yield from (value for name, value in dict(found).items() if name[0] != "_" and type(value) in (str, int))
 
 
 def _name_of(value: Any) -> str:

@@ -14,7 +14,7 @@ from actonce.features.steps.contents import hashes_of, name_different_members, n
 from actonce.features.steps.history import History
 from actonce.features.steps.operations import ASK_AGAIN, Divergence, Operation
 from actonce.features.steps.recorded import BEGINNING, SIGNALS, Moment
-from actonce.features.steps.records import ACTIONS, MAIN, POST, STEP, WAIT, Group, Pin, Record
+from actonce.features.steps.records import ACTIONS, CHILD, EFFECT, MAIN, POST, STEP, WAIT, Group, Pin, Record
 
 CURE = "let a step decide the path, or after a deploy roll back or use ctx.patched"
 
@@ -130,7 +130,7 @@ class Matcher:
             return False
         if (pin := self._history.pins.get(record.id)) is not None:
             return pin is Pin.STATEMENT and operation.has_statement_of(record)
-        return is_exact or self._fits_by_order(operation, record)
+        return not self.is_other_member(operation, record) if is_exact else self._fits_by_order(operation, record)
 
     def _may_have_moved(self, operation: Operation, record: Record) -> bool:
         """Whether it may be this action before that got a key, a step around it, or another sink."""
@@ -146,7 +146,8 @@ class Matcher:
     def _fits_by_order(self, operation: Operation, record: Record) -> bool:
         """Whether it may be this operation although its input differs, as when that holds the time."""
         if not record.is_binding:
-            return record.is_legacy or (operation.position == record.position and operation.has_statement_of(record))
+            is_in_place = operation.position == record.position and operation.has_statement_of(record)
+            return record.is_legacy or (is_in_place and not self.is_other_member(operation, record))
         may_change_places = record.group.type == POST and not self._is_edited(record)
         if not may_change_places and self.is_other_member(operation, record):
             return False
@@ -225,7 +226,8 @@ class Matcher:
         elif record.is_binding:
             self.stand_ins[record] = operation
             self._taken_marks.update([record.input, record.statement[:-1]] if is_reworded else [record.input])
-            if is_reworded and not (is_exact and operation.position == record.position):
+            may_be_shifted = is_reworded or (self._is_edited(record) and record.group.type in (EFFECT, CHILD))
+            if may_be_shifted and not (is_exact and operation.position == record.position):
                 self.unconfirmed.append(record)
 
     def add(self, record: Record) -> None:
@@ -355,7 +357,7 @@ class Matcher:
             Divergence: edited code has taken a record by order, and nothing shows that it was the right one.
         """
         for record in self.unconfirmed:
-            why = f"{record.id!r} was recorded for a {record.group} that the code no longer makes in that way"
+            why = f"{record.id!r} was recorded for the {record.group}, which the code no longer makes in that way"
             if record.group.type in ACTIONS:
                 cure = "roll back; or `actonce dead retry` counts it as done, and with --repeat makes the new one"
                 self._depart(record, f"{why}: {cure}", restarts=False)

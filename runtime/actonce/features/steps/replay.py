@@ -90,6 +90,8 @@ class Replay:
         """An operation has run outside the main flow, or beside another one."""
         self.may_skip_steps = False
         """A framework resumes behind finished steps."""
+        self.actions = 0
+        """How many posts, effects and children the run has come to."""
         self.commitments = 0
         """How many effects, children, cancellations and questions the run has come to."""
         self.parked: dict[Operation, Moment] = {}
@@ -197,6 +199,7 @@ class Replay:
         self.let_others_begin(operation)
         if operation.group.type in (EFFECT, CHILD) or operation.group.target == CANCEL or operation.is_question:
             self.commitments += 1
+        self.actions += operation.group.type in ACTIONS
 
     async def _hold(self, operation: Operation, find: Callable[[Operation], Record | None]) -> Record | None:
         """The record that it takes, once no other branch can be expected to claim that, or to explain an obstacle."""

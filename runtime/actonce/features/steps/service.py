@@ -73,6 +73,7 @@ class _Memory:
     """Label of a running step -> how many of `errors` came before it began."""
     errors_firm: int = 0
     """How many of them a step or an effect has followed. The other written ones hold only if the attempt succeeds."""
+    kept: set[str] = field(default_factory=set)
     has_gone_on: bool = False
     """It has finished a step or begun an effect, which makes the inherited errors firm."""
 
@@ -192,19 +193,25 @@ class Steps:
         if memory is not None and memory.is_read:
             self._write_errors_up_to(memory, len(memory.errors))
 
+    def keep(self, run: Run, labels: Sequence[str]) -> None:
+        """Leave the errors of these calls out of `release_tentative`."""
+        if (memory := self._current(run)) is not None:
+            memory.kept.update(labels)
+
     def release_tentative(self, run: Run) -> None:
         """The attempt has failed, so the errors that no result and no effect has followed are not replayed."""
         memory = self._current(run)
         if memory is None:
             return
         for error in memory.errors[memory.errors_firm : memory.errors_written]:
-            self.release(run, error.label)
+            if error.label not in memory.kept:
+                self.release(run, error.label)
         if memory.is_read and not memory.has_gone_on:
             intents = (one.intent for one in run.effects if one.intent and one.intent.sink.startswith(SINK_PREFIX))
             moments = [*map(moment_of, memory.results.values()), *((one.epoch, one.stamp) for one in intents)]
             firm = max(moments, default=BEGINNING)
             for label, outcome in (memory.recorded.outcomes | memory.recorded.cancelled).items():
-                if outcome.raised and outcome.moment > firm:
+                if outcome.raised and outcome.moment > firm and label not in memory.kept:
                     self.release(run, label)
 
     def release(self, run: Run, label: str) -> None:
