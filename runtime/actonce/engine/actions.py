@@ -210,6 +210,9 @@ class Actions:
         await replay.match(operation, is_known=is_known)
         operation.id = operation.id or self._child_id(kind, self._number(operation))
         task = replay.history.current_key(operation.id)
+        if operation.record is not None:  # its run may have ended before the submission
+            with replay.order.busy():
+                is_known = operation.record.has_acted = await self._exists(task)
 
         def add(stored: bytes, reply: Callable[[int], None]) -> None:
             check_run(self._run)
@@ -227,7 +230,7 @@ class Actions:
                     await services.wait(partial(services.conversations.when_writable, self._run))
                 await services.ask(partial(add, stored))
 
-        await self.carry_out(operation, submit, ended=BEGINNING if is_known or operation.record else None)
+        await self.carry_out(operation, submit, ended=BEGINNING if is_known else None)
         return task
 
     def _child_id(self, kind: str, name: str) -> str:
@@ -236,7 +239,6 @@ class Actions:
     async def _find_earlier_children(self, operation: Operation) -> bool:
         """Offer the children that an earlier release has left no record of. Returns whether its key names a child."""
         replay = self._replay
-        children = self._services.children
         group = operation.group
         if group not in self._searched:
             search = partial(self._children_without_notes, group, replay.labels.next_number(group))
@@ -245,8 +247,10 @@ class Actions:
                 replay.labels.count(child)
                 replay.matcher.offer(child)
             self._searched.add(group)
-        task = operation.id
-        return bool(task and await self._services.ask(lambda reply: reply(children.submission(task))))
+        return operation.has_key and await self._exists(operation.id)
+
+    async def _exists(self, task: str) -> bool:
+        return bool(await self._services.ask(lambda reply: reply(self._services.children.submission(task))))
 
     def _children_without_notes(self, group: Group, last: int) -> list[Record]:
         """On the engine: the children that an earlier release has spawned, which numbered all kinds together."""

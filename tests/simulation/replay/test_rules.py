@@ -580,3 +580,16 @@ def test_members_in_another_order_are_each_served_once(style):
     with Harness(release(job)) as bot:
         bot.crash(at="before effect serve#3")
         assert (bot.submit("job", ["ann", "bob", "cyd"]).state, served) == ("done", ["ann", "bob", "cyd"])
+
+
+@pytest.mark.parametrize("has_key", [False, True])
+def test_a_loop_in_another_order_does_not_swap_the_results_of_equal_calls(has_key):
+    directions = itertools.chain([1], itertools.repeat(-1))
+
+    async def job(ctx, users):
+        for user in users[:: next(directions)]:
+            await ctx.post("out", [user, str(await ctx.uuid())], key=user if has_key else None)
+        await ctx.sleep("1h")
+
+    with Harness(release(job)) as bot, pytest.raises(TaskFailed, match="give those calls keys"):
+        bot.submit("job", ["ann", "bob"]).result(within="2h")

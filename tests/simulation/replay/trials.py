@@ -285,6 +285,6 @@ def check(seed, totals=None, points_max=math.inf):
         totals[f"{'same' if edit == 'same' else 'edited'} code, {'stopped' if outcome.error else 'finished'}"] += 1
         findings = list(judge(outcome, old=old, new=old if edit == "same" else new, edit=edit))
         if retried is not None:
-            after = judge(retried, old=old, new=new, edit="retry")
+            after = judge(retried, old=old, new=old if edit == "same" else new, edit="retry")
             findings += [f"after a retry, {one}" for one in after if not OF_RESTARTS.search(one)]
         yield from (f"seed {seed}, {edit} at {point!r}: {one}" for one in findings)

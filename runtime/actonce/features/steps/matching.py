@@ -95,7 +95,8 @@ class Matcher:
             if operation.has_input_of(record) and operation.has_statement_of(record):
                 return record
         keys: list[object] = [(group[:2], operation.input), (group[:2], operation.legacy_input)]
-        if not any(one.group == group and operation.has_statement_of(one) for one in here):
+        alike = (one for one in here if one.group == group and operation.has_statement_of(one))
+        if all(self.is_other_member(operation, one) for one in alike):
             keys.append(group)
         others = (one for key in keys for one in self._index.get(key, ()) if self._fits(operation, one))
         return min(chain(here, others), key=lambda one: (self.distance(operation, one), one.began), default=None)
@@ -185,7 +186,8 @@ class Matcher:
 
     def _is_of_failure(self, operation: Operation, record: Record) -> bool:
         """Whether it may belong to a failure that this attempt does not have, as an apology does."""
-        return _is_stale(operation, record) or (record is self._last and record.attempt < self._attempt)
+        is_last = record is self._last or (record.is_provisional and record.handles_error and not record.is_legacy)
+        return _is_stale(operation, record) or (is_last and record.attempt < self._attempt)
 
     def _belongs_to_sibling(self, operation: Operation, record: Record) -> bool:
         if self._is_edited(record) and record.follows_own and operation.position.after == record.position.after:
@@ -236,6 +238,19 @@ class Matcher:
             self._keyed_now.add((record.group, record.statement))
         if record.group.scope:
             self._scoped[record.group.scope].append(record)
+
+    def check_follows_its_own(self, operation: Operation, record: Record) -> None:
+        """
+        Raises:
+            Divergence: its input has changed with the result of another one of several equal calls.
+        """
+        mine, theirs = (self._history.records.get(one.position.after) for one in (operation, record))
+        if mine is None or theirs is None or mine is theirs or operation.has_input_of(record) or not record.has_acted:
+            return
+        are_equal = (mine.group, mine.input, mine.has_key) == (theirs.group, theirs.input, False)
+        if are_equal and mine.group.type in (STEP, EFFECT) and theirs.has_outcome and not theirs.is_provisional:
+            why = f"{record.id!r} was made with the result of {theirs.id!r}, and now follows {mine.id!r}"
+            self._depart(record, f"{why}: keep the order of the loop, or give those calls keys", restarts=False)
 
     def mistaken_for(self, operation: Operation) -> Record | None:
         """The record of this very operation, if an earlier one has taken that by order."""

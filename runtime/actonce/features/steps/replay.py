@@ -192,6 +192,8 @@ class Replay:
         if record is None and not is_known and (matcher.unused or matcher.stand_ins):
             record = await self._hold(operation, matcher.find)
         if record is not None:
+            with self.checking():
+                matcher.check_follows_its_own(operation, record)
             matcher.use(operation, record)
             self._progress_s = self.now()
             self._branches.came(record, operation.started_s)
