@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import time
+from collections import Counter
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -136,7 +137,7 @@ class Basket:
     total: int = 0
 
 
-@pytest.mark.parametrize("item", ["tea", object()], ids=["data", "object"])
+@pytest.mark.parametrize("item", ["tea", object(), Counter()], ids=["data", "object", "subclass"])
 def test_what_a_step_changes_in_its_arguments_is_restored_or_stops_the_rerun(item):
     calls = []
 
@@ -593,3 +594,17 @@ def test_a_loop_in_another_order_does_not_swap_the_results_of_equal_calls(has_ke
 
     with Harness(release(job)) as bot, pytest.raises(TaskFailed, match="give those calls keys"):
         bot.submit("job", ["ann", "bob"]).result(within="2h")
+
+
+def test_an_unfinished_step_does_not_change_a_shared_argument_twice():
+    async def take(seats, seconds):
+        seat = seats.pop()
+        return await asyncio.sleep(seconds, seat)
+
+    async def job(ctx, payload):
+        seats = [1, 2, 3]
+        return await asyncio.gather(ctx.step("quick", take, seats, 1), ctx.step("slow", take, seats, 5))
+
+    bot, task = deployed(job, job, "after step quick")
+    with bot, pytest.raises(TaskFailed, match="return the value from the step"):
+        task.result()

@@ -106,6 +106,7 @@ class StepRunner:
         self._draws: dict[str, int] = {}
         self._calls = OpenCalls()
         self._is_open = False
+        self._restored: list[tuple[Moment, object]] = []
         self.replay = Replay(
             bridge=services,
             steps=services.steps,
@@ -251,6 +252,7 @@ class StepRunner:
         if (wait := recorded.results.get(start_of_wait(step.label))) is not None:
             await self.resumed.resume(wait.stamp, services.world.wall())
         await self._await_gate()
+        self._check_not_restored(step)
         lazily = services.world.runner.engine_lazily
         if step.is_identified and not is_upgraded:
             lazily(partial(services.steps.bind, self.run, step.label, step.before, step.binding()))
@@ -523,14 +525,25 @@ class StepRunner:
     def restore_arguments(self, step: Call) -> None:
         """Make the `recorded_changes`, for a function that is not called. Raises `StepsChanged`."""
         changes = self.recorded_changes(step.operation)
-        if changes and step.arguments and not step.arguments.restore(changes):
-            self.changes_lost(step.label)
+        if changes and step.arguments:
+            moment = moment_of(self.replay.history.argument_changes[step.label])
+            self._restored += [(moment, one) for one in step.arguments.changed_by(changes)]
+            if not step.arguments.restore(changes):
+                self.changes_lost(step.label)
+
+    def _check_not_restored(self, step: Call) -> None:
+        """What was recorded beside an unfinished step may hold that step's own changes, which it would make again."""
+        record = step.operation.record
+        if record is not None and step.arguments and not (step.is_effect and record.has_acted):
+            beside = (one for moment, one in self._restored if moment > record.ran)
+            if step.arguments.holds_any(beside):
+                self.changes_lost(step.label)
 
     def changes_lost(self, label: str) -> None:
         """Raise `StepsChanged` for changes that `Arguments.restore` could not make."""
         with self.replay.checking():
             raise Divergence(
-                f"step {label!r} has changed an argument in a way that a rerun cannot repeat: "
+                f"step {label!r} has an argument that was changed in a way that a rerun cannot repeat: "
                 "return the value from the step, and add it after"
             )
 

@@ -80,6 +80,14 @@ class Arguments:
         packed = pack_value([list(one) for one in found])
         return packed if len(packed) <= BYTES_MAX else pack_value([list(found[0]._replace(value=None, moved=[]))])
 
+    def changed_by(self, packed: bytes) -> list[object]:
+        """The containers that these `changes` are in."""
+        return [self._copies[path][0] for path, *_ in unpack_value(packed) if path in self._copies]
+
+    def holds_any(self, containers: Iterable[object]) -> bool:
+        """Whether one of these very objects is among the arguments."""
+        return not set(map(id, containers)).isdisjoint(id(value) for value, _ in self._copies.values())
+
     def restore(self, packed: bytes) -> bool:
         """Make these `changes` again. False if one is lost: it could not be stored, or no longer applies."""
         for change in map(_Change._make, unpack_value(packed)):
@@ -194,9 +202,18 @@ def _for_storage(change: _Change, paths: Mapping[int, str]) -> _Change:
 
 def _storable(items: list[Any]) -> list[Any] | None:
     with suppress(ValueInvalid, ValueError):
-        if unpack_value(pack_value(items)) == items:
+        if (copy := unpack_value(pack_value(items))) == items and _has_types_of(copy, items):
             return items
     return None
+
+
+def _has_types_of(copy: Any, value: Any) -> bool:
+    """A `Counter` equals a dict, and a `StrEnum` a text."""
+    if type(copy) is not type(value):
+        return False
+    if isinstance(value, dict):
+        return all(_has_types_of(copy[key], item) for key, item in value.items())
+    return not isinstance(value, list) or all(map(_has_types_of, copy, value))
 
 
 def _apply(value: Any, key: Any, items: list[Any]) -> None:

@@ -112,6 +112,7 @@ class Matcher:
             record.group.type == POST and is_other_round,
             not operation.has_input_of(record),
             operation.group != record.group,
+            record.version == self._version and operation.position != record.position,
             is_other_statement,
             not operation.has_branch_of(record),
             not record.is_legacy and operation.position[1:] != record.position[1:],
@@ -163,7 +164,8 @@ class Matcher:
         if self._is_passed(record) or (record.group, record.statement) in self._used:
             return False
         if self._is_of_failure(operation, record):
-            return self._is_edited(record) and operation.handles_error == record.handles_error
+            is_over = record.handles_error and _is_stale(operation, record)
+            return self._is_edited(record) and operation.handles_error == record.handles_error and not is_over
         return self._is_edited(record) or operation.may_be_alternative_of(record)
 
     def is_other_member(self, operation: Operation, record: Record) -> bool:

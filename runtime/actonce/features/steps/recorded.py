@@ -2,7 +2,7 @@
 
 Beside results there are *notes* (see `actonce_crdt.step`): caught errors, and the errors of effects. An error
 is *released* once its step must run again. The handler may then take another path, so the steps that were recorded
-between that error and the step's next outcome are *provisional*: each is used where it still fits, and is no reason for
+between that error and its release are *provisional*: each is used where it still fits, and is no reason for
 `StepsChanged` where not.
 """
 
@@ -94,7 +94,7 @@ class Recorded:
         self.cancelled: dict[str, Outcome] = {}
         """The calls that the handler cancelled before it went on."""
         self._error_spans: dict[str, tuple[Moment, Moment]] = {}
-        """Label -> the moments of its first error, and of the outcome that has replaced it."""
+        """Label -> the moments of its first error, and of the release or the outcome that has replaced it."""
         self._distrusted: set[str] = set()
         steps, kept = after_restarts(steps)
         fixed = [at for at, step in enumerate(steps) if is_question(step) or read_note(step)[0] is Note.DIVERGED]
@@ -116,18 +116,20 @@ class Recorded:
                 self._add(label, step, outcome, is_retried=step.epoch <= reopened_epoch and position > retried_from)
 
     def _add(self, label: str, step: Step, outcome: Outcome, *, is_retried: bool) -> None:
+        first_error, end = self._error_spans.get(label, (outcome.moment, NOW))
+        is_cancelled = outcome.before == CANCELLED
+        was_recorded = label in self.outcomes or label in self.cancelled
         for known in (self.results, self.outcomes, self.cancelled):
             known.pop(label, None)
-        first_error, _ = self._error_spans.get(label, (outcome.moment, NOW))
-        is_cancelled = outcome.before == CANCELLED
         if label in self._error_spans:  # it ran again
-            self._release(label, first_error, outcome.moment)
+            self._release(label, first_error, outcome.moment if was_recorded else min(end, outcome.moment))
         elif outcome.raised:
             self._error_spans[label] = (first_error, NOW)
         if is_cancelled and (label.startswith(WAITS) or not is_retried):
             self.cancelled[label] = outcome
         elif outcome.raised and (outcome.packed == RELEASED or is_retried):
-            self._release(label, first_error, NOW)
+            is_release = was_recorded and outcome.before == NOTHING_BEFORE and outcome.packed == RELEASED
+            self._release(label, first_error, outcome.moment if is_release else NOW)
             for other in [other for other, one in self.cancelled.items() if one.moment > first_error]:
                 if not other.startswith(WAITS):  # a task group may have cancelled it for this error
                     self._release(other, self.cancelled.pop(other).moment, NOW)
