@@ -191,7 +191,8 @@ class Actions:
             is_adjacent = displaced.round == operation.round and not replay.history.is_empty
             if is_adjacent and (displaced.statement == operation.statement or not record.is_legacy):
                 raise matcher.mistake(record, heals=True)
-            if displaced.group != operation.group:
+            was_sent = any(one.has_acted and displaced.has_input_of(one) for one in matcher.unused)
+            if was_sent or displaced.group != operation.group:
                 raise matcher.mistake(record)
             del matcher.stand_ins[record]
             operation.body = displaced.body

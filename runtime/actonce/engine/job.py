@@ -212,7 +212,8 @@ async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio
     try:
         value = await _call_declared(services, run, calls, packed)
     except Exception:
-        calls.steps.replay.check()  # whatever the handler has made of a divergence
+        with calls.steps.replay.checking():  # whatever the handler has made of a divergence, or of a wrong result
+            calls.steps.replay.matcher.check_confirmed()
         raise
     await conclude(services, calls.steps, calls.actions)
     return value

@@ -608,3 +608,17 @@ def test_an_unfinished_step_does_not_change_a_shared_argument_twice():
     bot, task = deployed(job, job, "after step quick")
     with bot, pytest.raises(TaskFailed, match="return the value from the step"):
         task.result()
+
+
+def test_a_branch_that_has_posted_is_taken_again_after_memory_has_changed():
+    async def job(ctx, payload):
+        if not ctx.memory.get("is_over"):
+            await ctx.post("out", "10 points")
+            ctx.memory.counter("points").add(10)
+        await ctx.sleep("1h")
+
+    with Harness(with_helpers(job)) as bot:
+        task = bot.submit("job")
+        bot.submit("set", {"is_over": True})
+        task.result(within="2h")
+        assert bot.memory("points") == 10

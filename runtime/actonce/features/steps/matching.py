@@ -109,7 +109,7 @@ class Matcher:
             not self._is_in_segment(operation, record),
             is_other_statement and not self._is_edited(record),
             record.group.type == POST and self.is_other_member(operation, record),
-            record.group.type == POST and is_other_round,
+            record.group.type == POST and (is_other_round or not (record.is_binding or operation.has_input_of(record))),
             not operation.has_input_of(record),
             operation.group != record.group,
             record.version == self._version and operation.position != record.position,
@@ -164,7 +164,7 @@ class Matcher:
         if self._is_passed(record) or (record.group, record.statement) in self._used:
             return False
         if self._is_of_failure(operation, record):
-            is_over = record.handles_error and _is_stale(operation, record)
+            is_over = record.handles_error and (_is_stale(operation, record) or operation.round != record.round)
             return self._is_edited(record) and operation.handles_error == record.handles_error and not is_over
         return self._is_edited(record) or operation.may_be_alternative_of(record)
 
@@ -291,6 +291,10 @@ class Matcher:
         if self._is_sealed(record):
             return self._is_edited(record) and bool(record.input) and operation.has_input_of(record)
         return not self._is_ahead(record)
+
+    def has_strayed(self) -> bool:
+        """Whether the run has made a call with other input, or has left one out before a wait."""
+        return bool(self.stand_ins) or any(one.is_binding and self._is_sealed(one) for one in self.unused)
 
     def _is_sealed(self, record: Record) -> bool:
         return record.sealed_by is not None and record.sealed_by not in self.unused

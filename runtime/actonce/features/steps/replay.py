@@ -310,7 +310,7 @@ class Replay:
         if not self.history.is_empty:
             with self.checking():
                 is_reworded = wait.is_question and self.questions.ask(wait)
-                if (is_reworded or self.matcher.stand_ins) and (cure := self.reads.cure()) is not None:
+                if (cure := self.reads.cure()) is not None and (is_reworded or self.matcher.has_strayed()):
                     raise cure
 
     def record(self, operation: Operation, *, may_defer: bool = False) -> None:
@@ -321,6 +321,8 @@ class Replay:
             self.matcher.add(operation)
         elif known.is_binding and (operation.group.type in ACTIONS or known.has_outcome):
             return
+        else:
+            operation.has_key = known.has_key  # it keeps the id, also after an edit has given it a key
         begun = partial(self._steps.begun, self._run, operation.id, operation.pack(), may_defer=may_defer)
         self._bridge.world.runner.engine_lazily(begun)
 
