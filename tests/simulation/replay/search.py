@@ -21,12 +21,15 @@ def findings_of(seed, points_max):
         return [f"seed {seed}: {error!r}"], totals
 
 
-def main(first, count, points_max=sys.maxsize):
+def prepare_worker():
     logging.disable(logging.CRITICAL)
     gc.freeze()
     gc.set_threshold(50_000)
+
+
+def main(first, count, points_max=sys.maxsize):
     totals = Counter()
-    with Pool(maxtasksperchild=100) as pool:
+    with Pool(initializer=prepare_worker, maxtasksperchild=100) as pool:
         for findings, counted in pool.imap_unordered(
             partial(findings_of, points_max=points_max), range(first, first + count)
         ):
