@@ -59,3 +59,8 @@ class Wipe:
 
 
 Write = Put | Count | Revision | Wipe
+
+
+def only_adds(write: Write) -> bool:
+    """Whether it counts or appends, and so leaves what other tasks have written as it is."""
+    return isinstance(write, Count) or (isinstance(write, Put) and write.shape == "l" and not write.member)

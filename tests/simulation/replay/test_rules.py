@@ -622,3 +622,19 @@ def test_a_branch_that_has_posted_is_taken_again_after_memory_has_changed():
         bot.submit("set", {"is_over": True})
         task.result(within="2h")
         assert bot.memory("points") == 10
+
+
+def test_a_number_from_a_counter_that_the_handler_adds_to_outlasts_a_wait():
+    async def job(ctx, delay):
+        ctx.memory.counter("invoices").add(1)
+        ctx.memory.list("names").append(delay)
+        seen = [ctx.memory.counter("invoices").value, list(ctx.memory.list("names"))]
+        await ctx.post("out", seen)
+        await ctx.sleep(delay)
+        return seen
+
+    with Harness(release(job)) as bot:
+        task = bot.submit("job", "1h")
+        bot.submit("job", "1s").result(within="1m")
+        assert task.result(within="2h") == bot.posts()[0] == [1, ["1h"]]
+        assert (bot.memory("invoices"), bot.memory("names")) == (2, ["1s", "1h"])

@@ -24,7 +24,7 @@ from actonce.features.steps.reads import Reads
 from actonce.features.steps.replay import Replay
 from actonce.model.merges import Merge
 from actonce.model.run import Run
-from actonce.model.writes import Context, Count, Put, Revision, Wipe, Write
+from actonce.model.writes import Context, Count, Put, Revision, Wipe, Write, only_adds
 from actonce_crdt import Cell, CellState, Clear, ClearState, Version, clear_key, place, same_value
 from actonce_crdt.drafts import Draft
 from actonce_crdt.memory.clears import includes
@@ -49,6 +49,8 @@ class Transaction:
         self._wipes: dict[str, dict[int, Clear]] = {}
         self._shapes: dict[str, str | None] = {}
         """The names that this handler has written, or deleted (None)."""
+        self._replaced: set[str] = set()
+        """Those of which it has replaced or removed a part."""
         self._seen: dict[str, Context] = {}
         self._last_members: dict[str, str] = {}
         self._drafts: dict[str, tuple[Version, Draft]] = {}
@@ -77,7 +79,7 @@ class Transaction:
 
     def _reads_of(self, name: str) -> Reads | None:
         """What records the reads of a name here. A step has its result, and a conversation no other writer."""
-        if self.replay is None or inside.get() or skippable.get() or is_scoped(name) or name in self._shapes:
+        if self.replay is None or inside.get() or skippable.get() or is_scoped(name) or name in self._replaced:
             return None
         return self.replay.reads
 
@@ -110,6 +112,8 @@ class Transaction:
             self.memory.check_limits(list(writes.values()), new=[write])
             if shape is not None:
                 self._shapes[name] = shape
+            if not only_adds(write):
+                self._replaced.add(name)
         self._writes = writes
         self._run.writes = list(writes.values())
 

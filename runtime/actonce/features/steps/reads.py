@@ -68,7 +68,7 @@ class Reads:
         return (name, what) in self._stale
 
     def wait_begins(self, wait: str, is_written: Callable[[str], bool]) -> bytes:
-        """The note for the reads since the last wait; empty for none. What the handler updates is always read anew."""
+        """The note for the reads since the last wait; empty for none. What the handler replaces is read anew."""
         reads = [(key, value) for key, value in self._current.copy().items() if not is_written(key[0])]
         self._recorded.pop(wait, None)
         self._current = {}

@@ -29,6 +29,7 @@ from actonce.features.steps.recorded import BEGINNING, NOW, SUBSTEP, Moment
 from actonce.features.steps.records import ACTIONS, CHILD, EFFECT, MAIN, POST, Group, Position, Record
 from actonce.features.steps.service import Steps
 from actonce.model.run import Run
+from actonce.model.writes import only_adds
 from actonce.tasks.children import check_run
 from actonce.tasks.deadline import AttemptDeadline
 from actonce_crdt import Note, lineage, pack_value
@@ -303,7 +304,7 @@ class Replay:
 
     def seal(self, wait: Operation) -> None:
         """The run has come to a wait. Raises `StepsChanged` if it has got there in another way than before."""
-        written = {write.name for write in self._run.writes}
+        written = {write.name for write in self._run.writes if not only_adds(write)}
         reads = self.reads.wait_begins(wait.id, written.__contains__)
         if reads and (wait.record is None or not wait.record.has_outcome):
             self.note(Note.READ, wait.id, reads)
