@@ -21,8 +21,8 @@ SETTINGS = replace(LAN, unload_after_s=1.0)
 OF_CHILDREN = re.compile(r"before return (?!main)|\w+ wait_for go")
 OF_RESTARTS = re.compile("drawn again|both paths|posted the order|is missing")
 """What an operator's retry may cause: it runs the steps again, and counts an action in doubt as done."""
-VARYING_ACTION = re.compile("was recorded for the (effect|child)")
-"""After any edit, the last effect or child stops its task if its input has changed."""
+VARYING_INPUT = re.compile("was recorded for the (effect|child)|was recorded with other input")
+"""After any edit, other input stops a task in its last effect or child, and in a loop over items."""
 ORDERS = list(itertools.permutations(range(3)))
 
 
@@ -253,7 +253,7 @@ def judge(outcome, *, old, new, edit):
     doubled = outcome.actions - (old.actions | new.actions)
     yield from (f"{name} was done {outcome.actions[name]} times" for name in doubled)
     if outcome.error:
-        is_unconfirmed = edit == "patch" and VARYING_ACTION.search(outcome.error)
+        is_unconfirmed = edit == "patch" and VARYING_INPUT.search(outcome.error)
         must_go_on = edit in ("same", "patch") and not outcome.is_reordered and not is_unconfirmed
         if "StepsChanged" not in outcome.error or must_go_on:
             yield f"it stopped: {outcome.error}"

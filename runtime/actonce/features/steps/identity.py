@@ -9,7 +9,8 @@ Each has a *legacy* twin, which also covers the names of classes and functions. 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterable, Mapping
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import date, time, timedelta
 from decimal import Decimal
@@ -55,6 +56,8 @@ class Identity:
     """Its first texts and numbers; without any, those of its objects, as in `customer.notify`."""
     opaque: tuple[object, ...]
     """The objects that the digest does not cover."""
+    surroundings: bytes = b""
+    """A digest of the first data in those, as in `lambda: draft(row["id"])`. Unchanged code may vary it."""
 
     def is_interchangeable(self, other: Identity) -> bool:
         """Whether two calls with equal digests are certainly the same call."""
@@ -76,8 +79,10 @@ def of_call(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, 
     """The identity of `fn(*args, **kwargs)`."""
     digest = _Digest()
     digest.add((fn, args, kwargs), _Reach.ARGUMENT)
-    values = digest.values or islice(_attributes(digest.opaque), VALUES_KEPT)
-    return Identity(digest.data(), digest.text(), tuple(values), tuple(digest.opaque))
+    attributes = () if digest.values else tuple(islice(_attributes(digest.opaque), VALUES_KEPT))
+    around = (*attributes, *_first_data(one for one in digest.opaque if type(one) in (dict, list)))
+    values = tuple(digest.values) or attributes
+    return Identity(digest.data(), digest.text(), values, tuple(digest.opaque), of_value(around))
 
 
 def of_value(value: object) -> bytes:
@@ -197,6 +202,20 @@ def _attributes(objects: Iterable[object]) -> Iterable[object]:
         names = field_names(one)
         found = {name: getattr(one, name, None) for name in names} if names else getattr(one, "__dict__", {})
         yield from (value for name, value in dict(found).items() if name[0] != "_" and type(value) in (str, int))
+
+
+def _first_data(containers: Iterable[object]) -> Iterator[object]:
+    """Sizes and scalars, the outermost first. A closure may hold a container of any size."""
+    pending = deque(containers)
+    for _ in range(VALUES_KEPT):
+        if not pending:
+            return
+        value = pending.popleft()
+        if isinstance(value, dict | list | tuple):
+            yield len(value)
+            pending += list(islice(value.values() if isinstance(value, dict) else value, VALUES_KEPT))
+        elif isinstance(value, SCALARS):
+            yield value
 
 
 def _name_of(value: Any) -> str:

@@ -67,6 +67,7 @@ class Operation(Record):
         self.input = call.digest
         self.legacy_input = bytes.fromhex(call.legacy)
         self.values = call.values
+        self.surroundings = call.surroundings
         self.words = word_digests(call.values)
 
     def describe_body(self, packed: bytes) -> None:

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import msgpack
 
+from actonce.core.handler_source import FOR_EACH_ITEM
 from actonce.features.steps.recorded import NOW, QUESTIONS, Moment
 from actonce_crdt import value_digest
 
@@ -84,6 +85,8 @@ class Record:
     is_parallel: bool = False
     """Another operation was under way."""
     handles_error: bool = False
+    surroundings: bytes = b""
+    """See `Identity.surroundings`."""
 
     # Not stored: `History` derives these.
     began: Moment = NOW
@@ -107,6 +110,11 @@ class Record:
     def is_binding(self) -> bool:
         """Whether anything has come of it."""
         return self.has_acted or self.has_outcome
+
+    @property
+    def is_for_item(self) -> bool:
+        """Whether a loop makes it for each of its items."""
+        return bool(self.statement and self.statement[-1] & FOR_EACH_ITEM)
 
     @property
     def is_question(self) -> bool:
@@ -140,6 +148,7 @@ _STORED = (
     "is_skippable",
     "is_parallel",
     "handles_error",
+    "surroundings",
 )
 """In the order of the stored format, which may only be extended."""
 

@@ -1,0 +1,122 @@
+"""A deploy sorts, filters or regroups the items of a loop. No item may get the outcome of another."""
+
+import asyncio
+import itertools
+import linecache
+from collections import Counter
+
+import pytest
+from tests.simulation.replay.deploying import release
+
+from actonce.features.steps.matching import Matcher
+from actonce.testing import Harness
+
+ROWS = [{"id": number} for number in (1, 2, 3, 4)]
+EDITS = {"sorted": "rows[::-1]", "filtered": "rows[1:]"}
+LOOPS = {
+    "argument": """
+    for row in ROWS:
+        draft = await ctx.step("draft", echo, row["id"])
+        await ctx.post("other", "Working")
+        await ctx.post("out", [row["id"], draft])
+""",
+    "closure": """
+    for row in ROWS:
+        await ctx.post("out", [row["id"], await ctx.step("draft", lambda: row["id"])])
+""",
+    "time in the text": """
+    for row in ROWS:
+        await ctx.post("out", [row["id"], row["id"], tick()])
+        await ctx.sleep(1)
+""",
+    "helper": """
+    async def draft(number):
+        return await ctx.step("draft", echo, number)
+    rows = ROWS
+    drafts = {row["id"]: await draft(row["id"]) for row in rows}
+    for pair in drafts.items():
+        await ctx.post("out", list(pair))
+""",
+    "tasks": """
+    async def one(number):
+        await asyncio.sleep(number)
+        await ctx.post("out", [number, await ctx.step("draft", echo, number, tick())])
+    await asyncio.gather(*(one(row["id"]) for row in ROWS))
+""",
+    "batches": """
+    numbers = [row["id"] for row in ROWS]
+    for start in range(0, len(numbers), 2):
+        batch = numbers[start : start + 2]
+        for pair in zip(batch, await ctx.step("draft", echo, batch)):
+            await ctx.post("out", list(pair))
+""",
+}
+files = itertools.count()
+
+
+async def echo(value, *ignored):
+    return value
+
+
+def agent_of(body, rows="rows", **options):
+    text = f"async def job(ctx, rows):{body.replace('ROWS', rows)}"
+    file = f"loop-{next(files)}.py"
+    linecache.cache[file] = (len(text), None, text.splitlines(keepends=True), file)
+    names = {"asyncio": asyncio, "echo": echo, "tick": tick}
+    exec(compile(text, file, "exec"), names)
+    return release(names["job"], **options)
+
+
+tick = itertools.count(1000).__next__
+
+
+def outcome(old, new=None, at=None):
+    with Harness(old) as bot:
+        if new is not None:
+            bot.deploy(new, at=at)
+        task = bot.submit("job", ROWS)
+        bot.skip("1m")
+        return task.state, [tuple(body[:2]) for body in bot.posts("out")], bot.points
+
+
+def faults(loop, edit):
+    old, new = agent_of(LOOPS[loop]), agent_of(LOOPS[loop], EDITS[edit])
+    wanted = set(outcome(new)[1])
+    for point in [one for one in outcome(old)[2] if one.startswith("after")][:4]:
+        state, pairs, _ = outcome(old, new, point)
+        is_doubled = any(count > 1 for count in Counter(pairs).values())
+        if is_doubled or any(item != draft for item, draft in pairs) or (state == "done" and wanted - set(pairs)):
+            yield point, pairs
+
+
+@pytest.mark.parametrize("edit", EDITS)
+@pytest.mark.parametrize("loop", LOOPS)
+def test_each_item_gets_its_own_outcome_or_the_task_stops(loop, edit):
+    assert list(faults(loop, edit)) == []
+
+
+@pytest.mark.parametrize("loop", LOOPS)
+def test_a_match_by_order_is_caught(loop, monkeypatch):
+    monkeypatch.setattr(Matcher, "_may_be_of_other_item", lambda *args: False)
+    assert any(faults(loop, "filtered"))
+
+
+@pytest.mark.parametrize(
+    ("head", "key", "policy"),
+    [
+        ("for row in rows", 'row["id"]', "fail"),
+        ("for row in rows", None, "keep"),
+        ("for _ in rows", None, "fail"),
+        ("while len(sent) < len(rows)", None, "fail"),
+    ],
+)
+def test_varying_text_outlasts_an_edit_with_a_key_or_a_policy_or_where_a_loop_only_counts(head, key, policy):
+    item = 'row["id"]' if "row in" in head else "len(sent) + 1"
+    body = f"""
+    sent = []
+    {head}:
+        sent.append(await ctx.post("out", [{item}, 0, tick()], key={key}))
+        await ctx.sleep(1)
+"""
+    old, new = agent_of(body, on_changed=policy), agent_of(f"{body}    return 1\n", on_changed=policy)
+    assert outcome(old, new, "during sleep#2")[:2] == ("done", [(row["id"], 0) for row in ROWS])
