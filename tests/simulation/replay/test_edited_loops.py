@@ -97,7 +97,7 @@ def test_each_item_gets_its_own_outcome_or_the_task_stops(loop, edit):
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_match_by_order_is_caught(loop, monkeypatch):
-    monkeypatch.setattr(Matcher, "_may_be_of_other_item", lambda *args: False)
+    monkeypatch.setattr(Matcher, "input_differs", lambda *args: None)
     assert any(faults(loop, "filtered"))
 
 
@@ -120,3 +120,32 @@ def test_varying_text_outlasts_an_edit_with_a_key_or_a_policy_or_where_a_loop_on
 """
     old, new = agent_of(body, on_changed=policy), agent_of(f"{body}    return 1\n", on_changed=policy)
     assert outcome(old, new, "during sleep#2")[:2] == ("done", [(row["id"], 0) for row in ROWS])
+
+
+INSTALMENTS = """
+    for _ in range(len(ROWS)):
+        await ctx.effect("charge", echo, 1200 // len(ROWS))
+        await ctx.sleep(1)
+"""
+REMINDERS = """
+    for row in ROWS:
+        await ctx.sleep(row["id"])
+        await ctx.post("out", [row["id"], 0])
+"""
+MIGRATIONS = """
+    return [await ctx.effect("migrate", echo, row["id"]) for row in ROWS]
+"""
+
+
+@pytest.mark.parametrize(
+    ("body", "rows", "at"),
+    [
+        (INSTALMENTS, "rows[1:]", "during sleep"),
+        (REMINDERS, "rows[::-1]", "during sleep"),
+        (MIGRATIONS, "rows[:-1]", "before return"),
+    ],
+    ids=["another amount", "another deadline", "a removed effect"],
+)
+def test_an_edit_that_contradicts_what_was_done_stops_the_task_and_a_comment_does_not(body, rows, at):
+    assert outcome(agent_of(body), agent_of(body, rows), at)[:2] == ("failed", [])
+    assert outcome(agent_of(body), agent_of(f"{body}    # unchanged\n"), at)[0] == "done"

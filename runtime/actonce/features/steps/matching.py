@@ -53,8 +53,8 @@ class Matcher:
         """The records that were matched by order, with other input or another statement."""
         self.unconfirmed: list[Record] = []
         """Those of them that an edit may have put out of step, until an unchanged call matches a later record."""
-        self._of_other_items: list[Record] = []
-        """The used records that may belong to another item of an edited loop. No later match can confirm them."""
+        self._with_other_input: list[Record] = []
+        """The used records that needed equal input. No later match confirms them: it may only repeat their outcome."""
         self._taken_marks: set[bytes] = set()
         """The inputs and edited statements of `stand_ins`, which spare most searches of them."""
         self._index: dict[object, dict[Record, None]] = defaultdict(dict)
@@ -222,8 +222,8 @@ class Matcher:
         is_reworded = self._is_edited(record) and not operation.has_statement_of(record)
         if is_exact and record.input and self._is_edited(record) and self.is_waived(record):  # waits may be gone
             self._ends_of_waits = [end for end in self._ends_of_waits if end[0] > record.began]
-        if self._may_be_of_other_item(operation, record):
-            self._of_other_items.append(record)
+        if not (is_exact and operation.surroundings == record.surroundings):
+            self.input_differs(operation, record)
         if is_reworded and is_exact:
             self._successors[record.statement] = operation.statement
         if record.has_key or (is_exact and (record.input or not is_reworded)):
@@ -234,16 +234,18 @@ class Matcher:
         elif record.is_binding:
             self.stand_ins[record] = operation
             self._taken_marks.update([record.input, record.statement[:-1]] if is_reworded else [record.input])
-            may_be_shifted = is_reworded or (self._is_edited(record) and record.group.type in (EFFECT, CHILD))
-            if may_be_shifted and not (is_exact and operation.position == record.position):
+            if is_reworded and not (is_exact and operation.position == record.position):
                 self.unconfirmed.append(record)
 
-    def _may_be_of_other_item(self, operation: Operation, record: Record) -> bool:
-        """An edit may have sorted, filtered or regrouped the items, so only equal input or a key identifies a call."""
-        if not (self._is_edited(record) and record.is_binding) or record.has_key or record.group.type == WAIT:
-            return False
-        has_items = operation.is_for_item or record.is_for_item or not operation.has_branch_of(record)
-        return has_items and not (operation.has_input_of(record) and operation.surroundings == record.surroundings)
+    def input_differs(self, operation: Record, record: Record) -> None:
+        """After an edit, only equal input or a key identifies an effect, a child, or the call for one item of a loop.
+
+        The edit may have changed an amount, or have sorted, filtered or regrouped the items.
+        """
+        is_for_item = operation.is_for_item or record.is_for_item or operation.position.branch != record.position.branch
+        needs_input = is_for_item or record.group.type in (EFFECT, CHILD)
+        if needs_input and self._is_edited(record) and record.is_binding and not record.has_key:
+            self._with_other_input.append(record)
 
     def add(self, record: Record) -> None:
         """The run makes this operation."""
@@ -388,10 +390,10 @@ class Matcher:
         Raises:
             Divergence: edited code has taken a record by order, and nothing shows that it was the right one.
         """
-        for record in (*self.unconfirmed, *self._of_other_items):
+        for record in (*self.unconfirmed, *self._with_other_input):
             why = f"{record.id!r} was recorded for the {record.group}, which the code no longer makes in that way"
             if record not in self.unconfirmed:
-                why = f"{record.id!r} was recorded with other input, perhaps for another item of the edited loop"
+                why = f"{record.id!r} was recorded with other input than the edited code gives the {record.group}"
             if record.group.type in ACTIONS:
                 cure = "roll back; or `actonce dead retry` counts it as done, and with --repeat makes the new one"
                 self._depart(record, f"{why}: {cure}", restarts=False)
@@ -404,12 +406,15 @@ class Matcher:
         """The handler has returned. It may leave records unused, as a retry that finds its work done does.
 
         Raises:
-            Divergence: it would ignore an answer, or the other records of a group may have shifted.
+            Divergence: it would ignore an answer, an edit has removed an effect or a child, or the other records of a
+                group may have shifted.
         """
         self.check_confirmed()
         by_order = {record.group for record in self.stand_ins}
         for record in self.unexplained():
-            if record.group.type == WAIT and record.group.target.startswith(SIGNALS) and not self.is_spare(record):
+            is_signal = record.group.type == WAIT and record.group.target.startswith(SIGNALS)
+            is_removed = record.group.type in (EFFECT, CHILD) and self._is_edited(record)
+            if (is_signal or is_removed) and not self.is_spare(record):
                 self._depart(
                     record, f"the handler returns before {record.id!r}, which it had begun: {CURE}", restarts=False
                 )

@@ -302,6 +302,11 @@ class Replay:
         if operation.record is not None:
             await self._hold(operation, lambda _: None)
 
+    def slept_otherwise(self, label: str) -> None:
+        """A recorded sleep has another deadline than this run would give it. Any thread."""
+        if (record := self.history.records.get(label)) is not None:
+            self.matcher.input_differs(record, record)
+
     def seal(self, wait: Operation) -> None:
         """The run has come to a wait. Raises `StepsChanged` if it has got there in another way than before."""
         written = {write.name for write in self._run.writes if not only_adds(write)}
