@@ -5,24 +5,20 @@ Replay asks it, where inputs differ, whether an edit or another statement may be
 
 from __future__ import annotations
 
-import ast
 import inspect
 import linecache
 import re
 import sys
-from collections.abc import Callable, Iterator, Sequence
-from functools import cached_property, lru_cache, partial
+from collections.abc import Callable
+from functools import cached_property, partial
 from hashlib import blake2b
 from itertools import islice
 from types import CodeType, FrameType
 from typing import Any
 
-DIGEST_BYTES = 4
-FOR_EACH_ITEM = 0x80
-"""Set in the last byte of a statement that stands in a `for` loop or a comprehension which uses its variable."""
+from actonce.core.item_loops import item_loops
 
-_Place = tuple[int, int]
-"""A line and a column."""
+DIGEST_BYTES = 4
 
 
 class HandlerSource:
@@ -33,8 +29,8 @@ class HandlerSource:
         self._file = "" if code is None else code.co_filename
         linecache.checkcache(self._file)
         self._lines = linecache.getlines(self._file)
-        self._loops = _loops_over_items("".join(self._lines))
-        self._statements: dict[tuple[CodeType, int], tuple[str, int, bool]] = {}
+        self._loops = item_loops("".join(self._lines))
+        self._statements: dict[tuple[CodeType, int], tuple[str, int, list[str]]] = {}
         self.line_numbers: dict[bytes, int] = {}
         """Of the innermost call of each statement that has been seen."""
         self.version = _digest(f"{code and code.co_firstlineno} {''.join(self._lines)}")
@@ -44,36 +40,40 @@ class HandlerSource:
         """The texts in quotes."""
         return frozenset(text for line in self._lines for _, text in re.findall(r"""(["'])(.*?)\1""", line))
 
-    def calling_statement(self) -> bytes:
-        """A digest of the text of this file's calls on the stack, followed by a byte for their nesting."""
+    def calling_statement(self) -> tuple[bytes, list[object]]:
+        """A digest of the text of this file's calls on the stack, followed by a byte for their indentation.
+
+        Also returns the current items of the loops around them.
+        """
         texts = []
+        items: list[object] = []
         depth = 0
         line = 0
-        flags = 0
         frame: FrameType | None = sys._getframe(1)
         while frame is not None and frame.f_globals.get("__name__") != "asyncio.events":
             if frame.f_code.co_filename == self._file:
                 call = (frame.f_code, frame.f_lasti)
                 if call not in self._statements:
                     self._statements[call] = self._text_of(*call)
-                text, indentation, is_in_loop = self._statements[call]
+                text, indentation, variables = self._statements[call]
                 texts.append(text)
                 line = line or frame.f_lineno
                 depth += indentation
-                flags |= FOR_EACH_ITEM if is_in_loop else 0
+                if variables:
+                    items += map(frame.f_locals.get, variables)
             frame = frame.f_back
-        statement = _digest("\n".join(texts)) + bytes([depth % FOR_EACH_ITEM | flags])
+        statement = _digest("\n".join(texts)) + bytes([depth % 256])
         self.line_numbers[statement] = line
-        return statement
+        return statement, items
 
-    def _text_of(self, code: CodeType, offset: int) -> tuple[str, int, bool]:
+    def _text_of(self, code: CodeType, offset: int) -> tuple[str, int, list[str]]:
         """The lines of a call, with how many equal ones its function has before and after them.
 
-        Also returns its indentation, and whether it stands in a loop over items.
+        Also returns its indentation, and the variables of the loops around it.
         """
         first, last, column, _ = next(islice(code.co_positions(), offset // 2, None))
         if first is None or last is None or last > len(self._lines):
-            return str(first), 0, False
+            return str(first), 0, []
         end = max(last, *(line or 0 for _, _, line in code.co_lines()))
         lines = [line.strip().replace("await ", "") for line in self._lines[code.co_firstlineno - 1 : end]]
         start = first - code.co_firstlineno
@@ -81,36 +81,8 @@ class HandlerSource:
         equal = [index < start for index in range(len(lines)) if lines[index : index + len(own)] == own]
         line = self._lines[first - 1]
         place = (first, len(line.rstrip()) - 1 if column is None else column)
-        is_in_loop = any(begin <= place < finish for begin, finish in self._loops)
-        return f"{own} {equal}", len(line) - len(line.lstrip()), is_in_loop
-
-
-@lru_cache(maxsize=16)
-def _loops_over_items(text: str) -> list[tuple[_Place, _Place]]:
-    """Where the body of each such loop begins and ends. One that ignores its variable only counts rounds."""
-    try:
-        tree = ast.parse(text)
-    except (SyntaxError, ValueError):  # the file is no longer the one that was imported
-        return []
-    return [
-        ((body[0].lineno, body[0].col_offset), (body[-1].end_lineno or 0, body[-1].end_col_offset or 0))
-        for targets, body in _loops_in(tree)
-        if _names_in(targets) & _names_in(body)
-    ]
-
-
-def _loops_in(tree: ast.AST) -> Iterator[tuple[Sequence[ast.expr], Sequence[ast.expr | ast.stmt]]]:
-    for node in ast.walk(tree):
-        if isinstance(node, ast.For | ast.AsyncFor):
-            yield [node.target], node.body
-        elif isinstance(node, ast.ListComp | ast.SetComp | ast.GeneratorExp):
-            yield [one.target for one in node.generators], [node.elt]
-        elif isinstance(node, ast.DictComp):
-            yield [one.target for one in node.generators], [node.key, node.value]
-
-
-def _names_in(nodes: Sequence[ast.AST]) -> set[str]:
-    return {one.id for node in nodes for one in ast.walk(node) if isinstance(one, ast.Name)} - {"_"}
+        variables = [name for loop in self._loops if loop.start <= place < loop.end for name in loop.names]
+        return f"{own} {equal}", len(line) - len(line.lstrip()), variables
 
 
 def _code_of(handler: Callable[..., Any]) -> CodeType | None:

@@ -1,4 +1,4 @@
-"""A deploy sorts, filters or regroups the items of a loop. No item may get the outcome of another."""
+"""A deploy changes an amount, or sorts, filters or regroups a loop's items. No call may get another one's outcome."""
 
 import asyncio
 import itertools
@@ -8,7 +8,8 @@ from collections import Counter
 import pytest
 from tests.simulation.replay.deploying import release
 
-from actonce.features.steps.matching import Matcher
+from actonce import Effect, Step
+from actonce.features.steps.operations import Operation
 from actonce.testing import Harness
 
 ROWS = [{"id": number} for number in (1, 2, 3, 4)]
@@ -43,6 +44,25 @@ LOOPS = {
         await ctx.post("out", [number, await ctx.step("draft", echo, number, tick())])
     await asyncio.gather(*(one(row["id"]) for row in ROWS))
 """,
+    "functions": """
+    def one(): return 1
+    def two(): return 2
+    def three(): return 3
+    def four(): return 4
+    for check in [[one, two, three, four][row["id"] - 1] for row in ROWS]:
+        score = await ctx.step("check", check)
+        await ctx.post("out", [check(), score])
+""",
+    "position as key": """
+    for index, row in enumerate(ROWS):
+        await ctx.post("out", [row["id"], await ctx.step(Step("draft", key=index), echo, row["id"])], key=index)
+""",
+    "batch number as key": """
+    for index, start in enumerate(range(0, len(ROWS), 2)):
+        batch = [row["id"] for row in ROWS][start : start + 2]
+        for pair in zip(batch, await ctx.effect(Effect("store", key=index), echo, batch)):
+            await ctx.post("out", list(pair))
+""",
     "batches": """
     numbers = [row["id"] for row in ROWS]
     for start in range(0, len(numbers), 2):
@@ -58,11 +78,27 @@ async def echo(value, *ignored):
     return value
 
 
+class Notes:
+    def __init__(self):
+        self.found = []
+
+    async def add(self, number):
+        self.found.append(number)
+
+
 def agent_of(body, rows="rows", **options):
     text = f"async def job(ctx, rows):{body.replace('ROWS', rows)}"
     file = f"loop-{next(files)}.py"
     linecache.cache[file] = (len(text), None, text.splitlines(keepends=True), file)
-    names = {"asyncio": asyncio, "echo": echo, "tick": tick}
+    names = {
+        "asyncio": asyncio,
+        "echo": echo,
+        "tick": tick,
+        "Step": Step,
+        "Effect": Effect,
+        "Notes": Notes,
+        "__name__": __name__,
+    }
     exec(compile(text, file, "exec"), names)
     return release(names["job"], **options)
 
@@ -97,7 +133,7 @@ def test_each_item_gets_its_own_outcome_or_the_task_stops(loop, edit):
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_match_by_order_is_caught(loop, monkeypatch):
-    monkeypatch.setattr(Matcher, "input_differs", lambda *args: None)
+    monkeypatch.setattr(Operation, "contradicts", lambda *args: False)
     assert any(faults(loop, "filtered"))
 
 
@@ -132,6 +168,12 @@ REMINDERS = """
         await ctx.sleep(row["id"])
         await ctx.post("out", [row["id"], 0])
 """
+NOTES = """
+    notes = Notes()
+    for row in ROWS:
+        await ctx.step("add", notes.add, row["id"])
+    await ctx.post("out", notes.found)
+"""
 MIGRATIONS = """
     return [await ctx.effect("migrate", echo, row["id"]) for row in ROWS]
 """
@@ -143,9 +185,26 @@ MIGRATIONS = """
         (INSTALMENTS, "rows[1:]", "during sleep"),
         (REMINDERS, "rows[::-1]", "during sleep"),
         (MIGRATIONS, "rows[:-1]", "before return"),
+        (NOTES, "rows[::-1]", "before post"),
     ],
-    ids=["another amount", "another deadline", "a removed effect"],
+    ids=["another amount", "another deadline", "a removed effect", "changes to self"],
 )
 def test_an_edit_that_contradicts_what_was_done_stops_the_task_and_a_comment_does_not(body, rows, at):
     assert outcome(agent_of(body), agent_of(body, rows), at)[:2] == ("failed", [])
     assert outcome(agent_of(body), agent_of(f"{body}    # unchanged\n"), at)[0] == "done"
+
+
+@pytest.mark.parametrize(("fee", "state"), [(10, "done"), (5, "failed")])
+def test_an_answer_counts_after_an_edit_only_if_the_question_has_its_numbers(fee, state):
+    body = """
+    euros = 100 - FEE
+    await ctx.post("out", f"Refund {euros} euros? It is 9:{tick()} on 2027-01-{tick()}.")
+    await ctx.wait_for("approval")
+    await ctx.effect("refund", echo, euros * 100)
+"""
+    with Harness(agent_of(body.replace("FEE", "10"))) as bot:
+        task = bot.submit("job")
+        bot.deploy(agent_of(body.replace("FEE", f"{fee}  # edited")))
+        if task.state != "failed":
+            task.signal("approval")
+        assert task.state == state

@@ -41,7 +41,7 @@ def errors_forgotten(patch):
 
 
 def arguments_not_restored(patch):
-    patch.setattr(Arguments, "restore", lambda *args: True)
+    patch.setattr(Arguments, "restore", lambda *args, **options: True)
 
 
 def segments_ignored(patch):

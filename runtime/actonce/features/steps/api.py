@@ -528,7 +528,7 @@ class StepRunner:
         if changes and step.arguments:
             moment = moment_of(self.replay.history.argument_changes[step.label])
             self._restored += [(moment, one) for one in step.arguments.changed_by(changes)]
-            if not step.arguments.restore(changes):
+            if not step.arguments.restore(changes, has_moved=step.operation.has_moved()):
                 self.changes_lost(step.label)
 
     def _check_not_restored(self, step: Call) -> None:

@@ -88,15 +88,19 @@ class Arguments:
         """Whether one of these very objects is among the arguments."""
         return not set(map(id, containers)).isdisjoint(id(value) for value, _ in self._copies.values())
 
-    def restore(self, packed: bytes) -> bool:
-        """Make these `changes` again. False if one is lost: it could not be stored, or no longer applies."""
+    def restore(self, packed: bytes, *, has_moved: bool) -> bool:
+        """Make these `changes` again. False if one is lost: it could not be stored, or no longer applies.
+
+        Args:
+            has_moved: see `Operation.has_moved`. That explains another state of `self` better than other tasks do.
+        """
         for change in map(_Change._make, unpack_value(packed)):
             value, old = self._copies.get(change.path, (None, None))
             if old is None or _part(value, change.key) == change.after:
                 continue
             states = [_state(old, change.key), _state(_content(value), change.key)]  # parallel steps may share it
             if not _lies_between(change.before, *states):
-                if change.path.startswith(_SELF):  # a service that other tasks use too
+                if change.path.startswith(_SELF) and not has_moved:  # a service that other tasks use too
                     continue
                 return False
             if change.value is None or any(path not in self._copies for _, path in change.moved):

@@ -27,6 +27,7 @@ class Origin:
     branch: Branch
     identity: Identity | None = None
     statement: bytes = b""
+    item: bytes = b""
     is_handling_error: bool = False
     has_timer: bool = False
     """The handler has put a time limit of its own around the call."""

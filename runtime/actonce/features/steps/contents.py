@@ -17,6 +17,8 @@ IDS = range(100, 2**64)
 """A smaller number may be an hour or a count."""
 _WORD = re.compile(r"\w+(?:[-.:/@]\w+)*")
 """An address, a date or a time is one word."""
+_TIME = re.compile(r"\d+:\d\d|\d+[-./]\d+[-./]\d+|^\d{10}")
+"""A time of day, a date or a Unix time."""
 
 
 def values_in(stored: bytes, *, with_keys: bool = False) -> Iterator[object]:
@@ -68,6 +70,11 @@ def wording(values: Iterable[object]) -> str:
     """The words of texts and numbers, with a space around each, so that `in` finds only whole words."""
     texts = (str(one) for one in values if one is not None and not isinstance(one, bool | bytes))
     return f" {' '.join(_WORD.findall(' '.join(texts)))} "
+
+
+def numbers_in(values: Iterable[object]) -> set[str]:
+    """The words with a digit, other than times."""
+    return {word for word in wording(values).split() if any(map(str.isdigit, word)) and not _TIME.search(word)}
 
 
 def _texts(values: Iterable[object]) -> Iterator[str]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, time, timedelta
 from decimal import Decimal
@@ -90,6 +90,15 @@ def of_value(value: object) -> bytes:
     digest = _Digest()
     digest.add(value, _Reach.ARGUMENT)
     return digest.data()
+
+
+def of_items(items: Sequence[object]) -> bytes:
+    """A digest of the current items of some loops; empty for none. A function or a class counts by its name."""
+    if not items:
+        return b""
+    objects = [one for one in items if not isinstance(one, (*SCALARS, dict, list, tuple))]
+    names = [(one if isinstance(one, FunctionType | MethodType | type) else type(one)).__name__ for one in objects]
+    return of_value((*_first_data(items), *names, *islice(_attributes(objects), VALUES_KEPT)))
 
 
 def of_coroutine(coroutine: object) -> Branch:
@@ -214,7 +223,7 @@ def _first_data(containers: Iterable[object]) -> Iterator[object]:
         if isinstance(value, dict | list | tuple):
             yield len(value)
             pending += list(islice(value.values() if isinstance(value, dict) else value, VALUES_KEPT))
-        elif isinstance(value, SCALARS):
+        elif isinstance(value, (*SCALARS, Enum)):
             yield value
 
 

@@ -53,8 +53,8 @@ class Matcher:
         """The records that were matched by order, with other input or another statement."""
         self.unconfirmed: list[Record] = []
         """Those of them that an edit may have put out of step, until an unchanged call matches a later record."""
-        self._with_other_input: list[Record] = []
-        """The used records that needed equal input. No later match confirms them: it may only repeat their outcome."""
+        self._contradicted: list[Record] = []
+        """The used records that an edit contradicts. No later match confirms them: it may only repeat their outcome."""
         self._taken_marks: set[bytes] = set()
         """The inputs and edited statements of `stand_ins`, which spare most searches of them."""
         self._index: dict[object, dict[Record, None]] = defaultdict(dict)
@@ -222,8 +222,8 @@ class Matcher:
         is_reworded = self._is_edited(record) and not operation.has_statement_of(record)
         if is_exact and record.input and self._is_edited(record) and self.is_waived(record):  # waits may be gone
             self._ends_of_waits = [end for end in self._ends_of_waits if end[0] > record.began]
-        if not (is_exact and operation.surroundings == record.surroundings):
-            self.input_differs(operation, record)
+        if self._is_edited(record) and record.is_binding and operation.contradicts(record):
+            self._contradicted.append(record)
         if is_reworded and is_exact:
             self._successors[record.statement] = operation.statement
         if record.has_key or (is_exact and (record.input or not is_reworded)):
@@ -236,16 +236,6 @@ class Matcher:
             self._taken_marks.update([record.input, record.statement[:-1]] if is_reworded else [record.input])
             if is_reworded and not (is_exact and operation.position == record.position):
                 self.unconfirmed.append(record)
-
-    def input_differs(self, operation: Record, record: Record) -> None:
-        """After an edit, only equal input or a key identifies an effect, a child, or the call for one item of a loop.
-
-        The edit may have changed an amount, or have sorted, filtered or regrouped the items.
-        """
-        is_for_item = operation.is_for_item or record.is_for_item or operation.position.branch != record.position.branch
-        needs_input = is_for_item or record.group.type in (EFFECT, CHILD)
-        if needs_input and self._is_edited(record) and record.is_binding and not record.has_key:
-            self._with_other_input.append(record)
 
     def add(self, record: Record) -> None:
         """The run makes this operation."""
@@ -390,10 +380,10 @@ class Matcher:
         Raises:
             Divergence: edited code has taken a record by order, and nothing shows that it was the right one.
         """
-        for record in (*self.unconfirmed, *self._with_other_input):
+        for record in (*self.unconfirmed, *self._contradicted):
             why = f"{record.id!r} was recorded for the {record.group}, which the code no longer makes in that way"
             if record not in self.unconfirmed:
-                why = f"{record.id!r} was recorded with other input than the edited code gives the {record.group}"
+                why = f"{record.id!r} was recorded with other input or for another item than in the edited code"
             if record.group.type in ACTIONS:
                 cure = "roll back; or `actonce dead retry` counts it as done, and with --repeat makes the new one"
                 self._depart(record, f"{why}: {cure}", restarts=False)

@@ -9,7 +9,7 @@ from itertools import islice
 from actonce.features.steps.contents import values_in, word_digests
 from actonce.features.steps.identity import VALUES_KEPT, Identity
 from actonce.features.steps.recorded import BEGINNING, Moment
-from actonce.features.steps.records import Pin, Record, input_digest
+from actonce.features.steps.records import CHILD, EFFECT, Pin, Record, input_digest
 
 READ_BYTES_MAX = 1 << 20
 ASK_AGAIN = "`actonce dead retry --from STEP --void-answers` asks again"
@@ -79,6 +79,20 @@ class Operation(Record):
     def has_input_of(self, record: Record) -> bool:
         """Whether the data of the two is equal, and goes to the same place."""
         return record.group.target == self.group.target and record.input in (self.input, self.legacy_input)
+
+    def contradicts(self, record: Record) -> bool:
+        """Whether the record may be of another amount or item, given that the code has been edited."""
+        is_other_input = not self.has_input_of(record) or self.surroundings != record.surroundings
+        is_other_item = bool(self.item and record.item) and self.item != record.item
+        acts = self.group.type in (EFFECT, CHILD)
+        if record.has_key:  # it may be the item's position
+            return bool(self.item) and (is_other_input if acts else is_other_item)
+        is_for_item = bool(self.item or record.item) or not self.has_branch_of(record)
+        return is_other_item or (is_other_input and (acts or is_for_item))
+
+    def has_moved(self) -> bool:
+        """Whether its loop has come to it in another order than when it was recorded."""
+        return bool(self.item) and self.record is not None and self.position.after != self.record.position.after
 
     def has_branch_of(self, record: Record) -> bool:
         """Whether their asyncio tasks have equal arguments."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import dataclass
 
-from actonce.features.steps.contents import values_in, wording
+from actonce.features.steps.contents import numbers_in, values_in, wording
 from actonce.features.steps.history import History
 from actonce.features.steps.matching import Matcher
 from actonce.features.steps.operations import ASK_AGAIN, Divergence, Operation
@@ -73,12 +73,22 @@ class Questions:
                 raise _other_answer(wait, record, "its content has changed with a step that ran again")
             if post is posts[-1] and (record in matcher.unconfirmed or matcher.is_other_member(post, record)):
                 raise _other_answer(wait, record, "the handler now asks something else")
+            if post is posts[-1] and self._has_edited_number(post, record):
+                raise _other_answer(wait, record, "the edited code would show another number")
         if wait.record is not None and wait.record.has_outcome:
             self._check_nothing_replaced(wait, wait.record, posts)
         else:
             self._differences = [one for one in self._differences if one.post.position.branch != wait.position.branch]
             self._check_no_open_question(wait)
         return bool(differing)
+
+    def _has_edited_number(self, post: Operation, record: Record) -> bool:
+        """An action may hold that number in another form, such as cents, which `check_action` cannot see."""
+        intent = self._history.intent_of(record.id)
+        if intent is None or record.is_legacy or record.version == post.version:
+            return False
+        sent = list(values_in(intent.body))
+        return bool(sent and numbers_in(values_in(post.body)) - numbers_in(sent))
 
     def _take_posts(self, wait: Operation) -> list[Operation]:
         branches = (branch for branch, posts in self._posts.items() if posts[-1].id == wait.position.after)

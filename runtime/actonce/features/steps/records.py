@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 import msgpack
 
-from actonce.core.handler_source import FOR_EACH_ITEM
 from actonce.features.steps.recorded import NOW, QUESTIONS, Moment
 from actonce_crdt import value_digest
 
@@ -87,6 +86,8 @@ class Record:
     handles_error: bool = False
     surroundings: bytes = b""
     """See `Identity.surroundings`."""
+    item: bytes = b""
+    """The digest of the variables of the `for` loops around it; empty for none. It counts only after an edit."""
 
     # Not stored: `History` derives these.
     began: Moment = NOW
@@ -110,11 +111,6 @@ class Record:
     def is_binding(self) -> bool:
         """Whether anything has come of it."""
         return self.has_acted or self.has_outcome
-
-    @property
-    def is_for_item(self) -> bool:
-        """Whether a loop makes it for each of its items."""
-        return bool(self.statement and self.statement[-1] & FOR_EACH_ITEM)
 
     @property
     def is_question(self) -> bool:
@@ -149,6 +145,7 @@ _STORED = (
     "is_parallel",
     "handles_error",
     "surroundings",
+    "item",
 )
 """In the order of the stored format, which may only be extended."""
 

@@ -18,7 +18,7 @@ from actonce.features.steps.branches import GRACE_S, Branches
 from actonce.features.steps.calls import current_task, origin
 from actonce.features.steps.functions import inside, latest, skippable
 from actonce.features.steps.history import History
-from actonce.features.steps.identity import MAIN_BRANCH, THREAD_BRANCH
+from actonce.features.steps.identity import MAIN_BRANCH, THREAD_BRANCH, of_items
 from actonce.features.steps.labels import Labels
 from actonce.features.steps.matching import Matcher
 from actonce.features.steps.operations import Divergence, Operation
@@ -132,12 +132,14 @@ class Replay:
         else:
             position = Position(branch.digest, previous.position.after, previous.position.offset + 1)
         source = self._run.spec.source
+        statement, items = source.calling_statement() if relayed is None else (relayed.statement, [])
         operation = Operation(
             group=Group(its_type, target, scope or ""),
             position=position,
             has_key=has_key,
             version=source.version,
-            statement=source.calling_statement() if relayed is None else relayed.statement,
+            statement=statement,
+            item=of_items(items) if relayed is None else relayed.item,
             attempt=self._run.attempt,
             is_skippable=bool(skippable.get()),
             handles_error=sys.exception() is not None if relayed is None else relayed.is_handling_error,
@@ -301,11 +303,6 @@ class Replay:
         """Hold an operation that has a record until those before it are explained. Raises `StepsChanged`."""
         if operation.record is not None:
             await self._hold(operation, lambda _: None)
-
-    def slept_otherwise(self, label: str) -> None:
-        """A recorded sleep has another deadline than this run would give it. Any thread."""
-        if (record := self.history.records.get(label)) is not None:
-            self.matcher.input_differs(record, record)
 
     def seal(self, wait: Operation) -> None:
         """The run has come to a wait. Raises `StepsChanged` if it has got there in another way than before."""

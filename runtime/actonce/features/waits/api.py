@@ -154,8 +154,6 @@ class WaitRunner:
         while True:
             entered: list[str] = []
             label, start, since_ms, until_ms = await step(entry, self._entry(spec, deadline_ms, entered))
-            if spec.source == SLEEP and until_ms != deadline_ms(since_ms):
-                self._steps.replay.slept_otherwise(place or label)
             ending = Step(label, key="ended") if in_branch else Step(f"{label} ended")
             wait = OpenWait(
                 source=spec.source,

@@ -301,6 +301,7 @@ class ProcessAttempt:
                 is_main_flow=scope.is_main_flow,
                 branch=scope.branch,
                 statement=scope.statement,
+                item=scope.item,
                 is_handling_error=scope.is_handling_error,
                 has_timer=scope.has_timer,
             )

@@ -81,8 +81,8 @@ class _ArgumentChanges:
 
     def _restore(self, request: int) -> None:
         if self._arguments and not self._was_called:
-            label, changes = self._link.call("recorded_changes", request)
-            if changes and not self._arguments.restore(changes):
+            label, changes, has_moved = self._link.call("recorded_changes", request)
+            if changes and not self._arguments.restore(changes, has_moved=has_moved):
                 self._link.call("changes_lost", label)
 
 

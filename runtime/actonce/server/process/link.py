@@ -146,6 +146,7 @@ class Link:
                 branch, number = self._branch(task)
             if branch is THREAD_BRANCH and arguments is not None:
                 branch = branch._replace(legacy=identity.of_plain_arguments(*arguments))
+        statement, items = self._source.calling_statement() if is_step else (b"", [])
         return Scope(
             step=inside.get(),
             skippable=skippable.get(),
@@ -155,7 +156,8 @@ class Link:
             branch_number=number,
             is_alone=is_step and is_main and len(asyncio.all_tasks(self.loop)) == 1,
             is_operation=is_step,
-            statement=self._source.calling_statement() if is_step else b"",
+            statement=statement,
+            item=identity.of_items(items),
             previous=latest.get(),
             is_handling_error=sys.exception() is not None,
         )

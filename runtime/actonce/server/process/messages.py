@@ -63,6 +63,7 @@ class Scope:
     """Nothing else of the handler is running, as far as the worker can see."""
     is_operation: bool = False
     statement: bytes = b""
+    item: bytes = b""
     previous: int | None = None
     """The number of the request that it follows."""
     is_handling_error: bool = False

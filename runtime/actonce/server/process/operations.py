@@ -93,9 +93,11 @@ class Operations:
     def arguments_changed(self, changes: bytes, label: str) -> None:
         self._calls.steps.replay.note(Note.CHANGED, label, changes)
 
-    def recorded_changes(self, request: int) -> tuple[str, bytes]:
+    def recorded_changes(self, request: int) -> tuple[str, bytes, bool]:
         operation = self.made_by(request)
-        return ("", b"") if operation is None else (operation.id, self._calls.steps.recorded_changes(operation))
+        if operation is None:
+            return "", b"", False
+        return operation.id, self._calls.steps.recorded_changes(operation), operation.has_moved()
 
     def changes_lost(self, label: str) -> None:
         self._calls.steps.changes_lost(label)
