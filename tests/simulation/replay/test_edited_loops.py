@@ -174,6 +174,11 @@ NOTES = """
         await ctx.step("add", notes.add, row["id"])
     await ctx.post("out", notes.found)
 """
+COUNTED = """
+    for row in ROWS:
+        await ctx.post("other", row["id"])
+        ctx.memory.counter("sent").add(1)
+"""
 MIGRATIONS = """
     return [await ctx.effect("migrate", echo, row["id"]) for row in ROWS]
 """
@@ -185,9 +190,10 @@ MIGRATIONS = """
         (INSTALMENTS, "rows[1:]", "during sleep"),
         (REMINDERS, "rows[::-1]", "during sleep"),
         (MIGRATIONS, "rows[:-1]", "before return"),
+        (COUNTED, "rows[1:]", "before return"),
         (NOTES, "rows[::-1]", "before post"),
     ],
-    ids=["another amount", "another deadline", "a removed effect", "changes to self"],
+    ids=["another amount", "another deadline", "a removed effect", "a filtered post", "changes to self"],
 )
 def test_an_edit_that_contradicts_what_was_done_stops_the_task_and_a_comment_does_not(body, rows, at):
     assert outcome(agent_of(body), agent_of(body, rows), at)[:2] == ("failed", [])

@@ -322,9 +322,13 @@ class Matcher:
         """The unused records that the run must still come to, oldest first."""
         for record in self.unused:
             is_optional = record.is_skippable or record.group.scope or (record.has_key and record.group.type == STEP)
-            is_passed_post = record.group.type == POST and self._is_passed(record)
+            is_passed_post = record.group.type == POST and self._is_passed(record) and not self._is_filtered(record)
             if record.is_binding and not (is_optional or is_passed_post or record.is_provisional):
                 yield record
+
+    def _is_filtered(self, record: Record) -> bool:
+        """Whether an edited loop makes the call of this unused record for other items only."""
+        return bool(record.item) and self._is_edited(record) and (record.group, record.statement) in self._used
 
     def obstacle(self, operation: Operation) -> Record | None:
         """The first record that keeps an operation from running. One that began before waits only for earlier ones."""
@@ -396,14 +400,14 @@ class Matcher:
         """The handler has returned. It may leave records unused, as a retry that finds its work done does.
 
         Raises:
-            Divergence: it would ignore an answer, an edit has removed an effect or a child, or the other records of a
-                group may have shifted.
+            Divergence: it would ignore an answer, an edit has removed an effect, a child or a loop's item, or the other
+                records of a group may have shifted.
         """
         self.check_confirmed()
         by_order = {record.group for record in self.stand_ins}
         for record in self.unexplained():
             is_signal = record.group.type == WAIT and record.group.target.startswith(SIGNALS)
-            is_removed = record.group.type in (EFFECT, CHILD) and self._is_edited(record)
+            is_removed = self._is_filtered(record) or (record.group.type in (EFFECT, CHILD) and self._is_edited(record))
             if (is_signal or is_removed) and not self.is_spare(record):
                 self._depart(
                     record, f"the handler returns before {record.id!r}, which it had begun: {CURE}", restarts=False
