@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 from tests.simulation.replay.deploying import release
 
-from actonce import Effect, Step
+from actonce import Effect, Step, TaskFailed
 from actonce.features.steps.operations import Operation
 from actonce.testing import Harness
 
@@ -214,3 +214,16 @@ def test_an_answer_counts_after_an_edit_only_if_the_question_has_its_numbers(fee
         if task.state != "failed":
             task.signal("approval")
         assert task.state == state
+
+
+def test_the_number_of_a_choice_does_not_count_for_a_menu_in_another_order():
+    body = """
+    slots = ROWS
+    await ctx.post("out", [f"{number}. {slot}" for number, slot in enumerate(slots)])
+    return slots[await ctx.wait_for("choice")]
+"""
+    with Harness(agent_of(body)) as bot:
+        task = bot.submit("job", ["Thursday", "Monday"])
+        bot.deploy(agent_of(body, "sorted(rows)"))
+        with pytest.raises(TaskFailed, match="would show other data"):
+            task.result()

@@ -21,7 +21,7 @@ SETTINGS = replace(LAN, unload_after_s=1.0)
 OF_CHILDREN = re.compile(r"before return (?!main)|\w+ wait_for go")
 OF_RESTARTS = re.compile("drawn again|both paths|posted the order|is missing")
 """What an operator's retry may cause: it runs the steps again, and counts an action in doubt as done."""
-VARYING_INPUT = re.compile("was recorded with other input|would show another number")
+VARYING_INPUT = re.compile("was recorded with other input|would show other data")
 """After any edit, other input stops a task at an effect, a child, a question and in a loop over items."""
 ORDERS = list(itertools.permutations(range(3)))
 

@@ -72,9 +72,9 @@ def wording(values: Iterable[object]) -> str:
     return f" {' '.join(_WORD.findall(' '.join(texts)))} "
 
 
-def numbers_in(values: Iterable[object]) -> set[str]:
-    """The words with a digit, other than times."""
-    return {word for word in wording(values).split() if any(map(str.isdigit, word)) and not _TIME.search(word)}
+def words_without_times(stored: bytes) -> list[str]:
+    """The other words of a stored value, in their order."""
+    return [word for word in wording(values_in(stored)).split() if not _TIME.search(word)]
 
 
 def _texts(values: Iterable[object]) -> Iterator[str]:

@@ -374,8 +374,11 @@ class Matcher:
             Divergence: unless all obstacles are waived, and no step has to run again.
         """
         new = "a new " if operation.record is None else ""
+        is_call = operation.group.type in (STEP, EFFECT)
         for one in (record, *(one for one in self.unexplained() if new and self._blocks(operation, one))):
-            why = f"{new}{operation.group} comes before {one.id!r}, which is recorded: {CURE}"
+            is_namesake = is_call and one.group == operation.group and not operation.has_input_of(one)
+            how = " with other input" if is_namesake else ""
+            why = f"{new}{operation.group} comes before {one.id!r}, which is recorded{how}: {CURE}"
             self._depart(one, why, restarts=operation.group.type in (STEP, WAIT))
 
     def check_confirmed(self) -> None:

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import dataclass
 
-from actonce.features.steps.contents import numbers_in, values_in, wording
+from actonce.features.steps.contents import values_in, wording, words_without_times
 from actonce.features.steps.history import History
 from actonce.features.steps.matching import Matcher
 from actonce.features.steps.operations import ASK_AGAIN, Divergence, Operation
 from actonce.features.steps.recorded import IN_BRANCH
 from actonce.features.steps.records import POST, STEP, Record
+from actonce_crdt import parse_ref
 
 VALUE_CHARS_MIN = 3
 """A shorter value may equal a day or an hour by chance."""
@@ -73,8 +74,8 @@ class Questions:
                 raise _other_answer(wait, record, "its content has changed with a step that ran again")
             if post is posts[-1] and (record in matcher.unconfirmed or matcher.is_other_member(post, record)):
                 raise _other_answer(wait, record, "the handler now asks something else")
-            if post is posts[-1] and self._has_edited_number(post, record):
-                raise _other_answer(wait, record, "the edited code would show another number")
+            if post is posts[-1] and self._has_edited_data(post, record):
+                raise _other_answer(wait, record, "the edited code would show other data")
         if wait.record is not None and wait.record.has_outcome:
             self._check_nothing_replaced(wait, wait.record, posts)
         else:
@@ -82,13 +83,15 @@ class Questions:
             self._check_no_open_question(wait)
         return bool(differing)
 
-    def _has_edited_number(self, post: Operation, record: Record) -> bool:
-        """An action may hold that number in another form, such as cents, which `check_action` cannot see."""
+    def _has_edited_data(self, post: Operation, record: Record) -> bool:
+        """An action may depend on it in a way that `check_action` cannot see, as on cents or on a place in a menu."""
         intent = self._history.intent_of(record.id)
         if intent is None or record.is_legacy or record.version == post.version:
             return False
-        sent = list(values_in(intent.body))
-        return bool(sent and numbers_in(values_in(post.body)) - numbers_in(sent))
+        sent, current = words_without_times(intent.body), words_without_times(post.body)
+        if not post.has_statement_of(record):  # of a reworded call, only the numbers are certain to be data
+            sent, current = ([word for word in words if any(map(str.isdigit, word))] for words in (sent, current))
+        return sent != current and parse_ref(intent.body) is None
 
     def _take_posts(self, wait: Operation) -> list[Operation]:
         branches = (branch for branch, posts in self._posts.items() if posts[-1].id == wait.position.after)
