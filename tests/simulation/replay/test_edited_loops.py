@@ -63,6 +63,18 @@ LOOPS = {
         for pair in zip(batch, await ctx.effect(Effect("store", key=index), echo, batch)):
             await ctx.post("out", list(pair))
 """,
+    "offset as a post's key": """
+    numbers = [row["id"] for row in ROWS]
+    for start in range(0, len(numbers), 4):
+        await ctx.post("out", [numbers[start]] * 2, key=start)
+""",
+    "offset as a step's key": """
+    numbers = [row["id"] for row in ROWS]
+    for start in range(0, len(numbers), 2):
+        batch = numbers[start : start + 2]
+        for pair in zip(batch, await ctx.step(Step("draft", key=start), echo, batch)):
+            await ctx.post("out", list(pair))
+""",
     "batches": """
     numbers = [row["id"] for row in ROWS]
     for start in range(0, len(numbers), 2):
@@ -138,20 +150,15 @@ def test_a_match_by_order_is_caught(loop, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("head", "key", "policy"),
-    [
-        ("for row in rows", 'row["id"]', "fail"),
-        ("for row in rows", None, "keep"),
-        ("for _ in rows", None, "fail"),
-        ("while len(sent) < len(rows)", None, "fail"),
-    ],
+    ("head", "policy"),
+    [("for row in rows", "keep"), ("for _ in rows", "fail"), ("while len(sent) < len(rows)", "fail")],
 )
-def test_varying_text_outlasts_an_edit_with_a_key_or_a_policy_or_where_a_loop_only_counts(head, key, policy):
+def test_varying_text_outlasts_an_edit_by_a_policy_or_where_a_loop_only_counts(head, policy):
     item = 'row["id"]' if "row in" in head else "len(sent) + 1"
     body = f"""
     sent = []
     {head}:
-        sent.append(await ctx.post("out", [{item}, 0, tick()], key={key}))
+        sent.append(await ctx.post("out", [{item}, 0, tick()]))
         await ctx.sleep(1)
 """
     old, new = agent_of(body, on_changed=policy), agent_of(f"{body}    return 1\n", on_changed=policy)

@@ -364,6 +364,8 @@ class StepRunner:
             operation.legacy_branch = of_plain_arguments(args, kwargs)
         if is_effect or not (has_key or name.startswith(BUILT_IN)):
             operation.describe(made.identity)
+        elif operation.item and not name.startswith(BUILT_IN):  # its key finds it, but an edit may contradict it
+            operation.surroundings = made.identity.digest + made.identity.surroundings
         self._calls.add(made, is_ordered=is_ordered)
         return made
 

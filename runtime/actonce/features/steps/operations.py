@@ -82,13 +82,12 @@ class Operation(Record):
 
     def contradicts(self, record: Record) -> bool:
         """Whether the record may be of another amount or item, given that the code has been edited."""
+        if record.has_key and not self.item:  # in a loop, a key may be a position
+            return False
         is_other_input = not self.has_input_of(record) or self.surroundings != record.surroundings
         is_other_item = bool(self.item and record.item) and self.item != record.item
-        acts = self.group.type in (EFFECT, CHILD)
-        if record.has_key:  # it may be the item's position
-            return bool(self.item) and (is_other_input if acts else is_other_item)
         is_for_item = bool(self.item or record.item) or not self.has_branch_of(record)
-        return is_other_item or (is_other_input and (acts or is_for_item))
+        return is_other_item or (is_other_input and (is_for_item or self.group.type in (EFFECT, CHILD)))
 
     def has_moved(self) -> bool:
         """Whether its loop has come to it in another order than when it was recorded."""

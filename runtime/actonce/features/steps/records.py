@@ -85,7 +85,7 @@ class Record:
     """Another operation was under way."""
     handles_error: bool = False
     surroundings: bytes = b""
-    """See `Identity.surroundings`."""
+    """See `Identity.surroundings`. For a step with a key, in a loop, it also covers the input."""
     item: bytes = b""
     """The digest of the variables of the `for` loops around it; empty for none. It counts only after an edit."""
 
