@@ -114,3 +114,24 @@ def test_the_middleware_of_langchain_is_answered(options):
     graph = durable(agents.create_agent(Model(responses=[CALLS, AIMessage("done")]), [pay], middleware=[review]))
     denied, approved, expired = converse(graph, "ainvoke", "pay")
     assert ("too much" in denied, approved, "Nobody approved" in expired) == (True, "paid", True)
+
+
+def test_each_round_of_a_loop_around_a_graph_gets_its_own_answer():
+    builder = StateGraph(MessagesState).add_node("draft", lambda state: {"messages": [("ai", "draft")]})
+    graph = durable(builder.add_edge(START, "draft").compile())
+    agent = Agent("drafts")
+
+    @agent.task("review")
+    async def review(ctx: Context, topics):
+        answers = []
+        for topic in topics:
+            await graph.ainvoke({"messages": [("user", topic)]})
+            answers.append(await ctx.wait_for("verdict"))
+        return answers
+
+    with Harness(agent) as bot:
+        task = bot.submit("review", ["a", "b", "c"], conversation="ada")
+        for answer in "abc":
+            bot.crash()
+            task.signal("verdict", answer, key=answer)
+        assert task.result() == ["a", "b", "c"]

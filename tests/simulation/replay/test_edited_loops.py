@@ -234,3 +234,19 @@ def test_the_number_of_a_choice_does_not_count_for_a_menu_in_another_order():
         bot.deploy(agent_of(body, "sorted(rows)"))
         with pytest.raises(TaskFailed, match="would show other data"):
             task.result()
+
+
+@pytest.mark.parametrize("edit", ["", "    # a comment\n"])
+def test_a_framework_may_read_the_steps_of_all_rounds_back_in_the_first(edit):
+    body = """
+    states = []
+    for row in rows:
+        while await ctx.has_step(checkpoint := Step("checkpoint", key=len(states))):
+            states.append(await ctx.step(checkpoint, echo, None))
+        if row["id"] not in states:
+            states.append(await ctx.step(checkpoint, echo, row["id"]))
+        await ctx.post("out", [row["id"], states[row["id"] - 1]])
+        await ctx.sleep(1)
+"""
+    state, pairs, _ = outcome(agent_of(body), agent_of(body + edit), "during sleep#2")
+    assert (state, pairs) == ("done", [(row["id"], row["id"]) for row in ROWS])

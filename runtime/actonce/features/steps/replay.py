@@ -26,7 +26,7 @@ from actonce.features.steps.order import DeliveryOrder, Ticket
 from actonce.features.steps.questions import Questions
 from actonce.features.steps.reads import Reads
 from actonce.features.steps.recorded import BEGINNING, NOW, SUBSTEP, Moment
-from actonce.features.steps.records import ACTIONS, CHILD, EFFECT, MAIN, POST, Group, Position, Record
+from actonce.features.steps.records import ACTIONS, CHILD, EFFECT, MAIN, POST, STEP, Group, Position, Record
 from actonce.features.steps.service import Steps
 from actonce.model.run import Run
 from actonce.model.writes import only_adds
@@ -149,7 +149,9 @@ class Replay:
             follows_own=previous is not None and previous.position.branch == branch.digest,
             newest=self._newest if branch is MAIN_BRANCH else BEGINNING if previous is None else previous.newest,
         )
-        if scope is not None and not target.startswith(SUBSTEP):  # a pool's thread outlives the run
+        if has_key and its_type == STEP and self.may_skip_steps:  # a framework may read it back in an earlier round
+            operation.item = b""
+        elif scope is not None and not target.startswith(SUBSTEP):  # a pool's thread outlives the run
             latest.set(operation)
         return operation
 
