@@ -9,7 +9,7 @@ from actonce.features.steps.matching import Matcher
 from actonce.features.steps.order import DeliveryOrder
 
 SEEDS = [3, 0, 1, 7, 9, 15, 17, 44, 65, 66, 110, 116, 357, 150, 158, 209, 228, 257, 284, 296, 306, 502]
-SEEDS += [2555, 4019, 4501, 6676, 8080, 9410, 10123, 10910, 22323]
+SEEDS += [2555, 4019, 4501, 6676, 8080, 9410, 10123, 10910, 22323, 24462]
 
 
 @pytest.mark.seeds(quick=SEEDS[:1], slow=SEEDS[1:], soak=range(5001, 5051))

@@ -194,8 +194,9 @@ class Matcher:
         return _is_stale(operation, record) or (is_last and record.attempt < self._attempt)
 
     def _belongs_to_sibling(self, operation: Operation, record: Record) -> bool:
-        if self._is_edited(record) and record.follows_own and operation.position.after == record.position.after:
-            return False  # it has moved into a task of its own
+        is_in_line = record.follows_own or bool(record.group.scope)
+        if self._is_edited(record) and is_in_line and operation.position.after == record.position.after:
+            return False  # it, or its step, has moved into a task of its own
         return not operation.has_branch_of(record) and self._is_running(record.position.branch)
 
     def _is_passed(self, record: Record) -> bool:
