@@ -9,7 +9,7 @@ import pytest
 from tests.simulation.replay.deploying import release
 
 from actonce import Effect, Step, TaskFailed
-from actonce.features.steps.operations import Operation
+from actonce.features.steps.matching import Matcher
 from actonce.testing import Harness
 
 ROWS = [{"id": number} for number in (1, 2, 3, 4)]
@@ -115,7 +115,7 @@ def agent_of(body, rows="rows", **options):
     return release(names["job"], **options)
 
 
-tick = itertools.count(1000).__next__
+tick = itertools.count(1_800_000_000).__next__
 
 
 def outcome(old, new=None, at=None):
@@ -145,7 +145,7 @@ def test_each_item_gets_its_own_outcome_or_the_task_stops(loop, edit):
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_match_by_order_is_caught(loop, monkeypatch):
-    monkeypatch.setattr(Operation, "contradicts", lambda *args: False)
+    monkeypatch.setattr(Matcher, "check_confirmed", lambda self: None)
     assert any(faults(loop, "filtered"))
 
 
@@ -186,6 +186,18 @@ COUNTED = """
         await ctx.post("other", row["id"])
         ctx.memory.counter("sent").add(1)
 """
+CHUNKS = """
+    rest = [row["id"] for row in ROWS]
+    while rest:
+        await ctx.step("summary", echo, rest[:2])
+        del rest[:2]
+"""
+CHEAPEST = """
+    price = min(row["id"] for row in ROWS)
+    await ctx.post("other", f"Best: {price}")
+    await ctx.sleep(1)
+    await ctx.effect("book", echo, price)
+"""
 MIGRATIONS = """
     return [await ctx.effect("migrate", echo, row["id"]) for row in ROWS]
 """
@@ -198,9 +210,19 @@ MIGRATIONS = """
         (REMINDERS, "rows[::-1]", "during sleep"),
         (MIGRATIONS, "rows[:-1]", "before return"),
         (COUNTED, "rows[1:]", "before return"),
+        (CHUNKS, "rows[1:]", "after step"),
+        (CHEAPEST, "rows[1:]", "during sleep"),
         (NOTES, "rows[::-1]", "before post"),
     ],
-    ids=["another amount", "another deadline", "a removed effect", "a filtered post", "changes to self"],
+    ids=[
+        "another amount",
+        "another deadline",
+        "a removed effect",
+        "a filtered post",
+        "a while loop",
+        "an announced number",
+        "changes to self",
+    ],
 )
 def test_an_edit_that_contradicts_what_was_done_stops_the_task_and_a_comment_does_not(body, rows, at):
     assert outcome(agent_of(body), agent_of(body, rows), at)[:2] == ("failed", [])
@@ -250,3 +272,15 @@ def test_a_framework_may_read_the_steps_of_all_rounds_back_in_the_first(edit):
 """
     state, pairs, _ = outcome(agent_of(body), agent_of(body + edit), "during sleep#2")
     assert (state, pairs) == ("done", [(row["id"], row["id"]) for row in ROWS])
+
+
+def test_a_new_prompt_does_not_stop_a_tool_loop_that_waits_for_an_approval():
+    body = """
+    messages = ["PROMPT" * 20]
+    while await ctx.step("model", len, messages) < 3:
+        await ctx.post("out", [len(messages), 0])
+        await ctx.sleep(1)
+        messages.append("result")
+"""
+    new = agent_of(body.replace("PROMPT", "Be brief. ").replace("* 20", "* 21"))
+    assert outcome(agent_of(body), new, "during sleep#2")[:2] == ("done", [(1, 0), (2, 0)])

@@ -21,8 +21,8 @@ SETTINGS = replace(LAN, unload_after_s=1.0)
 OF_CHILDREN = re.compile(r"before return (?!main)|\w+ wait_for go")
 OF_RESTARTS = re.compile("drawn again|both paths|posted the order|is missing")
 """What an operator's retry may cause: it runs the steps again, and counts an action in doubt as done."""
-VARYING_INPUT = re.compile("was recorded with other input|would show other data")
-"""After any edit, other input stops a task at an effect, a child, a question and in a loop over items."""
+VARYING_INPUT = re.compile("was recorded (with other input|for the step)|would show other data")
+"""After any edit, other input may stop a task, since it cannot be told from another amount or item."""
 ORDERS = list(itertools.permutations(range(3)))
 
 

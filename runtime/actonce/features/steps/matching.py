@@ -10,11 +10,12 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 
 from actonce.core.handler_source import HandlerSource
-from actonce.features.steps.contents import hashes_of, name_different_members, names_other
+from actonce.features.steps.contents import hashes_of, name_different_members, names_other, words_without_times
 from actonce.features.steps.history import History
 from actonce.features.steps.operations import ASK_AGAIN, Divergence, Operation
 from actonce.features.steps.recorded import BEGINNING, SIGNALS, Moment
 from actonce.features.steps.records import ACTIONS, CHILD, EFFECT, MAIN, POST, STEP, WAIT, Group, Pin, Record
+from actonce_crdt import parse_ref
 
 CURE = "let a step decide the path, or after a deploy roll back or use ctx.patched"
 
@@ -223,7 +224,7 @@ class Matcher:
         is_reworded = self._is_edited(record) and not operation.has_statement_of(record)
         if is_exact and record.input and self._is_edited(record) and self.is_waived(record):  # waits may be gone
             self._ends_of_waits = [end for end in self._ends_of_waits if end[0] > record.began]
-        if self._is_edited(record) and record.is_binding and operation.contradicts(record):
+        if self._is_edited(record) and record.is_binding and self._is_contradicted(operation, record):
             self._contradicted.append(record)
         if is_reworded and is_exact:
             self._successors[record.statement] = operation.statement
@@ -235,8 +236,23 @@ class Matcher:
         elif record.is_binding:
             self.stand_ins[record] = operation
             self._taken_marks.update([record.input, record.statement[:-1]] if is_reworded else [record.input])
-            if is_reworded and not (is_exact and operation.position == record.position):
+            may_be_shifted = is_reworded or (self._is_edited(record) and record.group.type == STEP)
+            if may_be_shifted and not (is_exact and operation.position == record.position):
                 self.unconfirmed.append(record)
+
+    def _is_contradicted(self, operation: Operation, record: Record) -> bool:
+        is_other_post = record.group.type == POST and not (record.has_key or operation.has_input_of(record))
+        return operation.contradicts(record) or (is_other_post and self.shows_other_data(operation, only_numbers=True))
+
+    def shows_other_data(self, post: Operation, *, only_numbers: bool) -> bool:
+        """Whether edited code would word a sent post otherwise, beyond its times and dates."""
+        intent = self._history.intent_of(post.id)
+        if post.record is None or not self._is_edited(post.record) or intent is None or parse_ref(intent.body):
+            return False
+        sent, current = words_without_times(intent.body), words_without_times(post.body)
+        if only_numbers:
+            sent, current = ([word for word in words if any(map(str.isdigit, word))] for words in (sent, current))
+        return sent != current
 
     def add(self, record: Record) -> None:
         """The run makes this operation."""

@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import dataclass
 
-from actonce.features.steps.contents import values_in, wording, words_without_times
+from actonce.features.steps.contents import values_in, wording
 from actonce.features.steps.history import History
 from actonce.features.steps.matching import Matcher
 from actonce.features.steps.operations import ASK_AGAIN, Divergence, Operation
 from actonce.features.steps.recorded import IN_BRANCH
 from actonce.features.steps.records import POST, STEP, Record
-from actonce_crdt import parse_ref
 
 VALUE_CHARS_MIN = 3
 """A shorter value may equal a day or an hour by chance."""
@@ -74,7 +73,7 @@ class Questions:
                 raise _other_answer(wait, record, "its content has changed with a step that ran again")
             if post is posts[-1] and (record in matcher.unconfirmed or matcher.is_other_member(post, record)):
                 raise _other_answer(wait, record, "the handler now asks something else")
-            if post is posts[-1] and self._has_edited_data(post, record):
+            if post is posts[-1] and matcher.shows_other_data(post, only_numbers=not post.has_statement_of(record)):
                 raise _other_answer(wait, record, "the edited code would show other data")
         if wait.record is not None and wait.record.has_outcome:
             self._check_nothing_replaced(wait, wait.record, posts)
@@ -82,16 +81,6 @@ class Questions:
             self._differences = [one for one in self._differences if one.post.position.branch != wait.position.branch]
             self._check_no_open_question(wait)
         return bool(differing)
-
-    def _has_edited_data(self, post: Operation, record: Record) -> bool:
-        """An action may depend on it in a way that `check_action` cannot see, as on cents or on a place in a menu."""
-        intent = self._history.intent_of(record.id)
-        if intent is None or record.is_legacy or record.version == post.version:
-            return False
-        sent, current = words_without_times(intent.body), words_without_times(post.body)
-        if not post.has_statement_of(record):  # of a reworded call, only the numbers are certain to be data
-            sent, current = ([word for word in words if any(map(str.isdigit, word))] for words in (sent, current))
-        return sent != current and parse_ref(intent.body) is None
 
     def _take_posts(self, wait: Operation) -> list[Operation]:
         branches = (branch for branch, posts in self._posts.items() if posts[-1].id == wait.position.after)
