@@ -268,7 +268,7 @@ def varying(statement, me, sink):
         f'await ctx.post({sink}, {{"id": {me}, "at": world.runs // 2}})',
         f"await ctx.effect({send}, {me}, 0, world.runs // 2)",
         f'await ctx.spawn({sink}, {{"id": {me}, "at": world.runs // 2}})',
-        f'world.stays({me} + str(k), await ctx.step("model", world.number, {me}, world.runs // 2))',
+        f'world.stays(({me}, k), await ctx.step("model", world.number, {me}, world.runs // 2))',
     ][statement.variant % 4]
     for_member = [
         'world.expect(await ctx.step("model", world.work, member, 0), member)',
