@@ -292,3 +292,52 @@ def test_a_new_prompt_does_not_stop_a_tool_loop_that_waits_for_an_approval():
 """
     new = agent_of(body.replace("PROMPT", "Be brief. ").replace("* 20", "* 21"))
     assert outcome(agent_of(body), new, "during sleep#2")[:2] == ("done", [(1, 0), (2, 0)])
+
+
+PARALLEL = {
+    "an effect in each task": """
+    async def one(number):
+        await ctx.step("look", echo, number)
+        if {"id": number} in ROWS:
+            return await ctx.effect("mail", echo, number)
+    mailed = await asyncio.gather(*(one(row["id"]) for row in rows))
+""",
+    "a post in each task": """
+    async def one(number):
+        await ctx.step("look", echo, number)
+        if {"id": number} in ROWS:
+            await ctx.post("other", number)
+            return number
+    mailed = await asyncio.gather(*(one(row["id"]) for row in rows))
+""",
+    "a loop beside other work": """
+    async def tell():
+        for row in ROWS:
+            await ctx.post("other", row["id"])
+        return len(ROWS)
+    mailed, _ = await asyncio.gather(tell(), ctx.step("slow", asyncio.sleep, 1))
+""",
+}
+
+
+@pytest.mark.parametrize("shape", PARALLEL)
+def test_what_an_edit_leaves_out_of_parallel_work_is_not_taken_for_a_heartbeat(shape):
+    body = f"""{PARALLEL[shape]}    await ctx.post("out", [0, 0])\n    return mailed\n"""
+    assert outcome(agent_of(body), agent_of(body, "rows[:-1]"), "before post out")[0] == "failed"
+    assert outcome(agent_of(body), agent_of(f"{body}    # unchanged\n"), "before post out")[0] == "done"
+
+
+@pytest.mark.parametrize("loop", ["while True", "for _ in range(100)"])
+@pytest.mark.parametrize("beat", ['ctx.post("other", tick())', 'ctx.effect("typing", echo, 0)'])
+def test_a_heartbeat_survives_an_edit(loop, beat):
+    body = f"""
+    async def beat():
+        {loop}:
+            await {beat}
+            await asyncio.sleep(1)
+    beating = asyncio.create_task(beat())
+    await ctx.step("slow", asyncio.sleep, 3.5)
+    beating.cancel()
+    await ctx.post("out", [0, 0])
+"""
+    assert outcome(agent_of(body), agent_of(f"{body}    # edited\n"), "before post out")[:2] == ("done", [(0, 0)])

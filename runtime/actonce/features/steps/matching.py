@@ -67,6 +67,8 @@ class Matcher:
         """Branch -> when its latest record began that has matched exactly."""
         self._used: set[tuple[Group, bytes]] = set()
         """The group of each used record, with its input and with its statement."""
+        self._loops: set[tuple[str, bytes]] = set()
+        """The branch of each used record, with its statement."""
         self._successors: dict[bytes, bytes] = {}
         """A recorded statement -> what an edit has made of it, as equal input has shown."""
         self._scoped: dict[str, list[Record]] = defaultdict(list)
@@ -220,6 +222,7 @@ class Matcher:
             self._index[key].pop(record, None)
         self.add(record)
         self._used.update({(record.group, record.input), (record.group, operation.statement)})
+        self._loops.add((record.position.branch, operation.statement))
         is_exact = operation.has_input_of(record)
         is_reworded = self._is_edited(record) and not operation.has_statement_of(record)
         if is_exact and record.input and self._is_edited(record) and self.is_waived(record):  # waits may be gone
@@ -344,8 +347,9 @@ class Matcher:
                 yield record
 
     def _is_filtered(self, record: Record) -> bool:
-        """Whether an edited loop makes the call of this unused record for other items only."""
-        return bool(record.item) and self._is_edited(record) and (record.group, record.statement) in self._used
+        """Whether an edited loop makes the call of this unused record for other items or tasks only."""
+        is_for_item = bool(record.item) or record.position.branch != MAIN
+        return is_for_item and self._is_edited(record) and (record.group, record.statement) in self._used
 
     def obstacle(self, operation: Operation) -> Record | None:
         """The first record that keeps an operation from running. One that began before waits only for earlier ones."""
@@ -381,8 +385,18 @@ class Matcher:
         return is_known_call and (record.has_key or record.attempt < self._attempt)
 
     def is_spare(self, record: Record) -> bool:
-        """Whether it is a round of a loop that lasts as long as other work, which a replay does at once."""
-        return record.is_parallel and (record.group, record.statement) in self._used
+        """Whether it is a round of a loop that lasts as long as other work, which a replay does at once.
+
+        An edit may have left out a task or an item instead. Its own task must then have begun the loop and not finished
+        it, and an effect or a child must repeat one that the run has made.
+        """
+        if not record.is_parallel or (record.group, record.statement) not in self._used:
+            return False
+        if not self._is_edited(record):
+            return True
+        branch = record.position.branch
+        is_cut_short = (branch, record.statement) in self._loops and (not record.item or self._is_running(branch))
+        return is_cut_short and (record.group.type not in (EFFECT, CHILD) or (record.group, record.input) in self._used)
 
     def overrule(self, operation: Operation, record: Record) -> None:
         """An obstacle has not gone away.
