@@ -239,6 +239,30 @@ def parse_slots(_context: click.Context, _option: click.Parameter, text: str | N
     help="Refuse new tasks while this many submissions to this replica wait for its disk or for a peer.",
 )
 @click.option(
+    "--max-queued-turns",
+    type=click.IntRange(min=1),
+    default=LAN.queued_turns_max,
+    show_default=True,
+    metavar="N",
+    help="Refuse an end user's message while its conversation has this many unfinished turns.",
+)
+@click.option(
+    "--max-token-messages",
+    type=click.IntRange(min=1),
+    default=LAN.token_messages_per_minute,
+    show_default=True,
+    metavar="N",
+    help="Refuse the messages of a conversation token beyond this many a minute.",
+)
+@click.option(
+    "--max-token-streams",
+    type=click.IntRange(min=1),
+    default=LAN.token_streams_max,
+    show_default=True,
+    metavar="N",
+    help="Refuse a further stream of a conversation token that has this many open.",
+)
+@click.option(
     "--weight",
     default=1,
     show_default=True,
@@ -319,6 +343,9 @@ def run(
     max_open_tasks: int,
     max_waiting: int,
     max_pending: int,
+    max_queued_turns: int,
+    max_token_messages: int,
+    max_token_streams: int,
     weight: int,
     priority: int,
     region: str,
@@ -383,6 +410,9 @@ def run(
             open_tasks_max=max_open_tasks,
             waiting_bytes_max=max_waiting * MIB,
             pending_submissions_max=max_pending,
+            queued_turns_max=max_queued_turns,
+            token_messages_per_minute=max_token_messages,
+            token_streams_max=max_token_streams,
             autopilot=not no_autopilot,
             record_inputs=record_inputs,
         ),

@@ -38,6 +38,16 @@ class DefaultSlots(int):
 
 DEFAULT_SLOTS = DefaultSlots(32)
 
+_ABOVE_ZERO = (
+    "document_bytes_max",
+    "open_tasks_max",
+    "waiting_bytes_max",
+    "pending_submissions_max",
+    "queued_turns_max",
+    "token_messages_per_minute",
+    "token_streams_max",
+)
+
 
 @dataclass(frozen=True, slots=True)
 class Settings:
@@ -178,6 +188,17 @@ class Settings:
     of a schedule that it makes.
     """
 
+    queued_turns_max: int = 50
+    """A chat refuses a message with a conversation token or the scope `chat` while its conversation has this many
+    unfinished turns that are due. Other submitters are not limited.
+    """
+
+    token_messages_per_minute: int = 60
+    """The messages that one conversation token may send to this replica in a minute, at once or spread out."""
+
+    token_streams_max: int = 20
+    """The answers that one conversation token may stream or wait for at once on this replica."""
+
     record_inputs: bool = False
     """Whether each step that runs here records its input, duration and token usage, for the dashboard. Inputs may hold
     secrets, and are stored on every replica.
@@ -190,7 +211,7 @@ class Settings:
             raise ConfigError(
                 f"tick_s ({self.tick_s}) must be above zero, and no longer than heartbeat_s ({self.heartbeat_s})"
             )
-        for name in ("document_bytes_max", "open_tasks_max", "waiting_bytes_max", "pending_submissions_max"):
+        for name in _ABOVE_ZERO:
             if not getattr(self, name):
                 raise ConfigError(f"{name} must be above zero")
         if self.disk_stall_s <= 0:

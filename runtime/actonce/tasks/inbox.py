@@ -21,6 +21,7 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.admission import Admission
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.readiness import Terms
+from actonce.tasks.turn_limits import TurnLimits
 from actonce.tasks.turn_queues import POLICY_VERSION, TurnQueues
 from actonce_crdt import ERASURE_VERSION, Done, Origin, Policy, Task, Trace, is_erased, pack_value, same_value
 
@@ -71,8 +72,10 @@ class Inbox:
         controls: ActiveControls,
         admission: Admission,
         turns: TurnQueues,
+        turn_limits: TurnLimits,
     ) -> None:
         self._turns = turns
+        self._turn_limits = turn_limits
         self._admission = admission
         self._controls = controls
         self._world = world
@@ -126,10 +129,11 @@ class Inbox:
             known = Submitted(task, new=False)
             self._world.journal.append([], lambda: self.when_kept(self._ledger.next_clock, lambda: reply(known)))
         else:
-            self._check_admitted(kind, task, source=source)
-            self._accept(task, kind, payload, terms or Terms(), reply)
+            terms = terms or Terms()
+            self._check_admitted(kind, task, terms, source=source)
+            self._accept(task, kind, payload, terms, reply)
 
-    def is_repeat(self, kind: str, key: str | None, *, source: bool = False) -> bool:
+    def is_repeat(self, kind: str, key: str | None, terms: Terms | None = None, *, source: bool = False) -> bool:
         """Whether `submit` would find the task known. Raises what `submit` would, apart from `KeyReused`."""
         self._check_kind(kind)
         task = self._task_id(kind, key) if key is not None else None
@@ -137,17 +141,20 @@ class Inbox:
             known = self._ledger.task_if_intact(task)
             if known.task is not None or known.done is not None:
                 return True
-        self._check_admitted(kind, task, source=source)
+        self._check_admitted(kind, task, terms or Terms(), source=source)
         return False
 
     def _task_id(self, kind: str, key: str) -> str:
         task = task_id(kind, key)
         return f"{task}@{self._membership.me.name}" if self._agent.tasks[kind].placement.way is Way.LOCAL else task
 
-    def _check_admitted(self, kind: str, task: str | None, *, source: bool) -> None:
+    def _check_admitted(self, kind: str, task: str | None, terms: Terms, *, source: bool) -> None:
         if not self._controls.accepts(kind):
             raise Draining(f"{kind} takes no new tasks: somebody ordered to drain; submit it after `actonce resume`")
-        if task is None or not self._admission.is_exempt(task):
+        if task is not None and self._admission.is_exempt(task):
+            return
+        self._turn_limits.check(terms)
+        if not self._turn_limits.has_headroom(terms.conversation):
             self._admission.check(source=source)
 
     def _accept(self, task: str, kind: str, payload: bytes, terms: Terms, reply: Callable[[Submitted], None]) -> None:

@@ -48,14 +48,14 @@ class Intake:
         if (refusal := self._watchdog.refusal(STORAGE_STALLED)) is not None:
             reply(refusal)
             return
+        is_repeat = partial(self._inbox.is_repeat, kind, key, terms, source=source)
 
         def accept(stored: bytes) -> None:
             write = partial(
                 self._inbox.submit, kind, stored, key, terms=terms, first_counts=first_counts, source=source
             )
             if terms is not None and terms.conversation:
-                is_repeat = self._inbox.is_repeat(kind, key, source=source)  # what can be refused now does not wait
-                self._turns.submit(write, reply, kind=kind, is_repeat=is_repeat)
+                self._turns.submit(write, reply, kind=kind, is_repeat=is_repeat())  # a refusal does not wait
             else:
                 write(reply)
 
@@ -71,7 +71,7 @@ class Intake:
 
         def compare(ref: BlobRef) -> None:
             try:
-                if self._inbox.is_repeat(kind, key, source=source):
+                if is_repeat():
                     submit(ref.encode())
                 else:  # the task expired while its payload was being hashed
                     self._blobs.save("the payload", payload, _SUBMISSION, submit)
@@ -79,7 +79,7 @@ class Intake:
                 reply(error)
 
         # Checked first, so that a repeated or refused submission writes nothing to the disk.
-        if not self._inbox.is_repeat(kind, key, source=source):
+        if not is_repeat():
             self._blobs.save("the payload", payload, _SUBMISSION, submit)
         elif len(payload) <= self._blobs.inline_bytes_max:
             submit(without_notes(payload))

@@ -51,6 +51,8 @@ class Terms:
     """As in `Policy`."""
     origin: str = ""
     """The conversation whose content it copies, if it has no parent: see `Origin`."""
+    queued_max: int = 0
+    """It is refused if its conversation has this many unfinished turns that are due. 0 is no limit."""
 
 
 class Wait(NamedTuple):
