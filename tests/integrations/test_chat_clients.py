@@ -13,6 +13,7 @@ from tests.marks import require
 
 from actonce.lab.mesh import Mesh
 from actonce.lab.processes import Network
+from actonce.server.http.chats.conversation import UNDISCLOSED
 from actonce.server.http.chats.dialogue import RESTART_NOTICE
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
@@ -87,9 +88,9 @@ async def test_the_openai_client(mesh):
     assert await rest(approved) == await say(owner, "yes", "3") == "Refunded: True"
     assert await say(third, "bye", "4") == "hi refund bye"
 
-    with pytest.raises(openai.InternalServerError, match="ValueError: no"):
+    with pytest.raises(openai.InternalServerError, match=UNDISCLOSED):
         await create(third, "fail")
-    with pytest.raises(openai.APIError, match="ValueError: no"):
+    with pytest.raises(openai.APIError, match=UNDISCLOSED):
         await rest(await create(third, "fail", stream=True))
     with pytest.raises(openai.NotFoundError) as unknown:
         await create(third, "hi", model="other")
@@ -168,5 +169,5 @@ async def test_the_ag_ui_client(node, mesh):
         for replica in (third, owner):
             done = await page.run(replica, "3", resume=resume)
             assert done == {"outcome": {"type": "success"}, "messages": [*asked["messages"], "paid", "Refunded: True"]}
-        assert (await page.run(third, "4", text="fail"))["error"] == "ValueError: no"
+        assert (await page.run(third, "4", text="fail"))["error"] == UNDISCLOSED
     assert [turn["text"] for turn in await turns(owner)] == ["hi", "refund", "fail"]

@@ -49,6 +49,14 @@ class RemoteChat:
         """Returns the task of the message."""
         return str(self._client.post(self._path, {"text": text, "key": key}, repeatable=True)["task"])
 
+    def error(self, turn: Row) -> str:
+        """Why a turn has failed. The chat routes do not tell, so this needs more than the scope `chat`."""
+        try:
+            outcome = self._client.get(f"/result/{part(turn['task'])}")
+        except Refused:
+            return str(turn["error"])
+        return str(turn["error"] if outcome["ok"] else outcome["result"])
+
     def stop(self, task: str) -> bool:
         """False if the turn had ended."""
         return self._change(f"/cancel/{part(task)}", {})

@@ -23,7 +23,7 @@ def token() -> None:
     """Create, mint, list and revoke access tokens.
 
     A token gives a program a part of the HTTP API, on every replica, without the secret. These commands need the
-    secret or an admin token; for `mint`, a submit token is enough.
+    secret or an admin token; for `mint` and `revoke-conversation`, a submit or chat token is enough.
     """
 
 
@@ -47,8 +47,8 @@ def _read_expiry(context: click.Context, option: click.Parameter, text: str) -> 
     required=True,
     metavar="SCOPE",
     help="read: see everything, change nothing. submit: submit and signal tasks, and get results and streams by task "
-    "id; use chats and mint their tokens. hook:PATH: send to that webhook. admin: everything. May be repeated, or a "
-    "list with commas.",
+    "id; use chats and mint their tokens. chat: do what the end users of chats may do, and mint their tokens. "
+    "hook:PATH: send to that webhook. admin: everything. May be repeated, or a list with commas.",
 )
 @click.option("--name", default="", metavar="TEXT", help="Who or what the token is for.")
 @click.option(
@@ -126,9 +126,29 @@ def revoke(key: str, at: str, secret_file: Path | None, as_json: bool) -> None:
     tokens that it minted. A replica that is cut off accepts the token until it is back in contact.
     """
     if key.strip().startswith(PREFIX):
-        raise click.UsageError("a conversation token is not stored: let it expire, or revoke the token that minted it")
+        raise click.UsageError(
+            "a conversation token is not stored: use `actonce token revoke-conversation`, or revoke the token that "
+            "minted it"
+        )
     revoked = Client(at, secret_file).delete(f"/tokens/{part(token_id(key.strip()) or key)}")
     if as_json:
         print_json(revoked)
     else:
         print_lines([f"revoked token {cell(revoked['id'])}"])
+
+
+@token.command("revoke-conversation", epilog="Example: actonce token revoke-conversation reply ada")
+@click.argument("kind")
+@click.argument("conversation")
+@client_options
+def revoke_conversation(kind: str, conversation: str, at: str, secret_file: Path | None, as_json: bool) -> None:
+    """Revoke all tokens of one conversation.
+
+    It returns once every live member refuses them. Their open streams and waits end, and the turns go on. Tokens that
+    are minted afterwards work.
+    """
+    revoked = Client(at, secret_file).delete(f"/conversation-tokens/{part(kind)}/{part(conversation)}")
+    if as_json:
+        print_json(revoked)
+    else:
+        print_lines([f"revoked the tokens of {cell(revoked['conversation'])}"])

@@ -160,9 +160,13 @@ class Client:
     async def conversation_token(self, kind: str, key: Key, *, expires_in: Duration = LIFETIME) -> str:
         """A token for the end user of one conversation, as `Replica.conversation_token`.
 
-        It needs the scope "submit", and ends with this client's token or secret at the latest.
+        It needs the scope "submit" or "chat", and ends with this client's token or secret at the latest.
         """
         return await self._session.conversation_token(kind, key, expires_in)
+
+    async def revoke_conversation_tokens(self, kind: str, key: Key) -> None:
+        """End all tokens of a conversation, as `Replica.revoke_conversation_tokens`. It needs "submit" or "chat"."""
+        await self._session.revoke_conversation_tokens(kind, key)
 
     async def erase_conversation(self, kind: str, key: Key, *, wait: Duration = WAIT_S) -> dict[str, Any]:
         """Remove a conversation from the disks of all replicas, as `Replica.erase_conversation`."""

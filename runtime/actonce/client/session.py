@@ -207,6 +207,10 @@ class Session:
         )
         return str((await self._call(request))["token"])
 
+    async def revoke_conversation_tokens(self, kind: str, key: object) -> None:
+        path = f"/conversation-tokens/{part(kind)}/{part(key_text(key))}"
+        await self._call(Request(method="DELETE", path=path, expect=("conversation",)))
+
     async def erase_conversation(self, kind: str, key: object, wait: Duration) -> dict[str, Any]:
         wait_s = as_seconds(wait, name="wait") or 0.0
         path = f"/erasures/{part(kind)}/{part(key_text(key))}"

@@ -123,6 +123,10 @@ class SyncClient:
         """See `Client.conversation_token`."""
         return run_blocking(self._session.conversation_token(kind, key, expires_in))
 
+    def revoke_conversation_tokens(self, kind: str, key: Key) -> None:
+        """See `Client.revoke_conversation_tokens`."""
+        run_blocking(self._session.revoke_conversation_tokens(kind, key))
+
     def erase_conversation(self, kind: str, key: Key, *, wait: Duration = WAIT_S) -> dict[str, Any]:
         """See `Client.erase_conversation`."""
         return run_blocking(self._session.erase_conversation(kind, key, wait))

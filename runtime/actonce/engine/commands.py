@@ -19,11 +19,13 @@ from actonce.features.schedules.changes import Reply, creation, deletion, pausin
 from actonce.features.schedules.definitions import Definition, read_conversation
 from actonce.features.steps.rewinds import Rewind, RewindRequest, plan_rewind, write_rewind
 from actonce.features.streams.readers import Position, Reading
+from actonce.features.tokens.grants import check_chat
 from actonce.features.tokens.service import NewToken
 from actonce.guards.recovery import recover
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.mesh.bootstrap import SeedList
 from actonce.mesh.followers.link_router import LinkRouter
+from actonce.model.conversations import conversation_id
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
 from actonce.model.writes import Put, Write
@@ -264,6 +266,17 @@ class Commands:
     def watch_token(self, token_id: str, revoked: Callable[[], None]) -> Callable[[], object]:
         """Call `revoked` when the token is revoked. Returns a function that ends the watch."""
         return self._engine.tokens.watch(token_id, revoked)
+
+    def revoke_conversation_tokens(self, kind: str, key: object, reply: Callable[[ActonceError | None], None]) -> None:
+        """Revoke all tokens of a chat's conversation. Replies once all members have read that, or with an error."""
+        self._engine.ledger.check_writes()
+        check_chat(self._engine.agent, kind)
+        conversation = conversation_id(kind, key)
+        self.when_caught_up(lambda _: self._engine.revocations.revoke(conversation, reply))
+
+    def watch_revocations(self, conversation: str, changed: Callable[[], None]) -> Callable[[], None]:
+        """Call `changed` when a conversation's tokens may have been revoked. Returns a function that ends the watch."""
+        return self._engine.revocations.watch(conversation, changed)
 
     # Findings of the journal's scrubber
 

@@ -6,9 +6,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from msgspec.structs import replace
+
 from actonce.core.auth.conversation_tokens import Grant
 from actonce.core.errors import NotAMember
 from actonce.core.ownership import owner
+from actonce.core.settings import Settings
 from actonce.engine.engine import Engine
 from actonce.engine.status import (
     activity,
@@ -109,6 +112,10 @@ class Queries:
     def identity(self) -> Identity:
         """How the replica introduces itself to peers."""
         return self._engine.routes.me
+
+    def settings(self) -> Settings:
+        """The timeouts and limits of this replica. Any thread."""
+        return self._engine.settings
 
     def submit_timeout_s(self) -> float:
         """How long a caller should wait for a command to become durable."""
@@ -379,8 +386,17 @@ class Queries:
         return [self.token_row(token) for token in sorted(known, key=lambda token: (-token.created_ms, token.key))]
 
     def grant(self, kind: str, key: object, expires_in: object, issuer: Token | None = None) -> Grant:
-        """See `actonce.features.tokens.grants.make_grant`. Any thread."""
-        return make_grant(self._engine.agent, kind, key, expires_in, issuer, self.wall())
+        """See `actonce.features.tokens.grants.make_grant`. The revocations that are known here do not cover it."""
+        grant = make_grant(self._engine.agent, kind, key, expires_in, issuer, self.wall())
+        return replace(grant, seen=self._engine.revocations.seen(grant.conversation))
+
+    def is_revoked(self, grant: Grant, *, is_reading: bool) -> bool:
+        """Whether the tokens of its conversation were revoked after it was minted.
+
+        Raises:
+            ArchiveDamaged: a revocation may be missing.
+        """
+        return self._engine.revocations.is_revoked(grant, is_reading=is_reading)
 
     def has_caught_up(self) -> bool:
         """Whether a member has read what was written before it started, or a follower is in contact with a member."""

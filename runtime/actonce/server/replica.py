@@ -51,6 +51,7 @@ from actonce.features.conversations.deletion import Deleted
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text
 from actonce.features.schedules.definitions import Arguments
 from actonce.features.streams.readers import Position, Reading
+from actonce.features.tokens.grants import CATCH_UP_S
 from actonce.model.agent import Agent, unpack_result
 from actonce.model.conversations import conversation_id
 from actonce.model.run import Run
@@ -597,7 +598,24 @@ class Replica:
             UnknownKind: the kind is not declared with `Agent.chat`.
             PayloadInvalid: the key is invalid, or `expires_in` is not a duration of at most 24 hours.
         """
+        if await self._query(lambda queries: queries.write_refusal() is None):
+            with suppress(TimeoutError):
+                await self._ask(self._commands.when_caught_up, CATCH_UP_S)
         return await self._query(lambda queries: sign(queries.grant(kind, key, expires_in), self._api.access.secrets))
+
+    async def revoke_conversation_tokens(self, kind: str, key: Key) -> None:
+        """End all tokens that were minted for a conversation so far, with their open streams. Its turns go on.
+
+        It returns once every live member refuses them.
+
+        Raises:
+            UnknownKind: the kind is not declared with `Agent.chat`.
+            PayloadInvalid: the key is invalid.
+            NeedsUpgrade: the mesh is below version 4.
+            NotSettled: it was not replicated within `submit_timeout_s`. Repeat it.
+        """
+        self._check_usable()
+        raise_if_error(await self._send(lambda commands, reply: commands.revoke_conversation_tokens(kind, key, reply)))
 
     async def erase_conversation(self, kind: str, key: Key, *, wait: Duration = WAIT_S) -> dict[str, Any]:
         """Remove a conversation's turns, descendants, memory and schedules from the disks of all replicas.

@@ -99,6 +99,7 @@ REQUESTS = [
     request("POST /tokens", {"scopes": ["admin"], "expires_at": "2030-01-01T00:00:00Z"}),
     request("DELETE /tokens/unknown"),
     request("POST /conversation-tokens", {"kind": "chat", "conversation": "c", "expires_in": "5m"}),
+    request("DELETE /conversation-tokens/chat/other"),
     request("DELETE /conversations/chat/other"),
     request("GET /chats"),
     request("POST /chat/echo/ada", {"text": "hello", "key": "k"}),

@@ -3,10 +3,12 @@
 import asyncio
 import json
 from contextlib import aclosing
+from copy import copy
 from dataclasses import replace
+from functools import cache
 from urllib.parse import parse_qsl
 
-from tests.runtime.harness import Lab
+from tests.runtime.harness import VERSION, Lab
 
 from actonce import Agent
 from actonce.core.http_protocol import http_token
@@ -49,11 +51,11 @@ def rambling(*texts):
     return handler
 
 
-async def start(handler, names="a", **options):
+async def start(handler, names="a", *, settings=SETTINGS, version=VERSION, **options):
     agent = Agent("shop")
     agent.task("reply", retries=0, interrupt=lambda payload: "stop" in str(payload))(handler)
     agent.chat("reply", **options)
-    lab = Lab(agent, names, SETTINGS)
+    lab = Lab(agent, names, settings, version=version)
     await lab.form()
     return User(lab)
 
@@ -61,15 +63,22 @@ async def start(handler, names="a", **options):
 class User:
     def __init__(self, lab):
         self.lab = lab
+        self.api_of = cache(lambda engine: HttpApi(engine, SECRET))
         self.at = "a"
         self.token = http_token(SECRET)
+
+    def operator(self):
+        """Another caller of the same replicas, who has the secret."""
+        other = copy(self)
+        other.token = http_token(SECRET)
+        return other
 
     async def request(self, line, body=None, headers=None):
         method, _, address = line.partition(" ")
         path, _, query = address.partition("?")
         headers = {"content-type": "application/json", "authorization": f"Bearer {self.token}", **(headers or {})}
         data = b"" if body is None else json.dumps(body).encode()
-        api = HttpApi(self.lab.engine(self.at), SECRET)
+        api = self.api_of(self.lab.engine(self.at))
         async with asyncio.timeout(100):
             return await api(HttpRequest(method, path, dict(parse_qsl(query)), headers, data, True))
 
@@ -87,6 +96,10 @@ class User:
 
     async def follow(self, task, until=None):
         return await read_events(await self.request(f"GET /chat-stream/{task}"), until)
+
+    async def error(self, task):
+        """What an operator is told of a failed turn."""
+        return (await self.ask(f"GET /result/{task}"))["result"]
 
     async def become_end_user(self, **fields):
         self.token = http_token(SECRET)

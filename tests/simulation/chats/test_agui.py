@@ -8,6 +8,7 @@ from tests.runtime.harness import run
 from tests.simulation.chats.chatting import echo, read_events, refund, start
 
 from actonce import WaitTimeout
+from actonce.server.http.chats.conversation import UNDISCLOSED
 from actonce.server.http.routes import agui
 
 
@@ -83,7 +84,7 @@ def test_a_failed_turn_is_an_error_and_a_stopped_one_is_cancelled():
     async def scenario():
         user = await start(handler)
         await user.send("hi", "1")
-        assert (await run_agent(user, "2", "stop"))[-1]["message"] == "ValueError: no"
+        assert (await run_agent(user, "2", "stop"))[-1]["message"] == UNDISCLOSED
         assert (await run_agent(user, "1", "hi"))[-1]["outcome"] == {"type": "cancelled"}
         assert (await run_agent(user, "3"))[-1]["type"] == "RUN_ERROR"
 

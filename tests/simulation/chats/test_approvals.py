@@ -73,7 +73,8 @@ def test_a_late_answer_does_not_approve_the_next_question(is_lagging, monkeypatc
 def test_two_questions_for_one_wait_fail_the_turn():
     async def scenario():
         user = await start(announced_together)
-        assert "give each its own signal" in (await user.follow(await user.send("go")))[-1]["error"]
+        end = (await user.follow(await user.send("go")))[-1]
+        assert "give each its own signal" in await user.error(end["task"])
 
     run(scenario)
 
@@ -112,7 +113,7 @@ def test_a_deploy_cannot_change_what_was_approved_earlier(later_amount):
         await asyncio.sleep(10)
         amounts.append(later_amount)
         await answer(user, task, await open_approval(user), True)
-        return (await user.follow(task))[-1]
+        return (await user.follow(task))[-1]["answer"] or await user.error(task)
 
-    end = run(scenario)
-    assert end["answer"] == "[5, true, true]" if later_amount == 5 else "'5?' was answered" in end["error"]
+    outcome = run(scenario)
+    assert outcome == "[5, true, true]" if later_amount == 5 else "'5?' was answered" in outcome

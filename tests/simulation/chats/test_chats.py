@@ -8,6 +8,7 @@ from tests.runtime.harness import run
 from tests.simulation.chats.chatting import echo, rambling, refund, start, text_of
 
 from actonce import Agent, ConfigError
+from actonce.server.http.chats.conversation import UNDISCLOSED
 
 CALL = {"type": "tool_call", "id": "1", "name": "look"}
 
@@ -127,7 +128,7 @@ def test_merged_interrupted_and_failed_turns():
             ("a", "done", "a+b", None, None),
             ("b", "done", None, None, first),
             ("slow", "stopped", None, None, None),
-            ("stop", "failed", None, "ValueError: no", None),
+            ("stop", "failed", None, UNDISCLOSED, None),
         ]
 
     run(scenario)
@@ -193,18 +194,20 @@ def test_end_users_do_not_see_the_rest_of_a_payload():
     run(scenario)
 
 
-def test_functions_that_raise():
+def test_functions_that_raise(caplog):
     def broken(*values):
         raise SystemExit("oops")
 
     async def scenario():
         user = await start(echo, payload=broken)
-        assert (await user.request("POST /chat/reply/ada", {"text": "hi"})).status == 400
+        refusal = await user.request("POST /chat/reply/ada", {"text": "hi"})
+        assert (refusal.status, b"oops" in refusal.body) == (400, False)
         user = await start(rambling("a\nb"), event=broken)
         assert text_of(await user.follow(await user.send("hi"))) == "a\nb"
         user = await start(echo, answer=broken)
         end = (await user.follow(await user.send("hi")))[-1]
-        assert (end["state"], end["error"]) == ("failed", "the answer function of 'reply' raised SystemExit: oops")
+        assert (end["state"], end["error"]) == ("failed", UNDISCLOSED)
+        assert "the answer function of 'reply' raised SystemExit: oops" in caplog.text
         assert await user.turns("text", "error") == [("hi", end["error"])]
 
     run(scenario)

@@ -223,20 +223,20 @@ def test_requests_for_titles_make_no_turn():
     run(scenario)
 
 
-def test_a_failure_is_an_error_whose_text_end_users_do_not_get():
+def test_a_failure_is_an_error_whose_text_no_token_gets():
     async def handler(ctx, message):
         ctx.emit("So")
         raise ValueError("password")
 
     async def scenario():
         user = await start(handler)
-        for is_operator in (True, False):
+        for _ in ("operator", "end user"):
             response = await post(user, "hi")
             assert (response.status, response.headers["x-should-retry"]) == (500, "false")
             assert (await read_events(await post(user, "hi", stream=True)))[-1] == json.loads(response.body)
             turns = await user.turns()
             for shown in (response.body, turns, await user.follow(turns[0]["task"])):
-                assert ("password" in str(shown)) == is_operator
+                assert "password" not in str(shown)
             await user.become_end_user()
 
     run(scenario)

@@ -17,14 +17,16 @@ LIFETIME = "1h"
 LIFETIME_S_MAX = 24 * 3600
 
 
-class Grant(msgspec.Struct, frozen=True, forbid_unknown_fields=True):  # a later release may add a restriction
-    """The claims of a conversation token."""
+class Grant(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The claims of a conversation token. A field that a release does not know may be a restriction, so it refuses."""
 
     kind: str
     key: str
     expires_ms: Annotated[int, msgspec.Meta(gt=0)]
     issuer: str
     """The id of the scoped token that minted it; empty if a holder of the secret did."""
+    seen: tuple[tuple[str, int], ...] = ()
+    """The revocations of the conversation's tokens that came before this one: see `features/tokens/revocations.py`."""
 
     @property
     def conversation(self) -> str:

@@ -21,10 +21,12 @@ _BEARER = re.compile(r"[0-9A-Za-z._~+/=-]{1,256}")
 
 
 class Scope(StrEnum):
-    """What a token allows. `ADMIN` includes every other scope; `READ` and `SUBMIT` include none."""
+    """What a token allows. `ADMIN` includes every other scope, and the others include none."""
 
     READ = "read"
     SUBMIT = "submit"
+    CHAT = "chat"
+    """What the end users of all chats may do, and minting and revoking their tokens."""
     ADMIN = "admin"
 
 

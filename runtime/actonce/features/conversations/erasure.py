@@ -77,8 +77,9 @@ class Erasures:
         self._name = ledger.name
         self._commands: list[_Command] = []
         self._has_caught_up = False
-        self.starting: Event[[str]] = Event()
-        """We are about to erase this conversation. That covers what a subscriber writes in it."""
+        self.starting: Event[[str, str]] = Event()
+        """We are about to erase this conversation, as this turn has asked, or else "".
+        That covers what a subscriber writes in it."""
 
     # Commands
 
@@ -174,7 +175,7 @@ class Erasures:
 
     def _start(self, conversation: str, asking: Turn | None = None) -> int:
         """Write an erasure, with our own confirmation. Returns the clock that must be durable."""
-        self.starting.emit(conversation)
+        self.starting.emit(conversation, "" if asking is None else asking.key)
         ledger = self._ledger
         scope = scope_of(conversation)
         # All replicas will stamp above `until`, so it must not come from one wrong clock.

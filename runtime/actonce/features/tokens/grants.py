@@ -11,6 +11,19 @@ from actonce.core.naming import key_text
 from actonce.model.agent import Agent
 from actonce_crdt import Token
 
+CATCH_UP_S = 3.0
+"""How long minting waits for a starting replica to get the revocations that it missed. They would cover the token."""
+
+
+def check_chat(agent: Agent, kind: str) -> None:
+    """
+    Raises:
+        UnknownKind: the kind is not served as a chat.
+    """
+    if kind not in agent.chats:
+        chats = ", ".join(sorted(agent.chats)) or "none"
+        raise UnknownKind(f"{kind!r:.80} is not declared with agent.chat, so no token opens it; the chats are: {chats}")
+
 
 def make_grant(agent: Agent, kind: str, key: object, expires_in: object, issuer: Token | None, wall_s: float) -> Grant:
     """The claims of a new token, which does not outlast its issuer.
@@ -19,9 +32,7 @@ def make_grant(agent: Agent, kind: str, key: object, expires_in: object, issuer:
         UnknownKind: the kind is not served as a chat.
         PayloadInvalid: the key or the lifetime is invalid.
     """
-    if kind not in agent.chats:
-        chats = ", ".join(sorted(agent.chats)) or "none"
-        raise UnknownKind(f"{kind!r:.80} is not declared with agent.chat, so no token opens it; the chats are: {chats}")
+    check_chat(agent, kind)
     seconds = read_seconds(expires_in)
     if not seconds:
         raise PayloadInvalid(f"expires_in is not a duration above zero: {advice_for(expires_in)}")

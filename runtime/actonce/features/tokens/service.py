@@ -22,6 +22,7 @@ from actonce.tasks.turn_intake import TurnIntake
 from actonce_crdt import Token
 
 TOKENS_VERSION = 2
+CHAT_SCOPE_VERSION = 4
 ACTIVE_MAX = 1_000
 KEPT_MAX = 10_000
 """Tokens in any state. Those with and without an expiry count separately, since only the former are ever forgotten."""
@@ -73,10 +74,12 @@ class Tokens:
         Raises:
             PayloadInvalid, NoSuchTarget: its name, scopes or expiry cannot be used.
             WrongState: there are too many tokens.
-            NeedsUpgrade: a replica of release 0.1.0 would refuse the token.
+            NeedsUpgrade: a replica of an older release would refuse the token.
         """
         self._check_terms(new)
         self._ledger.require_version(TOKENS_VERSION, "a scoped token")
+        if Scope.CHAT in new.scopes:
+            self._ledger.require_version(CHAT_SCOPE_VERSION, "the scope chat")
         self._check_room(expires=bool(new.expires_ms))
         entry = Token(
             key=new.id,

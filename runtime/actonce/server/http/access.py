@@ -18,6 +18,7 @@ import re
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import ExitStack, aclosing
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import anyio
 
@@ -25,7 +26,7 @@ from actonce.core.auth import conversation_tokens
 from actonce.core.auth.conversation_tokens import LIFETIME_S_MAX, Grant
 from actonce.core.auth.signatures import SignatureInvalid
 from actonce.core.auth.tokens import HOOK_SCOPE, Scope, allows, token_digest, token_id
-from actonce.core.errors import NotSettled
+from actonce.core.errors import ArchiveDamaged, NotSettled
 from actonce.core.http_protocol import ERROR_HEADER, http_token
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
@@ -130,11 +131,18 @@ class Access:
         with anyio.move_on_after(left_s) as valid, ExitStack() as watch:
             if caller.token is not None:
                 watch.callback(self._commands.watch_token(caller.token.key, valid.cancel))
+            if caller.grant is not None:
+                check = partial(self._cancel_if_ended, caller, valid)
+                watch.callback(self._commands.watch_revocations(caller.grant.conversation, check))
             response = await respond()
             if response.stream is not None:
                 return replace(response, stream=self._parts_while_valid(caller, response.stream, errors))
             return self._refuse_ended(caller) or response
         return self._refuse_ended(caller) or _expired(caller)
+
+    def _cancel_if_ended(self, caller: Caller, valid: anyio.CancelScope) -> None:
+        if self._refuse_ended(caller) is not None:
+            valid.cancel()
 
     async def _parts_while_valid(
         self, caller: Caller, parts: AsyncGenerator[bytes, None], errors: ErrorShape | None
@@ -151,14 +159,15 @@ class Access:
     def _admit_end_user(self, request: HttpRequest) -> Caller | HttpResponse:
         if not self.secrets and not _is_local(request):
             return _not_local()
-        caller = self._identify_end_user(_bearer(request))
+        caller = self._identify_end_user(request)
         route = self._table.find(request.method, request.path)
         if isinstance(caller, HttpResponse) or (route is not None and route.reach is not None):
             return caller
         opened = ", ".join(f"{one.method} {one.shown_path}" for one in self._table.routes if one.reach is not None)
         return _refusal(403, f"a conversation token opens only {opened}", challenge="insufficient_scope")
 
-    def _identify_end_user(self, text: str) -> Caller | HttpResponse:
+    def _identify_end_user(self, request: HttpRequest) -> Caller | HttpResponse:
+        text = _bearer(request)
         if not text.startswith(conversation_tokens.PREFIX):
             return _refusal(401, "a web page of another origin needs a conversation token: have your backend mint one")
         grant = conversation_tokens.verify(text, self.secrets)
@@ -172,7 +181,7 @@ class Access:
         if grant.issuer and issuer is None:
             return _invalid(f"the token {grant.issuer}, which minted this one, is unknown here")
         caller = Caller(token=issuer, grant=grant)
-        return self._refuse_ended(caller) or caller
+        return self._refuse_ended(caller, is_reading=request.method in SAFE_METHODS) or caller
 
     def _scopes_for(self, request: HttpRequest) -> tuple[str, ...] | None:
         """The scopes of which a request needs one; empty if any valid token will do, and None if it needs no token."""
@@ -224,11 +233,17 @@ class Access:
                 return _catching_up()  # the token may have been revoked while this replica was down
         return caller
 
-    def _refuse_ended(self, caller: Caller) -> HttpResponse | None:
+    def _refuse_ended(self, caller: Caller, *, is_reading: bool = True) -> HttpResponse | None:
+        """A request that was admitted earlier counts as reading: it only waits for its answer."""
         token = caller.token
         if token is not None and (self._queries.token(token.key) or token).revoked:
             role = "" if caller.grant is None else ", which minted this one,"
             return _invalid(f"the token {token.key}{role} was revoked")
+        try:
+            if caller.grant is not None and self._queries.is_revoked(caller.grant, is_reading=is_reading):
+                return _invalid("the conversation token was revoked")
+        except ArchiveDamaged:
+            return _catching_up()
         return _expired(caller) if 0 < caller.expires_ms <= self._queries.wall() * 1000 else None
 
 

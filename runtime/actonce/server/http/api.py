@@ -15,6 +15,7 @@ from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
 from actonce.server.http.access import ANYBODY, SAFE_METHODS, Access, Caller
+from actonce.server.http.allowances import Allowance, Allowances
 from actonce.server.http.bodies import read_body
 from actonce.server.http.call import Call, wait_for_reply
 from actonce.server.http.msgpack_body import sends_msgpack
@@ -46,6 +47,7 @@ class HttpApi:
         self._queries = Queries(engine)
         self._commands = Commands(engine)
         self._streams = EventStreams(self._commands, self._values)
+        self._allowances = Allowances(self._queries.settings(), self._queries.now)
         self.access = Access(self._queries, self._commands, secret, table)
 
     async def __call__(self, request: HttpRequest) -> HttpResponse:
@@ -70,11 +72,12 @@ class HttpApi:
             return refusal
         if route is None:
             return error_response(404, self._table.no_such_page())
+        allowance = Allowance(self._allowances, caller.grant)
+        respond = partial(self._handle, request, route, caller, allowance)
         try:
             if request.method == "GET" or route.reach is not None:
-                respond = partial(self._handle, request, route, caller)
-                return await self.access.while_valid(caller, respond, route.errors)
-            return await self._handle(request, route, caller)
+                return await allowance.during(self.access.while_valid(caller, respond, route.errors))
+            return await respond()
         except ActonceError as error:
             return response_to(error)
 
@@ -111,10 +114,11 @@ class HttpApi:
             return error_response(415, "send Content-Type: application/json")  # which keeps browsers out
         return None
 
-    async def _handle(self, request: HttpRequest, route: Route, caller: Caller) -> HttpResponse:
+    async def _handle(self, request: HttpRequest, route: Route, caller: Caller, allowance: Allowance) -> HttpResponse:
         call = Call(
             request=request,
             caller=caller,
+            allowance=allowance,
             route=route,
             table=self._table,
             queries=self._queries,

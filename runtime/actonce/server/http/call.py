@@ -9,12 +9,13 @@ from typing import Any, TypeVar
 
 import anyio
 
-from actonce.core.auth.tokens import Scope
+from actonce.core.auth.tokens import Scope, allows
 from actonce.core.errors import raise_if_error
 from actonce.core.http_protocol import MSGPACK
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.server.http.access import Access, Caller
+from actonce.server.http.allowances import Allowance
 from actonce.server.http.msgpack_body import accepts_msgpack, msgpack_response
 from actonce.server.http.responses import Refused, json_response
 from actonce.server.http.route import Route, RouteTable
@@ -33,6 +34,7 @@ class Call:
 
     request: HttpRequest
     caller: Caller
+    allowance: Allowance
     route: Route
     table: RouteTable
     queries: Queries
@@ -48,6 +50,12 @@ class Call:
     @property
     def is_admin(self) -> bool:
         return Scope.ADMIN in self.caller.scopes
+
+    @property
+    def is_end_user(self) -> bool:
+        """Whether the caller has only an end user's rights here: a conversation token, or else the scope `chat`."""
+        wider = [scope for scope in self.route.scopes or () if scope != Scope.CHAT]
+        return self.caller.grant is not None or not allows(self.caller.scopes, wider)
 
     async def command(self, send: Send, *, limit_s: float | None = None, on_timeout: str | None = None) -> Any:
         """Send a command and return its reply, within `submit_timeout_s` unless `limit_s` is given.

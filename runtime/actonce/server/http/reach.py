@@ -8,8 +8,10 @@ from typing import Any
 
 from actonce.core import errors
 from actonce.core.http_protocol import ERROR_HEADER
+from actonce.server.http.allowances import TOKEN_MESSAGES, TOKEN_STREAMS
 from actonce.server.http.call import Call
 from actonce.server.http.responses import Refused, json_response
+from actonce.tasks.turn_limits import QUEUED_TURNS
 from actonce_transports import HttpResponse
 
 ABOUT_THE_REQUEST = frozenset(
@@ -24,6 +26,7 @@ ABOUT_THE_REQUEST = frozenset(
     )
 )
 """Other errors describe the mesh: its load, its disks, or the addresses of its members."""
+OWN_LIMITS = (QUEUED_TURNS, TOKEN_MESSAGES, TOKEN_STREAMS)
 UNAVAILABLE = "the agent cannot take this request here and now: try again later"
 
 
@@ -52,9 +55,21 @@ def check_reach(call: Call, arguments: Mapping[str, Any]) -> None:
         raise Refused(403, f"this token opens only the conversation {grant.conversation!r} and its turns")
 
 
+def check_chat_turn(call: Call, task: str) -> None:
+    """
+    Raises:
+        Refused: the caller has only an end user's rights, and the task is no turn of a chat.
+    """
+    if call.is_end_user and (turn_in_path(call, task) or "").partition("/")[0] not in call.queries.chats():
+        raise Refused(403, "this token opens only the turns of chats")
+
+
 def for_end_user(response: HttpResponse) -> HttpResponse:
     """The response, without the message of an error that is meant for operators."""
     error = response.headers.get(ERROR_HEADER)
     if error is None or error in ABOUT_THE_REQUEST:
         return response
-    return json_response(response.status, json.loads(response.body) | {"error": UNAVAILABLE}, response.headers)
+    body = json.loads(response.body)
+    if body.get("limit") in OWN_LIMITS:
+        return response
+    return json_response(response.status, body | {"error": UNAVAILABLE}, response.headers)

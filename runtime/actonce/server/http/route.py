@@ -79,7 +79,7 @@ class Route:
     """Opens the route to conversation tokens. It takes the handler's arguments, and returns the id of the conversation
     that the request reads or changes. The handler runs only if that is the token's. `reach.py` has the usual ones.
 
-    If `call.caller.grant` is set, the handler must leave out operator data, such as the error of a failed turn."""
+    If `call.is_end_user`, the handler must leave out operator data, such as the payload of a turn."""
     on_timeout: str = "repeat the command"
     """The advice in the 503 for a `Call.command` that is not confirmed in time."""
     timed_out: str = "not stored and replicated"

@@ -18,6 +18,7 @@ from actonce.core.auth.tokens import token_id
 from actonce.core.http_protocol import http_token
 from actonce.core.settings import EAGER_ARCHIVE, LAN
 from actonce.server.http.api import TABLE, HttpApi
+from actonce.server.http.chats.conversation import UNDISCLOSED
 from actonce.server.http.origins import Origins
 from actonce.server.http.reach import UNAVAILABLE
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest
@@ -280,9 +281,10 @@ def test_it_sees_no_error_that_is_meant_for_operators():
         seeds = [request(f"GET /chat-stream/{await shop.say('fail')}"), request("GET /chat/reply/ada")]
         seeds += [completion("fail", user="ada", stream=stream) for stream in (False, True)]
         seeds += [ag_ui_run("reply", "ada")] if HAS_AG_UI else []
-        for seed in seeds:
-            assert PRIVATE in (await shop.ask(seed, OWNER))[1]
-            assert PRIVATE not in (await shop.ask(seed, token))[1]
+        for bearer in (token, OWNER, await shop.backend("submit"), await shop.backend("chat")):
+            for seed in seeds:
+                _, text = await shop.ask(seed, bearer)
+                assert (UNDISCLOSED in text, PRIVATE in text) == (True, False)
         await shop.get("POST /control", {"mode": "pause"})
         await shop.say("hello", "reply/bob")
         refusal = await shop.respond(request("POST /chat/reply/ada", {"text": "hello"}), token)
@@ -328,6 +330,33 @@ def test_it_sends_no_signal_that_somebody_else_owes(kind, text, name):
         seed = signal(await shop.say(text, f"{kind}/ada"), name)
         assert (await shop.ask(seed, await shop.mint(kind=kind)))[0] == 409
         assert (await shop.ask(seed, OWNER))[0] == 202
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("others", [(), ("read",)])
+def test_the_scope_chat_has_the_rights_of_end_users_and_no_more(others):
+    async def scenario():
+        shop = await Shop.opened()
+        backend = (await shop.get("POST /tokens", {"scopes": ["chat", *others]}))["token"]
+        submission = {"kind": "internal", "payload": {"text": "ask"}, "conversation": "ada"}
+        internal = (await shop.get("POST /submit", submission))["task"]
+        own = await shop.say("ask", token=backend)
+        unpaid = await shop.say("pay", "reply/bob", backend)
+        for seed, status in (
+            (request("POST /submit", submission), 403),
+            (request("POST /chat/internal/ada", {"text": "hello"}), 404),
+            (request(f"GET /chat-stream/{internal}"), 404),
+            (signal(internal), 403),
+            (request(f"POST /cancel/{internal}", {}), 403),
+            (signal(await shop.say("ask", "staff/ada", backend)), 409),
+            (signal(unpaid, "paid"), 409),
+            (signal(own, value={"approved": True}), 400),
+            (signal(own), 202),
+            (request(f"POST /cancel/{unpaid}", {}), 200),
+        ):
+            assert (await shop.ask(seed, backend))[0] == status, seed
+        assert await shop.status_for(await shop.mint(backend)) == 200
 
     run(scenario)
 

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from datetime import timedelta
+from functools import partial
 
 import httpx
 import pytest
@@ -106,6 +107,30 @@ async def test_every_backend_mints_conversation_tokens(mesh):
     assert "is an end user's" in (await actonce("status", ACTONCE_TOKEN=tokens[0])).stderr
     await actonce("token", "revoke", backend)
     assert await statuses("/chat/echo/7") == [401, 401, 401, 200]
+
+
+async def test_every_backend_revokes_the_tokens_of_a_conversation(mesh):
+    backend = await create("--scope", "chat")
+
+    async def status(token):
+        async with httpx.AsyncClient(base_url=f"http://{mesh.address}", trust_env=False, timeout=60) as http:
+            return (await http.get("/chat/echo/a/7", headers={"Authorization": f"Bearer {token}"})).status_code
+
+    async with Client(mesh.address, token=backend) as client:
+        with SyncClient(mesh.address, token=backend) as blocking:
+            for revoke in (
+                mesh.revoke_conversation_tokens,
+                client.revoke_conversation_tokens,
+                partial(asyncio.to_thread, blocking.revoke_conversation_tokens),
+                partial(actonce, "token", "revoke-conversation", ACTONCE_TOKEN=backend),
+            ):
+                token = await mesh.conversation_token("echo", "a/7")
+                assert await status(token) == 200
+                await revoke("echo", "a/7")
+                assert await status(token) == 401
+        for revoker in (mesh, client):
+            with pytest.raises(UnknownKind, match="the chats are: chat, echo"):
+                await revoker.revoke_conversation_tokens("other", 7)
 
 
 @pytest.mark.parametrize("options", [{"token": ""}, {"token": "Bearer x"}, {"token": 7}, {"token": "x", "secret": "s"}])

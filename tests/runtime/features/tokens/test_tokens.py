@@ -77,13 +77,14 @@ def test_each_scope_opens_its_routes_and_no_others(secret):
         mesh.secret = secret
         everything = mesh.admitted(OWNER)
         reads = {route for route in everything if route.startswith("GET")} - {"GET tokens"}
-        submits = {"POST submit", "POST signal", "GET result", "GET stream", "GET whoami"}
-        submits |= {"POST conversation-tokens"}
-        submits |= {"GET chats", "GET chat", "POST chat", "GET chat-stream", "GET v1", "POST v1", "POST ag-ui"}
+        chats = {"POST signal", "GET whoami", "POST conversation-tokens", "DELETE conversation-tokens"}
+        chats |= {"GET chats", "GET chat", "POST chat", "GET chat-stream", "GET v1", "POST v1", "POST ag-ui"}
+        submits = chats | {"POST submit", "GET result", "GET stream"}
         assert len(everything) > 30
         assert mesh.admitted(await mesh.create("admin")) == everything
         assert mesh.admitted(await mesh.create("read")) == reads
         assert mesh.admitted(await mesh.create("submit")) == submits
+        assert mesh.admitted(await mesh.create("chat")) == chats | {"POST cancel"}
         assert mesh.admitted(await mesh.create("read", "submit")) == reads | submits
         assert mesh.admitted(await mesh.create("hook:plain")) == {"POST /hook/plain", "GET whoami"}
 

@@ -51,7 +51,7 @@ async def _send(chat: Conversation, said: UserMessage, key: str, *, is_repeat: b
     current = chat.call.queries.current_chat_turn(chat.id)
     if current is not None and current.approvals and not is_repeat and not message.terms.interrupts:
         raise WrongState("this thread has an open interrupt: answer it in `resume`. A run without messages shows it")
-    return TurnFollower(chat, (await chat.submit(message, key)).task)
+    return TurnFollower(chat, (await chat.submit(message, key, follows=True)).task)
 
 
 def _text_of(message: UserMessage) -> str:
@@ -92,6 +92,7 @@ def _approves(entry: ResumeEntry) -> bool:
 
 async def _rejoin(chat: Conversation) -> tuple[TurnFollower | None, list[Message]]:
     """The turn that is under way or has just failed, if any, and the transcript without its answer."""
+    chat.call.allowance.open_stream()
     current = chat.call.queries.current_chat_turn(chat.id)
     rows = (await chat.transcript(limit=SNAPSHOT_TURNS))["turns"]
     task = current.task if current is not None else None

@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, NotRequired, TypedDict, TypeVar
 
@@ -18,6 +18,7 @@ from actonce.features.chats.events import as_text
 from actonce.features.chats.questions import Question, digest
 from actonce.model.chats import ChatSpec
 from actonce.model.conversations import call_payload_function, conversation_id, split_conversation
+from actonce.server.http.allowances import URGENT_FACTOR
 from actonce.server.http.call import Call
 from actonce.server.http.responses import Refused
 from actonce.server.large_values import REPORT_BYTES_MAX
@@ -26,6 +27,7 @@ from actonce.tasks.readiness import Terms
 from actonce_crdt import unpack_value
 
 UNDISCLOSED = "the agent could not answer this message"
+"""Stands for every error in the agent's code, whatever the token: a backend passes what it gets on to its users."""
 
 log = logging.getLogger("actonce.chats")
 _Result = TypeVar("_Result")
@@ -96,6 +98,10 @@ def header_text(call: Call, name: str) -> str:
 
 def row_size(row: TurnRow) -> int:
     return len(row["text"] or "") + len(row["answer"] or "")
+
+
+def error_of(turn: ChatTurn) -> str | None:
+    return UNDISCLOSED if turn.done is not None and turn.state == "failed" else None
 
 
 def approval_row(question: Question) -> Approval:
@@ -176,11 +182,27 @@ class Conversation:
             return await self.run_user_code(build, status=400)
         return await self.call.work_on_body(build)
 
-    async def submit(self, message: Message, task_key: str) -> Submitted:
-        """Add a turn, unless the key is known."""
+    async def submit(self, message: Message, task_key: str, *, follows: bool = False) -> Submitted:
+        """Add a turn, unless the key is known. With `follows`, the request goes on to wait for its answer.
+
+        Raises:
+            Overloaded: a limit is reached, and nothing was stored.
+        """
+        terms = message.terms
+        if self.call.is_end_user and self.find_turn(f"{self.chat.kind}/{task_key}") is None:
+            is_urgent = terms.interrupts or self._awaits_message()
+            if follows:
+                self.call.allowance.open_stream(is_urgent=is_urgent)
+            self.call.allowance.take_message(is_urgent=is_urgent)
+            queued_max = self.call.queries.settings().queued_turns_max * (URGENT_FACTOR if is_urgent else 1)
+            terms = replace(terms, queued_max=queued_max)
         send = partial(self.call.commands.submit, kind=self.chat.kind, key=task_key)
-        submitted: Submitted = await self.call.command(partial(send, payload=message.payload, terms=message.terms))
+        submitted: Submitted = await self.call.command(partial(send, payload=message.payload, terms=terms))
         return submitted
+
+    def _awaits_message(self) -> bool:
+        current = self.call.queries.current_chat_turn(self.id)
+        return current is not None and any(not question.signal for question in current.pending)
 
     async def decide(self, task: str, *, signal: str, key: str, approves: bool) -> None:
         """Answer the approval with this signal and key."""
@@ -219,7 +241,7 @@ class Conversation:
                 row["text"] = await self._read_text("text", turn.payload, self._spec.payload_type)
             if turn.merged_into is None:
                 row["answer"] = await self.answer(turn)
-                row["error"] = await self.error(turn)
+                row["error"] = error_of(turn)
         except Refused as error:
             if error.status == 503:
                 raise
@@ -232,20 +254,10 @@ class Conversation:
             return await self._read_text("answer", turn.done.result, self._spec.result_type)
         return next((question.said for question in turn.pending if question.said), None)
 
-    async def error(self, turn: ChatTurn) -> str | None:
-        """Why a turn has failed."""
-        if turn.done is None or turn.state != "failed":
-            return None
-        return self.disclose(as_text(await self.call.values.read(turn.done.result)))
-
-    def disclose(self, error: str) -> str:
-        """What the caller may know of an error in the agent's code."""
-        return error if self.call.caller.grant is None else UNDISCLOSED
-
     async def _read_text(self, option: str, stored: bytes, annotation: Any) -> str | None:
         function = getattr(self.chat, option)
         if function is None:
-            is_private = option == "text" and self.call.caller.grant is not None  # a payload may hold more than text
+            is_private = option == "text" and self.call.is_end_user  # a payload may hold more than text
             plain: str | None = await self.call.values.read(stored, partial(_text_in, or_json=not is_private))
             return plain
         packed = await self.call.values.load(stored)
@@ -271,7 +283,7 @@ class Conversation:
         except TimeoutError:
             status, reason = 503, f"a function of the chat {self.chat.kind!r} did not return in time"
         log.warning("%s", reason)
-        raise Refused(status, self.disclose(reason))
+        raise Refused(status, UNDISCLOSED)
 
 
 def _text_in(packed: bytes, *, or_json: bool) -> str | None:

@@ -67,7 +67,7 @@ async def receive(chat: Conversation, said: Utterance) -> TurnFollower | str:
             return await _reply(chat, said, current)
         if said.verdict is not None and said.reference is not None:
             raise Refused(409, f"approval {said.reference} is no longer open, so this reply has changed nothing")
-    return await _continue(chat, (await chat.submit(message, said.key)).task, None)
+    return await _continue(chat, (await chat.submit(message, said.key, follows=True)).task, None)
 
 
 def _first_copy(said: Utterance, recent: Sequence[ChatTurn]) -> tuple[str, Reply | None] | None:

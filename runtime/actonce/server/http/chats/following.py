@@ -19,7 +19,7 @@ from actonce.core.errors import ActonceError
 from actonce.core.streams import KEEP_ALIVE_S
 from actonce.features.chats.events import PARAGRAPH, ChatEvent, Draft, read_event
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
-from actonce.server.http.chats.conversation import Conversation, approval_row
+from actonce.server.http.chats.conversation import UNDISCLOSED, Conversation, approval_row, error_of
 from actonce.server.http.responses import Refused
 from actonce_crdt import unpack_value
 
@@ -42,7 +42,11 @@ class TurnFollower:
         Args:
             after: leave out what came before the question with this number.
             can_retract: if not, a rerun causes a reset only once its text differs.
+
+        Raises:
+            Overloaded: the token has too many streams, even for a repeat or an answer.
         """
+        conversation.call.allowance.open_stream(is_urgent=True)
         self._conversation = conversation
         self._commands = conversation.call.commands
         self._after = after
@@ -88,7 +92,7 @@ class TurnFollower:
                     yield None
                     keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
         except (ActonceError, Refused) as error:
-            yield self._end("failed", error=self._conversation.disclose(str(error)))
+            yield self._end("failed", error=UNDISCLOSED if self._conversation.call.is_end_user else str(error))
         finally:
             self._watches.close()
 
@@ -226,7 +230,7 @@ class TurnFollower:
         if turn.done is None:
             return []  # an operator has retried it
         if turn.state != "done":
-            return [self._end(turn.state, error=await self._conversation.error(turn))]
+            return [self._end(turn.state, error=error_of(turn))]
         answer = await self._conversation.answer(turn)
         text = self._draft.text if self._is_complete else ""
         if self.shown and not self._is_complete and not answer:

@@ -7,14 +7,13 @@ from typing import Annotated, Any, Literal, TypedDict
 
 from msgspec import Meta, Struct
 
-from actonce.core.auth.tokens import Scope
 from actonce.core.extras import needs_extra
 from actonce.core.http_protocol import JSON
 from actonce.server.http.call import Call
 from actonce.server.http.chats.conversation import Conversation
 from actonce.server.http.responses import Refused
 from actonce.server.http.route import Answer, ErrorShape, Route
-from actonce.server.http.routes.chats import ChatKind
+from actonce.server.http.routes.chats import WRITES_CHATS, ChatKind
 from actonce.server.http.routes.tasks import CROWDED
 from actonce.server.http.streams import HEADERS
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpResponse
@@ -55,7 +54,7 @@ def _load_runs() -> ModuleType:
 
 @Route(
     "POST /ag-ui/{kind}",
-    scope=Scope.SUBMIT,
+    scope=WRITES_CHATS,
     reach=lambda call, kind, body: f"{kind}/{_conversation_key(call, body)}",
     answer={200: Answer("AG-UI events, and last RUN_FINISHED or RUN_ERROR.", str, ("text/event-stream",))},
     on_timeout="send it again with the same runId",

@@ -20,6 +20,8 @@ from actonce.server.http.routes.tasks import ACCEPTED, CROWDED, IDEMPOTENCY_KEY,
 from actonce.server.http.streams import END_ID, HEADERS
 from actonce_transports import HttpResponse
 
+WRITES_CHATS = (Scope.SUBMIT, Scope.CHAT)
+READS_CHATS = (Scope.READ, *WRITES_CHATS)
 ChatKind = Annotated[str, Meta(description="A kind that is declared with agent.chat.", examples=["reply"])]
 ConversationKey = Annotated[str, Meta(description="The key of the conversation.", examples=["ada"])]
 
@@ -36,7 +38,7 @@ class ChatList(TypedDict):
     chats: list[ChatRow]
 
 
-@Route("GET /chats", scope=(Scope.READ, Scope.SUBMIT), reach=own_conversation, answer="All chats.")
+@Route("GET /chats", scope=READS_CHATS, reach=own_conversation, answer="All chats.")
 async def list_chats(call: Call) -> ChatList:
     """List the kinds that are served as chats."""
     return ChatList(chats=[ChatRow(kind=kind) for kind in visible_chats(call)])
@@ -51,7 +53,7 @@ class ChatMessage(Struct):
 
 @Route(
     "POST /chat/{kind}/{conversation}",
-    scope=Scope.SUBMIT,
+    scope=WRITES_CHATS,
     reach=named_in_path,
     answer=ACCEPTED,
     parameters=(IDEMPOTENCY_KEY,),
@@ -67,7 +69,7 @@ async def send_message(call: Call, kind: ChatKind, conversation: ConversationKey
 
 @Route(
     "GET /chat/{kind}/{conversation}",
-    scope=(Scope.READ, Scope.SUBMIT),
+    scope=READS_CHATS,
     reach=named_in_path,
     answer={200: Answer("One page. An unknown conversation has no turns.", Transcript)},
     parameters=(LIMIT, Parameter("cursor", "The `earlier` of another page.")),
@@ -86,7 +88,7 @@ async def get_transcript(call: Call, kind: ChatKind, conversation: ConversationK
 
 @Route(
     "GET /chat-stream/{task}",
-    scope=(Scope.READ, Scope.SUBMIT),
+    scope=READS_CHATS,
     reach=turn_in_path,
     answer={
         200: Answer(
@@ -95,6 +97,7 @@ async def get_transcript(call: Call, kind: ChatKind, conversation: ConversationK
             ("text/event-stream",),
         ),
         204: Answer("The caller has read the last event."),
+        429: ACCEPTED[429],
     },
     parameters=(Parameter("Last-Event-ID", "Begin with a reset.", place="header"),),
     timed_out="this replica has not caught up",
@@ -108,6 +111,7 @@ async def stream_turn(call: Call, task: TaskPath) -> HttpResponse:
     last_id = call.request.headers.get("last-event-id")
     if last_id == END_ID:
         return HttpResponse(204)
+    call.allowance.open_stream()
     return HttpResponse(200, headers=HEADERS, stream=_encode(TurnFollower(chat, task), resumes=bool(last_id)))
 
 

@@ -5,7 +5,6 @@ from functools import partial
 from typing import Any, Literal, TypedDict
 from urllib.parse import quote
 
-from actonce.core.auth.tokens import Scope
 from actonce.core.errors import PayloadInvalid
 from actonce.core.http_protocol import JSON
 from actonce.features.chats.questions import digest
@@ -17,7 +16,7 @@ from actonce.server.http.chats.following import TurnFollower
 from actonce.server.http.reach import own_conversation
 from actonce.server.http.responses import Refused, error_response, json_response
 from actonce.server.http.route import Answer, Parameter, Route
-from actonce.server.http.routes.chats import ChatKind
+from actonce.server.http.routes.chats import READS_CHATS, WRITES_CHATS, ChatKind
 from actonce.server.http.routes.tasks import CROWDED
 from actonce.server.http.streams import HEADERS
 from actonce_transports import HttpResponse
@@ -43,15 +42,13 @@ def _model(kind: str) -> Model:
     return Model(id=kind, object="model", created=0, owned_by="actonce")
 
 
-@Route("GET /v1/models", scope=(Scope.READ, Scope.SUBMIT), reach=own_conversation, answer="The chats.", errors=ERRORS)
+@Route("GET /v1/models", scope=READS_CHATS, reach=own_conversation, answer="The chats.", errors=ERRORS)
 async def list_models(call: Call) -> ModelList:
     """List the chats as OpenAI models."""
     return ModelList(object="list", data=[_model(kind) for kind in visible_chats(call)])
 
 
-@Route(
-    "GET /v1/models/{kind}", scope=(Scope.READ, Scope.SUBMIT), reach=own_conversation, answer="The chat.", errors=ERRORS
-)
+@Route("GET /v1/models/{kind}", scope=READS_CHATS, reach=own_conversation, answer="The chat.", errors=ERRORS)
 async def get_model(call: Call, kind: ChatKind) -> Model:
     """Get a chat as an OpenAI model."""
     return _model(find_chat(call, kind).kind)
@@ -66,7 +63,7 @@ def _conversation_key(call: Call, body: CompletionRequest) -> str:
 
 @Route(
     "POST /v1/chat/completions",
-    scope=Scope.SUBMIT,
+    scope=WRITES_CHATS,
     reach=lambda call, body: f"{body.model}/{_conversation_key(call, body)}",
     answer={200: Answer("A chat completion, or its chunks.", dict[str, Any], (JSON, "text/event-stream"))},
     parameters=(

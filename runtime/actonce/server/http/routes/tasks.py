@@ -26,7 +26,7 @@ from actonce.server.http.bodies import Duration, TaskId, Time, one_of, shown_as
 from actonce.server.http.call import Call, wait_for_reply
 from actonce.server.http.msgpack_body import accepts_msgpack, result_body, with_notes
 from actonce.server.http.pages import FILTERS, SEARCH, answer_page, filters, page_of, read_limit, read_selection
-from actonce.server.http.reach import turn_in_path
+from actonce.server.http.reach import check_chat_turn, turn_in_path
 from actonce.server.http.responses import Error, LimitReached, Refused, json_response
 from actonce.server.http.route import WITH_MSGPACK, Answer, Parameter, Route
 from actonce.tasks.readiness import make_terms
@@ -139,7 +139,7 @@ class Signalled(Submitted):
 
 @Route(
     "POST /signal",
-    scope=Scope.SUBMIT,
+    scope=(Scope.SUBMIT, Scope.CHAT),
     reach=lambda call, body: turn_in_path(call, body.task),
     answer=ACCEPTED | {200: Answer("The signal is a repeat.", Signalled), 202: Answer("The signal is new.", Signalled)},
     parameters=(IDEMPOTENCY_KEY,),
@@ -148,7 +148,8 @@ class Signalled(Submitted):
 )
 async def signal(call: Call, body: Signal) -> HttpResponse:
     """Send a signal to a task."""
-    key = _key(call, body.key) if call.caller.grant is None else _approval_key(call, body)
+    check_chat_turn(call, body.task)
+    key = _approval_key(call, body) if call.is_end_user else _key(call, body.key)
     _refuse_late_answer(call, body.task, key)
     sent = await call.work_on_body(partial(with_notes, "the value", body.value, body.notes, is_trusted=call.is_admin))
     value = await call.work_on_body(partial(pack_payload, "the value", sent, with_notes=True))
@@ -174,7 +175,7 @@ def _approval_key(call: Call, body: Signal) -> str:
     Any other signal could pass for a manager's decision or a payment, and any other value could edit a tool call.
     """
     if not isinstance(body.value, bool) or body.notes is not None:
-        raise PayloadInvalid("with a conversation token, the value of a signal is true or false")
+        raise PayloadInvalid("with this token, the value of a signal is true or false")
     key = _key(call, body.key)
     if (turn := call.queries.chat_turn(body.task)) is not None:
         answered = [one for one in turn.asked if one.key == key and key in turn.signal_keys]
@@ -303,9 +304,10 @@ class TaskChanged(TypedDict):
     state: str
 
 
-@Route("POST /cancel/{task}", scope=Scope.ADMIN, reach=turn_in_path, answer="The command is stored.")
+@Route("POST /cancel/{task}", scope=(Scope.ADMIN, Scope.CHAT), reach=turn_in_path, answer="The command is stored.")
 async def cancel(call: Call, task: TaskPath) -> TaskChanged:
     """Cancel a task."""
+    check_chat_turn(call, task)
     return TaskChanged(task=task, state=await call.command(partial(call.commands.cancel, task)))
 
 

@@ -1,6 +1,7 @@
 """Routes for scoped and conversation tokens, and the proof of this replica's certificate to the holder of a token."""
 
 import math
+from contextlib import suppress
 from functools import partial
 from typing import Annotated, TypedDict
 
@@ -14,11 +15,13 @@ from actonce.core.errors import PayloadInvalid
 from actonce.core.http_protocol import http_token
 from actonce.core.times import LATEST_S, read_time_s
 from actonce.engine.status.tokens import TokenRow, iso_time
+from actonce.features.tokens.grants import CATCH_UP_S
 from actonce.features.tokens.service import NewToken
 from actonce.server.http.bodies import Duration, Time
 from actonce.server.http.call import Call
 from actonce.server.http.responses import Error, Refused, json_response
 from actonce.server.http.route import ANY_TOKEN, Answer, Parameter, Route
+from actonce.server.http.routes.chats import WRITES_CHATS, ChatKind, ConversationKey
 from actonce_transports import HttpResponse
 
 
@@ -89,7 +92,7 @@ async def list_tokens(call: Call) -> list[TokenRow]:
 
 
 class TokenRequest(Struct, forbid_unknown_fields=True):  # a misspelt expiry must not mean none
-    """A token to create. A scope is read, submit, admin or hook:PATH. Without an expiry it lasts until revoked."""
+    """A token to create. A scope is read, submit, chat, admin or hook:PATH. By default it never expires."""
 
     scopes: Annotated[list[str], Meta(examples=[["read"]])]
     name: str | None = None
@@ -172,16 +175,37 @@ class ConversationToken(TypedDict):
     expires: str
 
 
-@Route("POST /conversation-tokens", scope=Scope.SUBMIT, answer={200: Answer("The token.", ConversationToken)})
+@Route("POST /conversation-tokens", scope=WRITES_CHATS, answer={200: Answer("The token.", ConversationToken)})
 async def mint_conversation_token(call: Call, body: ConversationTokenRequest) -> HttpResponse:
     """Mint a token for one conversation."""
     caller = call.caller
+    if call.queries.write_refusal() is None:
+        with suppress(Refused):
+            await call.command(call.commands.when_caught_up, limit_s=CATCH_UP_S)
     expires_in = LIFETIME if body.expires_in is None else body.expires_in
     grant = call.queries.grant(body.kind, body.conversation, expires_in, caller.token)
     # Whoever has only the secret that is being replaced must not get a token that outlasts it.
     secrets = call.access.secrets if caller.secret is None else [caller.secret]
     minted = ConversationToken(token=sign(grant, secrets), expires=iso_time(grant.expires_ms))
     return json_response(200, minted, {"cache-control": "no-store"})
+
+
+class RevokedTokens(TypedDict):
+    """The conversation whose tokens have ended."""
+
+    conversation: str
+
+
+@Route(
+    "DELETE /conversation-tokens/{kind}/{conversation}",
+    scope=WRITES_CHATS,
+    answer="Every live member refuses the tokens that were minted so far.",
+    on_timeout="revoke them again",
+)
+async def revoke_conversation_tokens(call: Call, kind: ChatKind, conversation: ConversationKey) -> RevokedTokens:
+    """Revoke all tokens of a conversation."""
+    await call.command(partial(call.commands.revoke_conversation_tokens, kind, conversation))
+    return RevokedTokens(conversation=f"{kind}/{conversation}")
 
 
 def _row(call: Call, key: str) -> dict[str, object]:

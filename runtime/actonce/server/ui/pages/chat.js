@@ -24,6 +24,7 @@ export async function load({ id, params }) {
   const kinds = (await get("chats")).chats.map((chat) => chat.kind);
   if (id.includes("/")) {
     const page = await get(chatPath(id), { limit: PAGE_TURNS, cursor: params.cursor });
+    await Promise.all(page.turns.filter((turn) => turn.state === "failed" && turn.error).map(explainFailure));
     lastOpened.set(id);
     return { kinds, ...page };
   }
@@ -32,6 +33,12 @@ export async function load({ id, params }) {
     location.replace(resumes ? href("chat", lastOpened.get()) : newChat(id || kinds[0]));
   }
   return { kinds };
+}
+
+/** The chat routes show a fixed text in place of the error. It stays if the turn was retried meanwhile. */
+async function explainFailure(turn) {
+  const outcome = await get(pathOf("result", turn.task)).catch(() => null);
+  if (outcome?.ok === false && typeof outcome.result === "string") turn.error = outcome.result;
 }
 
 /** `crypto.randomUUID` exists only with HTTPS or on localhost. */
