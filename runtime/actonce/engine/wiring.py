@@ -60,6 +60,7 @@ from actonce.features.streams.readers import StreamReaders
 from actonce.features.streams.router import StreamRouter
 from actonce.features.streams.service import Streams
 from actonce.features.telemetry.service import Telemetry
+from actonce.features.tokens.revocations import Revocations
 from actonce.features.tokens.service import Tokens
 from actonce.features.waits.api import WaitServices
 from actonce.features.waits.holds import Holds
@@ -115,6 +116,7 @@ from actonce.tasks.slots import ShortageLog
 from actonce.tasks.stall_holds import StallHolds
 from actonce.tasks.throughput import Throughput
 from actonce.tasks.turn_intake import TurnIntake
+from actonce.tasks.turn_limits import TurnLimits
 from actonce.tasks.turn_queues import TurnQueues
 from actonce.tasks.values import Values
 from actonce.tasks.watchdog import Watchdog
@@ -440,6 +442,9 @@ class Parts:
             controls=self.controls,
             admission=self.admission,
             turns=self.turns,
+            turn_limits=TurnLimits(
+                world=self.world, settings=self.settings, admission=self.admission, turns=self.turns
+            ),
         )
         self.turn_intake = TurnIntake(
             world=self.world, ledger=self.ledger, membership=self.membership, guards=self.guards, watchdog=self.watchdog
@@ -575,6 +580,9 @@ class Parts:
         self.chats = Chats(ledger=self.ledger, steps=self.steps, intake=self.turn_intake)
         self.tokens = Tokens(
             wall=self.world.wall, ledger=self.ledger, readers=self.turn_intake, webhooks=self.agent.webhooks
+        )
+        self.revocations = Revocations(
+            agent=self.agent, ledger=self.ledger, memory=self.memory, readers=self.turn_intake
         )
         self._build_erasure()
         self.services = self._build_services()
@@ -822,6 +830,7 @@ class Parts:
         self.barrier.released.subscribe(self.ledger.batch.expect_entries)
         self.ledger.changed.subscribe(self._distribute_changes)
         self.ledger.changed.subscribe(self.tokens.changed)
+        self.ledger.changed.subscribe(self.revocations.changed)
         self.ledger.changed.subscribe(self.throughput.changed)
         self.ledger.changed.subscribe(lambda keys: wake())
         self.ledger.integrated.subscribe(self.dissemination.push)
@@ -897,7 +906,8 @@ class Parts:
 
         # Erasure
         self.executor.ended.subscribe(self.erasures.task_ended)  # last, to cover what the others write
-        self.erasures.starting.subscribe(self.schedules.end_all)
+        self.erasures.starting.subscribe(lambda conversation, asking: self.schedules.end_all(conversation))
+        self.erasures.starting.subscribe(self.revocations.erasing)
         self.ledger.erasure_read.subscribe(self.erasures.confirm)
         self.ledger.eraser.task_erased.subscribe(self.streams.drop)
         self.ledger.eraser.task_erased.subscribe(self._drop_notes)
