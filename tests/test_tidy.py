@@ -77,7 +77,6 @@ BLACK_BOX = (
     "tests/release/rig.py",
     "tests/release/record.py",
     "tests/release/programs/runner.py",
-    "tests/integrations/boundaries.py",
 )
 
 # Agents that must stay as they were when a release stored their data.

@@ -17,7 +17,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 
 from tests.integrations.model_server import NO_TELEMETRY, WAIT_S
 from tests.release.program import CURRENT, ROOT
@@ -25,7 +24,6 @@ from tests.release.program import CURRENT, ROOT
 from actonce import SyncClient
 
 NAMES = ("a", "b", "c")
-POLL_S = 0.05
 
 
 class Mesh(contextlib.ExitStack):
@@ -61,21 +59,11 @@ class Mesh(contextlib.ExitStack):
         try:
             for name in NAMES:
                 self.start(name)
-            self._wait_for_permits()
             self.client = self.enter_context(SyncClient(list(self.addresses.values())))
         except BaseException:
             self.close()
             raise
         return self
-
-    def _wait_for_permits(self):
-        """At first the founder holds all permits of a quota. If it were killed then, the others would wait for it."""
-        deadline = time.monotonic() + WAIT_S
-        for name, address in self.addresses.items():
-            with SyncClient([address]) as client:
-                while not all(quota["held"] for quota in client.status()["quotas"].values()):
-                    assert time.monotonic() < deadline, f"replica {name} got no permits"
-                    time.sleep(POLL_S)
 
     def start(self, name):
         """Returns once the replica has caught up. One that was killed gets its data and its address again."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.runtime.harness import Lab, run
-from tests.simulation.quotas.quota_work import Work
+from tests.simulation.quotas.quota_work import Callers, Work, check, held, used
 
 from actonce.engine.status import quotas as quota_report
 from actonce.model.agent import Agent
@@ -44,5 +44,33 @@ def test_a_follower_that_has_read_nothing_yet_says_nothing_of_rights() -> None:
         lab = Lab(Work(limit=30, per=2.0).agent, "ab")
         lab.nodes["b"].follow = True
         assert quota_report.quotas(lab.start("b"))["warnings"] == []
+
+    run(scenario)
+
+
+@pytest.mark.seeds(quick=[1], slow=[2, 3], soak=range(4, 50))
+@pytest.mark.parametrize("names", ["ab", "abc"])
+@pytest.mark.parametrize("is_together", [False, True], ids=["one by one", "together"])
+def test_survivors_have_permits_if_the_founder_is_killed_as_soon_as_they_act(seed, names, is_together) -> None:
+    work = Work(limit=30, per="1m")
+    survivors = names[1:]
+
+    async def scenario() -> None:
+        lab = Lab(work.agent, names, seed=seed)
+        await lab.form(names if is_together else "a")
+        for name in "" if is_together else survivors:
+            lab.start(name)
+            await lab.sure(lab.all_act)
+        lab.kill("a")
+        assert all(held(lab, name) > 0 for name in survivors)
+        for name in survivors:
+            Callers(lab, name).start(2)
+        await lab.lapse(3.0)
+        assert used(lab, 0.0, lab.loop.time()).total() >= 15
+        lab.start("a")
+        Callers(lab, "a").start(2)
+        await lab.lapse(3.0)
+        assert len(lab.feed.provider.calls) == 30
+        check(lab, work.agent.quotas["llm"].resources[0])
 
     run(scenario)

@@ -105,6 +105,10 @@ class Demand:
             self._reported_at = now
             self._broadcast(Want(needs))
 
+    def repeat(self) -> None:
+        """Have the next `tell` report at once."""
+        self._reported_at = -math.inf
+
     def _need(self, name: str, key: str) -> Need | None:
         need = self._needs.get(name)
         if need is None or self._now() - need.at > NEED_KEPT_S:

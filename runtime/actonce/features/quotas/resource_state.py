@@ -48,6 +48,8 @@ class ResourceState:
     """Permits that exist beyond a lowered limit, if we are the one who takes them back."""
     give_at: float = -math.inf
     idle_give_at: float = -math.inf
+    users: frozenset[str] = frozenset()
+    """The holders that were present when `Quotas.share_with_newcomers` last looked."""
     idle_since: float = 0.0
     replication: ReplicationCheck | None = None
     """Whether a majority has what the account announced."""

@@ -2,7 +2,7 @@
 
 Handlers never call this module; they acquire from a `Pool`. Here permits are opened ahead of need, requested from
 peers, and transferred to peers with more demand. Each resource makes at most one transfer per
-`ResourceState.interval_s`, however many tasks run.
+`ResourceState.interval_s`, however many tasks run, and one when a member joins.
 """
 
 from __future__ import annotations
@@ -246,6 +246,26 @@ class Quotas:
                     self._reserve(self.slots[key])
             elif key.partition("@")[0] in self.pools:
                 self.cooling.changed(key)
+
+    def linked(self, name: str) -> None:
+        """Report our demand to a new peer, so that it knows our quotas by the time it admits us."""
+        if self.slots and not self.left:
+            self.needs.repeat()
+            self._tell_needs()
+
+    def heard(self, name: str, report: Want) -> None:
+        """A peer reported its demand."""
+        self.needs.heard(name, report)
+        self.share_with_newcomers()
+
+    def share_with_newcomers(self) -> None:
+        """Give a new member its share as it is admitted. If we died before a later transfer, it would have nothing."""
+        for key, resource_state in self.slots.items() if not self.left else ():
+            known = resource_state.users
+            resource_state.users = frozenset(self.needs.users(key))
+            if resource_state.users - known - {self.holder}:
+                resource_state.give_at = resource_state.idle_give_at = -math.inf
+                self._give(resource_state, self._world.now(), self.calm_wall.read())
 
     def began_to_wait(self, call: object, task: str, quota: str, why: Callable[[], str]) -> None:
         """A call of this task begins to wait; `why` says what for, at any time."""
