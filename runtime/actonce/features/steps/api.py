@@ -7,7 +7,7 @@ import logging
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
@@ -50,6 +50,7 @@ from actonce.features.steps.records import EFFECT, STEP, WAIT
 from actonce.features.steps.replay import Replay
 from actonce.features.steps.service import Steps
 from actonce.features.steps.thread_writes import ThreadWrites
+from actonce.features.steps.threads import Reservation, StepThreads, uses_thread
 from actonce.features.steps.timeouts import time_limit
 from actonce.features.steps.timers import ResumedTimers, Timers
 from actonce.features.telemetry.api import BUILT_IN, ObservedStep
@@ -74,6 +75,7 @@ class StepServices(ThreadBridge):
     steps: Steps
     values: Values
     telemetry: Telemetry
+    threads: StepThreads = field(default_factory=StepThreads)
     watch: Callable[[str, Run, str], None] = nothing
     """Called on the handler loop with "step begun", "step rerun" (after a recorded error), "step ran" or "step
     finished", the run and the step's label; and with "effect called" or "effect may repeat" and an effect's key."""
@@ -477,12 +479,24 @@ class StepRunner:
         return None
 
     async def _call(self, step: Call) -> Any:
+        if not uses_thread(step.fn):
+            return await self._call_in_time(step)
+        reservation = await self.services.threads.reserve(self.run, self.deadline)
+        try:
+            if reservation.has_queued:
+                await self._await_gate()
+            return await self._call_in_time(step, reservation)
+        finally:
+            if not reservation.is_lent:
+                reservation.release()
+
+    async def _call_in_time(self, step: Call, reservation: Reservation | None = None) -> Any:
         timeout_s = step.options.timeout_s
         with within(step.label):
             if timeout_s is None:
-                return await call(self.services, step.fn, step.args, step.kwargs)
+                return await call(self.services, step.fn, step.args, step.kwargs, reservation)
             with time_limit(timeout_s):
-                return await call(self.services, step.fn, step.args, step.kwargs)
+                return await call(self.services, step.fn, step.args, step.kwargs, reservation)
         raise StepTimeout(f"step {step.label!r} timed out after {timeout_s:g} s")
 
     def _is_retried(self, step: Call, error: BaseException, retries: int) -> bool:

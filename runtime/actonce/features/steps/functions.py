@@ -15,6 +15,7 @@ from actonce.core.errors import ConfigError, GateClosed
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import return_type
 from actonce.core.world import RunAsync
+from actonce.features.steps.threads import Reservation
 
 inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
 """Label of the step whose function runs here, or ""; None where that is not known, as in the threads of a pool."""
@@ -32,6 +33,7 @@ class _Worker:
 
     run_async: RunAsync | None = None
     is_abandoned: bool = False
+    is_running: bool = False
 
 
 _worker: ContextVar[_Worker | None] = ContextVar("actonce_worker", default=None)
@@ -68,8 +70,18 @@ def check_has_position(call: str) -> None:
         raise ConfigError(f"{call} needs a key in {skippable.get()}, which a rerun of the handler may skip")
 
 
-async def call(bridge: ThreadBridge, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-    """`fn(...)`: awaited if it is async, else in a worker thread; an awaitable that it returns is awaited."""
+async def call(
+    bridge: ThreadBridge,
+    fn: Callable[..., Any],
+    args: tuple[Any, ...],
+    kwargs: dict[str, Any],
+    reservation: Reservation | None = None,
+) -> Any:
+    """`fn(...)`: awaited if it is async, else in a worker thread; an awaitable that it returns is awaited.
+
+    Args:
+        reservation: is released when the thread is done, even if that is after the call was given up.
+    """
     if inspect.iscoroutinefunction(fn):
         return await fn(*args, **kwargs)
     worker = _Worker()
@@ -77,13 +89,23 @@ async def call(bridge: ThreadBridge, fn: Callable[..., Any], args: tuple[Any, ..
     def work(run_async: RunAsync) -> Any:
         worker.run_async = run_async
         _worker.set(worker)  # the thread has a context of its own
-        return fn(*args, **kwargs)
+        worker.is_running = True
+        try:
+            return fn(*args, **kwargs)
+        finally:
+            worker.is_running = False  # first: either we see that the call was given up, or it sees this
+            if worker.is_abandoned and reservation is not None:
+                bridge.world.runner.post(reservation.release)
 
     try:
         value = await bridge.world.runner.plain(work)
     except BaseException:
         worker.is_abandoned = True
+        if reservation is not None:
+            reservation.is_lent = worker.is_running
         raise
+    if reservation is not None:
+        reservation.release()
     return await value if inspect.isawaitable(value) else value
 
 

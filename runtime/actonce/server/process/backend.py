@@ -32,6 +32,7 @@ from actonce.features.steps.errors import is_control
 from actonce.features.steps.functions import inside, result_type
 from actonce.features.steps.inputs import arguments, capture
 from actonce.features.steps.options import Step, keyed_name, wants_retry
+from actonce.features.steps.threads import uses_thread
 from actonce.features.waits.api import Until
 from actonce.model.run import Run
 from actonce.server.process.link import Callback, Callbacks, Link
@@ -214,6 +215,7 @@ class WorkerBackend:
             _identify(fn, args, kwargs),
             retries_timeout=_retries_timeout(options),
             input=capture(partial(arguments, fn, args, kwargs)) if self.run.records_inputs else None,
+            uses_thread=self.run.spec.is_async and uses_thread(fn),
         )
         convert = partial(_restore, annotation=returns, what=what)
         has_timeout = options.timeout_s is not None

@@ -19,6 +19,7 @@ from actonce.features.steps.calls import Origin, origin
 from actonce.features.steps.functions import latest
 from actonce.features.steps.identity import Identity
 from actonce.features.steps.options import Step
+from actonce.features.steps.threads import USES_THREAD
 from actonce.features.waits.api import Until, WaitSpec
 from actonce.server.process.messages import Function
 from actonce_crdt import Json, Note, unpack_value
@@ -58,10 +59,13 @@ class Operations:
 
     # Steps and effects
 
-    def step(self, options: Step, identity: Identity, *, retries_timeout: bool, input: Any) -> _Pending:
+    def step(
+        self, options: Step, identity: Identity, *, retries_timeout: bool, input: Any, uses_thread: bool
+    ) -> _Pending:
         async def function() -> Any:
             return await self._invoker.invoke(Function.MAIN)
 
+        setattr(function, USES_THREAD, uses_thread)
         self._identify(identity, input=input)
         options.retry_on = lambda error: self._invoker.wants_retry(error, on_timeout=retries_timeout)
         return self._calls.step(options, function)

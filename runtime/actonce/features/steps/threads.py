@@ -1,0 +1,124 @@
+"""Limits the threads in which the sync functions of steps run. Further calls queue, and attempts take turns.
+
+A fixed limit would deadlock functions that wait for a queued one, and nothing tells those from slow ones. So while
+calls are queued, a few long-running functions stop counting in every period. The queue therefore always moves, and
+the threads beyond `THREADS_MAX` are at most `EXEMPT_MAX` for each period that a function lasts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections import Counter, OrderedDict
+from collections.abc import Callable
+from contextvars import Context
+from dataclasses import dataclass
+from typing import Any
+
+from actonce.model.run import Run
+from actonce.tasks.deadline import AttemptDeadline
+
+THREADS_MAX = 512
+ATTEMPT_THREADS_MAX = 128
+PERIOD_S = 1.0
+EXEMPT_MAX = 32
+"""In each period, so many functions that have run for at least a period stop counting."""
+
+USES_THREAD = "actonce_uses_thread"
+"""The attribute that marks an async function which stands for a sync one in a worker process."""
+
+
+def uses_thread(fn: Callable[..., Any]) -> bool:
+    """Whether a call of this step function takes a thread."""
+    return not inspect.iscoroutinefunction(fn) or getattr(fn, USES_THREAD, None) is True
+
+
+@dataclass(slots=True, eq=False)
+class Reservation:
+    """One call's place in the queue, and then among the threads."""
+
+    threads: StepThreads
+    run: Run
+    granted: asyncio.Event
+    has_queued: bool = False
+    is_lent: bool = False
+    """A thread that outlives the call will release it."""
+
+    def release(self) -> None:
+        """Give up the place. Releasing twice does nothing."""
+        self.threads.release(self)
+
+
+class StepThreads:
+    """The step threads of one replica. Used on the handler loop."""
+
+    def __init__(self) -> None:
+        self._counted: dict[Reservation, float] = {}
+        """When each was granted, oldest first."""
+        self._counts: Counter[Run] = Counter()
+        self._queues: OrderedDict[Run, OrderedDict[Reservation, None]] = OrderedDict()
+        """In the order of the attempts' turns."""
+        self._is_timer_set = False
+
+    async def reserve(self, run: Run, deadline: AttemptDeadline) -> Reservation:
+        """Wait, with the attempt's deadline paused, until a call may take a thread."""
+        reservation = Reservation(self, run, asyncio.Event())
+        self._queues.setdefault(run, OrderedDict())[reservation] = None
+        self._grant()
+        if not reservation.granted.is_set():
+            reservation.has_queued = True
+            try:
+                with deadline.waiting():
+                    await reservation.granted.wait()
+            except BaseException:
+                self.release(reservation)
+                raise
+        return reservation
+
+    def release(self, reservation: Reservation) -> None:
+        """As `Reservation.release`."""
+        run = reservation.run
+        if not reservation.granted.is_set():
+            self._dequeue(reservation)
+        elif self._counted.pop(reservation, None) is not None:
+            self._counts[run] -= 1
+            if not self._counts[run]:
+                del self._counts[run]
+            self._grant()
+
+    def _dequeue(self, reservation: Reservation) -> None:
+        queue = self._queues[reservation.run]
+        del queue[reservation]
+        if not queue:
+            del self._queues[reservation.run]
+
+    def _grant(self) -> None:
+        if not self._queues:
+            return
+        loop = asyncio.get_running_loop()
+        while len(self._counted) < THREADS_MAX:
+            run = next((run for run in self._queues if self._counts[run] < ATTEMPT_THREADS_MAX), None)
+            if run is None:
+                break
+            reservation = next(iter(self._queues[run]))
+            self._queues.move_to_end(run)
+            self._dequeue(reservation)
+            self._counted[reservation] = loop.time()
+            self._counts[run] += 1
+            reservation.granted.set()
+        if self._queues and not self._is_timer_set:
+            self._is_timer_set = True
+            loop.call_later(PERIOD_S, self._exempt_oldest, context=Context())  # keeps no handler's variables alive
+
+    def _exempt_oldest(self) -> None:
+        self._is_timer_set = False
+        old_at = asyncio.get_running_loop().time() - PERIOD_S
+        is_full = len(self._counted) >= THREADS_MAX
+        in_the_way = [
+            reservation
+            for reservation, granted_at in self._counted.items()
+            if granted_at <= old_at and self._queues and (is_full or reservation.run in self._queues)
+        ]
+        for reservation in in_the_way[:EXEMPT_MAX]:
+            self.release(reservation)
+        self._grant()
