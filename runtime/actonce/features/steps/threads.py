@@ -1,14 +1,15 @@
 """Limits the threads in which the sync functions of steps run. Further calls queue, and attempts take turns.
 
 A fixed limit would deadlock functions that wait for a queued one, and nothing tells those from slow ones. So while
-calls are queued, a few long-running functions stop counting in every period. The queue therefore always moves, and
-the threads beyond `THREADS_MAX` are at most `EXEMPT_MAX` for each period that a function lasts.
+calls are queued, a few long-running functions stop counting in every period. The queue therefore moves until
+`THREADS_CAP` threads exist.
 """
 
 from __future__ import annotations
 
 import asyncio
 import inspect
+import logging
 from collections import Counter, OrderedDict
 from collections.abc import Callable
 from contextvars import Context
@@ -19,6 +20,8 @@ from actonce.model.run import Run
 from actonce.tasks.deadline import AttemptDeadline
 
 THREADS_MAX = 512
+THREADS_CAP = 4096
+"""With those that no longer count."""
 ATTEMPT_THREADS_MAX = 128
 PERIOD_S = 1.0
 EXEMPT_MAX = 32
@@ -26,6 +29,8 @@ EXEMPT_MAX = 32
 
 USES_THREAD = "actonce_uses_thread"
 """The attribute that marks an async function which stands for a sync one in a worker process."""
+
+log = logging.getLogger("actonce.handlers")
 
 
 def uses_thread(fn: Callable[..., Any]) -> bool:
@@ -56,9 +61,16 @@ class StepThreads:
         self._counted: dict[Reservation, float] = {}
         """When each was granted, oldest first."""
         self._counts: Counter[Run] = Counter()
+        self._exempt: set[Reservation] = set()
+        self._has_warned = False
         self._queues: OrderedDict[Run, OrderedDict[Reservation, None]] = OrderedDict()
         """In the order of the attempts' turns."""
         self._is_timer_set = False
+
+    @property
+    def count(self) -> int:
+        """The threads that run."""
+        return len(self._counted) + len(self._exempt)
 
     async def reserve(self, run: Run, deadline: AttemptDeadline) -> Reservation:
         """Wait, with the attempt's deadline paused, until a call may take a thread."""
@@ -77,14 +89,18 @@ class StepThreads:
 
     def release(self, reservation: Reservation) -> None:
         """As `Reservation.release`."""
-        run = reservation.run
         if not reservation.granted.is_set():
             self._dequeue(reservation)
-        elif self._counted.pop(reservation, None) is not None:
-            self._counts[run] -= 1
-            if not self._counts[run]:
-                del self._counts[run]
-            self._grant()
+            return
+        self._exempt.discard(reservation)
+        self._uncount(reservation)
+        self._grant()
+
+    def _uncount(self, reservation: Reservation) -> None:
+        if self._counted.pop(reservation, None) is not None:
+            self._counts[reservation.run] -= 1
+            if not self._counts[reservation.run]:
+                del self._counts[reservation.run]
 
     def _dequeue(self, reservation: Reservation) -> None:
         queue = self._queues[reservation.run]
@@ -119,6 +135,12 @@ class StepThreads:
             for reservation, granted_at in self._counted.items()
             if granted_at <= old_at and self._queues and (is_full or reservation.run in self._queues)
         ]
-        for reservation in in_the_way[:EXEMPT_MAX]:
-            self.release(reservation)
+        room = THREADS_CAP - THREADS_MAX - len(self._exempt)
+        for reservation in in_the_way[: min(EXEMPT_MAX, room)]:
+            self._uncount(reservation)
+            self._exempt.add(reservation)
+        is_stuck = bool(in_the_way) and not room
+        if is_stuck and not self._has_warned:
+            log.warning("sync steps wait for a thread, as %d calls have not returned: see `actonce tasks`", self.count)
+        self._has_warned = is_stuck
         self._grant()

@@ -80,6 +80,18 @@ def test_slow_functions_add_few_threads_in_each_period():
     run(scenario)
 
 
+def test_functions_that_hang_reach_the_cap_and_a_warning(monkeypatch, caplog):
+    monkeypatch.setattr(threads, "THREADS_CAP", TOTAL + 3)
+
+    async def scenario():
+        crowd = Crowd(lasting(10))
+        await crowd.fans(10, 10)
+        assert crowd.peak == TOTAL + 3
+
+    run(scenario)
+    assert "sync steps wait for a thread, as 9 calls have not returned" in caplog.text
+
+
 @pytest.mark.parametrize("counts", [[20], [1] * 20])
 def test_more_steps_than_threads_may_wait_for_each_other(counts):
     async def scenario():
