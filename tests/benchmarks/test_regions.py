@@ -4,6 +4,7 @@ from functools import partial
 
 import pytest
 from benchmarks.regions import lose_region
+from tests.simulation.planted import submit_not_on_disk
 
 from actonce import LAN
 from actonce.lab.sim.cluster import simulate
@@ -12,10 +13,17 @@ ROUND_TRIP_S = 0.08
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in (1, 2))])
+@pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("per_region", [1, 2])
 def test_only_the_last_moment_of_a_region_with_two_replicas_is_lost(per_region, seed):
     loss = simulate(partial(lose_region, seed, per_region=per_region, settings=LAN, round_trip_s=ROUND_TRIP_S))
     assert not loss.duplicates
     assert loss.lost_s <= (ROUND_TRIP_S if per_region == 2 else 0)
     assert LAN.suspicion_s < loss.finished_s < 5
+
+
+@pytest.mark.slow
+def test_an_early_acknowledgement_is_caught(monkeypatch):
+    submit_not_on_disk(monkeypatch)
+    with pytest.raises(AssertionError, match="lost_s"):
+        test_only_the_last_moment_of_a_region_with_two_replicas_is_lost(per_region=1, seed=1)
