@@ -32,6 +32,7 @@ from actonce.core.journal import checksum
 from actonce.storage.archive_rows import TASK_PREFIX, is_task_key, subject
 from actonce.storage.open_tasks import task_digest
 from actonce.storage.sqlite import damage_marker
+from actonce.storage.sqlite.connection import open_read_only
 from actonce.storage.sqlite.statements import insert_rows
 
 SCHEMA = (
@@ -272,8 +273,7 @@ class SqliteArchive:
                 raise JournalFailed(f"the journal {self._path} is closed: its replica has stopped")
             if self._idle:
                 return self._idle.pop()
-        address = self._path.resolve().as_uri() + "?mode=ro"
-        return sqlite3.connect(address, uri=True, isolation_level=None, check_same_thread=False)
+        return open_read_only(self._path)
 
     def _release(self, db: sqlite3.Connection) -> None:
         with self._lock:

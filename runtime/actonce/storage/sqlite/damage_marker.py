@@ -18,7 +18,9 @@ FILE_NAME = "needs-repair"
 UNKNOWN = "its replica found damage while it ran"
 
 CORRUPT = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
-BAD_SECTOR = (sqlite3.SQLITE_IOERR_READ, sqlite3.SQLITE_IOERR_SHORT_READ, sqlite3.SQLITE_IOERR_CORRUPTFS)
+IOERR_CORRUPTFS = 8458
+"""Python names this code only if it was built with SQLite 3.34 or later."""
+BAD_SECTOR = (sqlite3.SQLITE_IOERR_READ, sqlite3.SQLITE_IOERR_SHORT_READ, IOERR_CORRUPTFS)
 
 
 def is_corruption(error: BaseException) -> bool:
@@ -26,10 +28,15 @@ def is_corruption(error: BaseException) -> bool:
     return getattr(error, "sqlite_errorcode", 0) & 0xFF in CORRUPT
 
 
+def is_damage(error: BaseException) -> bool:
+    """Whether a read failed because of the file's bytes, and not because of a lock, a limit or a full disk."""
+    bad_length = isinstance(error, MemoryError)
+    return bad_length or is_corruption(error) or getattr(error, "sqlite_errorcode", 0) in BAD_SECTOR
+
+
 def read_failure(path: Path, error: Exception) -> JournalDamaged | JournalFailed:
     """The error with which a replica stops after a failed read of the archive. Damage is recorded."""
-    bad_length = isinstance(error, MemoryError)
-    if bad_length or is_corruption(error) or getattr(error, "sqlite_errorcode", 0) in BAD_SECTOR:
+    if is_damage(error):
         return record(path, f"its archive cannot be read: {error}")
     return JournalFailed(f"the archive in {path} cannot be read: {error}")
 

@@ -6,14 +6,19 @@ import sqlite3
 from collections.abc import Iterator
 from typing import Generic, TypeVar
 
+from actonce.storage.sqlite.connection import has_temp_folder
+
 _Item = TypeVar("_Item", int, bytes)
 
 
 class DiskSet(Generic[_Item]):
-    """Kept in a temporary SQLite database, which uses a file once it outgrows its cache."""
+    """Kept in a temporary SQLite database, which uses a file once it outgrows its cache, if it can make one.
+
+    The file is outside the data folder, so the items are only row numbers and digests.
+    """
 
     def __init__(self) -> None:
-        self._db = sqlite3.connect("")
+        self._db = sqlite3.connect("" if has_temp_folder() else ":memory:")
         self._db.execute("CREATE TABLE items (item PRIMARY KEY) WITHOUT ROWID")
 
     def add(self, item: _Item) -> bool:

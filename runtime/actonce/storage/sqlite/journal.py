@@ -32,6 +32,7 @@ from actonce.storage.archive_head import ArchiveHead
 from actonce.storage.sqlite import damage_marker, quarantine, remnants
 from actonce.storage.sqlite import store as journal_store
 from actonce.storage.sqlite.archive import SqliteArchive
+from actonce.storage.sqlite.connection import require_version
 from actonce.storage.sqlite.high_water_mark import make_mark, read_mark
 from actonce.storage.sqlite.scrubber import Findings, Scrubber
 from actonce.storage.sqlite.store import FILE_NAME, Store
@@ -289,6 +290,7 @@ def open_journal(
 def take_lock(folder: Path) -> int:
     """The descriptor that holds the lock. A child that is forked shares it: see `_close_inherited_locks`."""
     require_posix("a journal")
+    require_version()
     try:
         folder.mkdir(0o700, parents=True, exist_ok=True)  # payloads and memory are private
         lock = _open_lock(folder / LOCK_NAME)
@@ -371,6 +373,8 @@ def _write_failure(folder: Path, error: Exception) -> JournalError:
 
 
 def failed(folder: Path, error: Exception) -> JournalError:
+    if locked := journal_store.lock_failure(folder / FILE_NAME, error):
+        return locked
     code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     if code == sqlite3.SQLITE_READONLY or isinstance(error, PermissionError):
         why = error.strerror if isinstance(error, OSError) else error

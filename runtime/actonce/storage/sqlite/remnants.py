@@ -19,6 +19,8 @@ from actonce.storage.sqlite.high_water_mark import sync_folder
 PAGES_MAX = 1 << 25
 """Pages outside the trees start with a page number. Below this one, its first byte is not the type of a tree's page."""
 
+VACUUM_COPY = "journal.db.vacuum"
+
 _HEADER_BYTES = {2: 12, 5: 12, 10: 8, 13: 8}
 """By the type of a page: interior pages and leaves, of indexes and tables."""
 _HEADER = struct.Struct(">BxxHH")  # type, number of cells, offset of the first
@@ -45,6 +47,12 @@ def _dirty_gap(page: bytes) -> range:
         return range(0)
     cells = struct.unpack_from(f">{count}H", page, _HEADER_BYTES[kind])
     return range(start, end) if min(cells, default=end) >= end else range(0)
+
+
+def remove_vacuum_copy(folder: Path) -> None:
+    """Delete the copy that a vacuum makes, with SQLite's files beside it."""
+    for path in list(folder.glob(VACUUM_COPY + "*")):
+        path.unlink()
 
 
 def remove_copies(folder: Path) -> None:

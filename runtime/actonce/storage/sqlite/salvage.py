@@ -15,6 +15,7 @@ from typing import Any
 
 from actonce.core.journal import Row, checksum
 from actonce.storage.recovery import StoredRow, Verdict, is_intact, verify_rows
+from actonce.storage.sqlite.connection import open_database
 from actonce.storage.sqlite.high_water_mark import read_mark
 from actonce.storage.sqlite.store import FILE_NAME, log_of
 
@@ -91,7 +92,8 @@ def copy_readable(source: Path, target: Path) -> None:
 
 def connect_leniently(copy: Path) -> sqlite3.Connection:
     """A connection that reads on when the file is shorter than its header says, or part of its schema is damaged."""
-    db = sqlite3.connect(copy)
+    db = open_database(copy)
+    db.execute("PRAGMA locking_mode=EXCLUSIVE").fetchall()  # no index file: a lack of room for it would look like loss
     db.execute("PRAGMA writable_schema=ON")
     return db
 

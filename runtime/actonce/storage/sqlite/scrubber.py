@@ -20,6 +20,7 @@ from actonce.storage.archive_head import ArchiveHead
 from actonce.storage.archive_rows import make_row
 from actonce.storage.sqlite import archive_check, damage_marker
 from actonce.storage.sqlite.archive import read_head
+from actonce.storage.sqlite.connection import open_read_only
 
 FIRST_PASS_AFTER_S = 60.0
 PASS_EVERY_S = 6 * 3600.0
@@ -80,9 +81,8 @@ class Scrubber:
         Raises:
             JournalDamaged: the damage is beyond single rows. It is recorded for the next start.
         """
-        address = self._path.resolve().as_uri() + "?mode=ro"
         try:
-            with closing(sqlite3.connect(address, uri=True, isolation_level=None)) as db:
+            with closing(open_read_only(self._path)) as db:
                 if archive_check.has_archive(db):
                     self._verify_rows(db)
                     self._verify_totals_in_time(db)

@@ -29,11 +29,20 @@ from pathlib import Path
 from typing import Any
 
 from actonce.core.archive import ArchiveBatch
-from actonce.core.errors import JournalDamaged, JournalForeign, JournalTooNew, JournalTooOld, JournalUnreadable
+from actonce.core.errors import (
+    JournalDamaged,
+    JournalError,
+    JournalForeign,
+    JournalInUse,
+    JournalTooNew,
+    JournalTooOld,
+    JournalUnreadable,
+)
 from actonce.core.files import sync_file
 from actonce.core.journal import BOOTSTRAP, TEXT, UPDATE, VIEW, Recovered, Row, checksum
 from actonce.storage.recovery import SNAPSHOT, only_own
 from actonce.storage.sqlite import archive, damage_marker, remnants
+from actonce.storage.sqlite.connection import has_temp_folder, open_database, open_read_only
 from actonce.storage.sqlite.high_water_mark import HighWaterMark, read_mark
 from actonce.storage.sqlite.statements import insert_rows
 from actonce.storage.sqlite.wal import wal_is_damaged
@@ -62,6 +71,21 @@ OVERWRITE_PAGES = 2048
 
 NO_INDEX = {sqlite3.SQLITE_IOERR_SHMOPEN, sqlite3.SQLITE_IOERR_SHMSIZE, sqlite3.SQLITE_IOERR_SHMMAP}
 """To read a log SQLite makes a file beside it. A full disk that has no room for that is no damage."""
+NO_LOCKS = {
+    sqlite3.SQLITE_PROTOCOL,
+    sqlite3.SQLITE_IOERR_LOCK,
+    sqlite3.SQLITE_IOERR_RDLOCK,
+    sqlite3.SQLITE_IOERR_UNLOCK,
+    sqlite3.SQLITE_IOERR_CHECKRESERVEDLOCK,
+    sqlite3.SQLITE_IOERR_SHMLOCK,
+}
+"""File locks do not work, as on some network file systems."""
+BAD_CONTENT = {0, sqlite3.SQLITE_ERROR, sqlite3.SQLITE_TOOBIG}
+"""Damage that SQLite does not call so: text that Python cannot decode, a missing table or column, a wrong length."""
+
+VACUUM_INTO_VERSION = (3, 27)
+TABLE_CHECK_VERSION = (3, 33)
+"""An earlier SQLite can check only the whole file."""
 
 OPEN = "open"
 CLOSED = "closed"
@@ -84,6 +108,7 @@ class Store:
         self._seq = seq
         self._mark = HighWaterMark(path.parent, journal_id)
         self._db = connect(path)
+        remnants.remove_vacuum_copy(path.parent)  # of a process that was killed
         self._format = read_format(self._db)
         self._consistent = True
         self._file: int | None = None
@@ -139,8 +164,29 @@ class Store:
         self._mark.sync()
 
     def vacuum(self) -> None:
-        """Rewrite the file without its free pages, atomically. It shrinks with the next `checkpoint`."""
-        self._db.execute("VACUUM")
+        """Rewrite the file without its free pages, atomically. It shrinks with the next `checkpoint`.
+
+        A plain VACUUM does the same, with its copy in memory or in the system's temporary folder.
+        """
+        if sqlite3.sqlite_version_info < VACUUM_INTO_VERSION:
+            self._vacuum_in_temp_folder()
+            return
+        copy = self._path.absolute().with_name(remnants.VACUUM_COPY)
+        try:
+            copy.touch(0o600)
+            self._db.execute("VACUUM INTO CAST(? AS TEXT)", (os.fsencode(copy),))
+            with closing(open_read_only(copy, immutable=True)) as source:
+                source.backup(self._db)
+        finally:
+            remnants.remove_vacuum_copy(copy.parent)
+
+    def _vacuum_in_temp_folder(self) -> None:
+        if has_temp_folder():
+            self._pragma("temp_store=FILE")
+        try:
+            self._db.execute("VACUUM")
+        finally:
+            self._pragma("temp_store=MEMORY")
 
     def vacuum_if_cheap(self) -> None:
         """Free pages are reused in any case. This returns them to the file system, if the disk has room for a copy."""
@@ -148,7 +194,7 @@ class Store:
         pages, free, page_bytes = self._db.execute(sql).fetchone()
         used = pages - free
         if free > used and free * page_bytes >= VACUUM_FREE_BYTES_MIN and used * page_bytes <= VACUUM_USED_BYTES_MAX:
-            with suppress(sqlite3.OperationalError):
+            with suppress(sqlite3.OperationalError, OSError):
                 self.vacuum()
 
     def overwrite(self) -> Iterator[None]:
@@ -203,7 +249,7 @@ class Store:
 
 
 def connect(path: Path) -> sqlite3.Connection:
-    db = sqlite3.connect(path, isolation_level=None)
+    db = open_database(path)
     db.execute("PRAGMA fullfsync=ON")  # flushes the cache of the drive on macOS, also at checkpoints; ignored elsewhere
     db.execute("PRAGMA journal_mode=WAL").fetchall()  # that it failed is said only after its row
     db.execute("PRAGMA synchronous=FULL")
@@ -264,7 +310,7 @@ def read(path: Path, *, agent: str, replica: str) -> tuple[Recovered, int]:
     """All that a journal holds, as of before this opening, and its last seq. A refused journal is left as it was.
 
     Raises:
-        JournalDamaged, JournalForeign, JournalTooNew, JournalUnreadable
+        JournalDamaged, JournalForeign, JournalInUse, JournalTooNew, JournalUnreadable
     """
     identity, seq, rows = read_file(path)
     if (identity["agent"], identity["replica"]) != (agent, replica):
@@ -308,20 +354,31 @@ def reading(path: Path, *, has_log: bool) -> Iterator[sqlite3.Connection]:
     """A read-only connection that sees one moment of the journal. `has_log` must be true if a replica runs on it.
 
     Raises:
-        JournalDamaged, JournalUnreadable: in place of SQLite's errors within the block.
+        JournalDamaged, JournalInUse, JournalUnreadable: in place of SQLite's errors within the block.
     """
-    address = path.resolve().as_uri() + ("?mode=ro" if has_log else "?mode=ro&immutable=1")  # makes no empty log
     try:
-        with closing(sqlite3.connect(address, uri=True)) as db:
+        with closing(open_read_only(path, immutable=not has_log)) as db:
             db.execute("BEGIN")
             yield db
     except (sqlite3.Error, UnicodeError, MemoryError) as error:  # MemoryError: a damaged length
         code = getattr(error, "sqlite_errorcode", 0)
+        if code in BAD_CONTENT or damage_marker.is_damage(error):
+            raise damaged(path, str(error)) from None
         if code in NO_INDEX or code == sqlite3.SQLITE_FULL:
             raise JournalUnreadable(f"the journal {path} cannot be read: free the disk, then start again") from None
-        if code & 0xFF == sqlite3.SQLITE_CANTOPEN:
-            raise JournalUnreadable(f"the journal {path} cannot be opened: {error}") from None
-        raise damaged(path, str(error)) from None
+        raise lock_failure(path, error) or JournalUnreadable(f"the journal {path} cannot be opened: {error}") from None
+
+
+def lock_failure(path: Path, error: Exception) -> JournalError | None:
+    """The error to raise if SQLite could not get a lock on the journal."""
+    code = getattr(error, "sqlite_errorcode", 0)
+    if code & 0xFF == sqlite3.SQLITE_BUSY:
+        return JournalInUse(
+            f"the journal {path} is locked by another program, such as a database browser: close it, then start again"
+        )
+    if code in NO_LOCKS:
+        return JournalUnreadable(f"the journal {path} cannot be locked: {error}; use a folder on a local disk (--data)")
+    return None
 
 
 def check_mark(path: Path, journal_id: str, seq: int) -> None:
@@ -391,7 +448,7 @@ def read_rows(path: Path, db: sqlite3.Connection, has_log: bool) -> tuple[int, l
         _check_structure(path, db, "1")
         return seq, rows
     # Checking the archive would make a start cost as much as all history. See `scrubber.py`.
-    _check_structure(path, db, "rows")
+    _check_structure(path, db, "rows" if sqlite3.sqlite_version_info >= TABLE_CHECK_VERSION else "1")
     archive_head = archive.read_head(db)
     if archive_head is None:
         raise damaged(path, "the head of its archive is missing or fails its checksum")
