@@ -98,8 +98,8 @@ class Archive:
         """The highest change number on disk."""
         self.incomplete: set[str] = set()
         """The keys of the rows that wait for a repair."""
-        self.damaged_open: dict[str, OpenTask] = {}
-        """By key, the last index entries of the open rows that this process has found damaged."""
+        self.repaired: list[OpenTask] = []
+        """The entries that have left `ArchiveHead.damaged_open`. Whoever has looked at them removes them."""
         self.damage_found = Event[[str]]()
         """A row with this key failed its checksum."""
         self.read_failed = Event[[ActonceError]]()
@@ -336,6 +336,12 @@ class Archive:
             self.commit()
             self.damage_found.emit(key)
 
+    def check_open(self, key: str) -> None:
+        """Call this before reading a row that the index of open rows lists, so that no damage hides its task."""
+        row = self.get(key)
+        if row is not None and (row.state != OPEN or row.flags & RowFlag.INCOMPLETE):
+            self.check(key)
+
     def correct_totals(self, stated: ArchiveHead, counted: ArchiveHead) -> None:
         """Apply a recount. The totals drift when a row is replaced whose checksum or columns were damaged."""
         self.head.correct(stated, counted)
@@ -345,23 +351,31 @@ class Archive:
     def put(self, row: ArchiveRow, *, replaces: ArchiveRow | None, blobs: tuple[bytes, ...] = ()) -> None:
         """Write a row in place of the one that `get` returned. It reaches the disk with the next batch."""
         if replaces is not None:
-            replaces = self.described(replaces)
-            self.head.count(replaces, -1)
-            if replaces.open_task is not None and row.flags & RowFlag.INCOMPLETE:
-                self.damaged_open[row.key] = replaces.open_task
+            self.head.count(self.described(replaces), -1)
         self.head.count(row, 1)
         self.head.number = max(self.head.number, self._first_number) + 1
         if row.flags & RowFlag.INCOMPLETE:
-            self.incomplete.add(row.key)
+            self._mark_incomplete(row.key)
         else:
-            self.incomplete.discard(row.key)
+            self._mark_whole(row.key)
         self._batch[row.key] = self._uncommitted[row.key] = _Uncommitted(row, self.head.number, blobs)
 
     def delete(self, row: ArchiveRow) -> None:
         """Delete a row that `get` returned, with the next batch."""
         self.head.count(self.described(row), -1)
-        self.incomplete.discard(row.key)
+        self._mark_whole(row.key)
         self._batch[row.key] = self._uncommitted[row.key] = _Uncommitted(None)
+
+    def _mark_incomplete(self, key: str) -> None:
+        """The index of open rows is about to lose the task, so the head keeps what it said."""
+        if key not in self.incomplete and is_task_key(key) and (entry := self.open_task(task_digest(subject(key)))):
+            self.head.damaged_open[key] = entry
+        self.incomplete.add(key)
+
+    def _mark_whole(self, key: str) -> None:
+        self.incomplete.discard(key)
+        if (entry := self.head.damaged_open.pop(key, None)) is not None:
+            self.repaired.append(entry)
 
     def move_cursor(self, journal: str, number: int) -> None:
         """Record how far we hold a peer's rows. It is saved with the next batch; losing it only repeats a listing."""

@@ -8,7 +8,7 @@ from contextlib import suppress
 from msgspec import Struct, field
 from msgspec.msgpack import Decoder, Encoder
 
-from actonce.core.archive import ArchiveRow, RowFlag
+from actonce.core.archive import ArchiveRow, OpenTask, RowFlag
 from actonce.storage.archive_rows import RowInvalid, is_task_key, read_contents, subject
 from actonce_crdt import ERASED, Cell, Clear, Erase, Tally, cleared_name
 from actonce_crdt.memory.clears import OTHERS, join_writers, note_writer
@@ -63,6 +63,8 @@ class ArchiveHead(Struct):
     """Whether the index of open rows is complete. Release 0.2.0 drops this field too."""
     awaiting: dict[tuple[str, str], int] = field(default_factory=dict)
     """The number of its entries by kind and `OpenTask.awaits`."""
+    damaged_open: dict[str, OpenTask] = field(default_factory=dict)
+    """By key, the last entries of the open rows that were found damaged here and wait for a repair."""
 
     def count(self, row: ArchiveRow, sign: int) -> None:
         """Add a row to the totals (`sign` 1), or take it out (-1)."""

@@ -69,8 +69,15 @@ class DormantTasks:
         if not self._residency.has_dormant or not conversation or conversation in self._whole:
             return []
         listed = self._archive.open_tasks(OpenOrder.CONVERSATION, (conversation,))
-        own = takewhile(lambda one: one.conversation == conversation, listed)
-        return [one.task for one in own if one.task in self]
+        own = [one.task for one in takewhile(lambda one: one.conversation == conversation, listed)]
+        for task in own:
+            self._archive.check_open(task_key(task))
+        return [task for task in own if task in self]
+
+    def damaged_turns(self, conversation: str) -> list[str]:
+        """The unfinished turns of a conversation whose rows wait for a repair, as far as `turns` has found them."""
+        damaged = self._archive.head.damaged_open.values()
+        return [one.task for one in damaged if conversation and one.conversation == conversation]
 
     def conversations(self, start: str) -> Iterator[str]:
         """The conversation of each dormant turn, in order, from `start` on."""
@@ -115,7 +122,7 @@ class DormantTasks:
             if one.asked > until:
                 return
             if not passes(one.task, one.stamp, one.asked, floors):
-                self._residency.load(one.task)
+                self._residency.load_listed(one.task)
             if number % MARKS_PER_STEP == 0:
                 yield
 
@@ -132,12 +139,12 @@ class DormantTasks:
 
     def unfinished(self, until: int) -> list[Unfinished]:
         """What a floor within `floor_limit` must keep of the dormant tasks."""
-        if not self._residency.has_dormant:
+        if not self._residency.has_dormant and not self._archive.head.damaged_open:
             return []
         older = takewhile(lambda one: one.asked <= until, self._archive.open_tasks(OpenOrder.AGE, (0,)))
         kept = {one.task: one for one in older if one.task not in self._state.tasks}
-        for key, one in self._archive.damaged_open.items():  # or it would be late on the peers that have it intact
-            is_missing = key in self._archive.incomplete and one.task not in self._state.unfinished
+        for one in self._archive.head.damaged_open.values():  # or it would be late on the peers that have it intact
+            is_missing = one.task not in self._state.unfinished
             if is_missing and one.asked <= until and passes(one.task, one.stamp, one.asked, self._state.floors):
                 kept[one.task] = one
         return [Unfinished(one.task, one.stamp, one.asked) for one in kept.values()]

@@ -18,6 +18,11 @@ from actonce_crdt import State, fold_task
 ROWS_PER_STEP = 256
 
 
+def has_unknown_pins(archive: Archive) -> bool:
+    """Whether a damaged open task may need the outcomes of others. One that could be dormant does not."""
+    return any(not one.due_ms for one in archive.head.damaged_open.values())
+
+
 class Expiry:
     """Sweeps the archive of one replica."""
 
@@ -37,6 +42,8 @@ class Expiry:
     def step(self) -> None:
         """Continue the sweep. A new one starts when the horizon has moved, which is also when pins are reviewed."""
         self.review_pins()
+        if has_unknown_pins(self._archive):
+            return
         if self._sweep is None and self._retention.horizon != self._swept_at and not self._archive.is_empty:
             self._swept_at = self._retention.horizon
             self._sweep = self._visit_rows()

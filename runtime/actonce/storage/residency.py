@@ -163,7 +163,7 @@ class Residency:
         for entry in self._archive.open_tasks(OpenOrder.DUE, (kind,)):
             if entry.kind != kind or entry.due_ms:
                 return
-            self.load(entry.task)
+            self.load_listed(entry.task)
 
     def _index_open_rows(self, kinds: list[str]) -> None:
         """An earlier release has written the archive. It held all open rows in RAM, so they fit once more."""
@@ -182,6 +182,11 @@ class Residency:
         self._add_archived(row, read_contents(row.data))
         self.loaded.append(task)
         return True
+
+    def load_listed(self, task: str) -> bool:
+        """As `load`, for a task that the index of open rows lists."""
+        self._archive.check_open(task_key(task))
+        return self.load(task)
 
     def prepare(self, record: Record) -> None:
         """Make the task of a new entry resident. Call this before adding the entry to the state."""

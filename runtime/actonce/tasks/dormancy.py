@@ -106,6 +106,8 @@ class Dormancy:
                 self._load_due(kind, deadlines, horizon_ms)
         self._ledger.dormant.load_late()
         self._ledger.announce_loaded()
+        while self._ledger.archive.repaired:
+            self._claims.changed(self._turns.repaired(self._ledger.archive.repaired.pop().conversation))
         self.changed(self._moved)
         self._moved.clear()
         self._unload_idle(horizon_ms + LEAD_MS)
@@ -123,7 +125,7 @@ class Dormancy:
             if one.due_ms > horizon_ms or number == room:
                 deadlines.start = (one.due_ms, one.asked, one.task)
                 return
-            if self._ledger.residency.load(one.task):
+            if self._ledger.residency.load_listed(one.task):
                 deadlines.window[one.task] = self._ledger.task(one.task).epoch
         deadlines.start = (NEVER, 0, "")
 

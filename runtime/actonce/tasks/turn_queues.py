@@ -136,9 +136,14 @@ class TurnQueues:
         return self._queues.keys()
 
     def turns(self, conversation: str) -> Collection[str]:
-        """The unfinished turns of a conversation, in the order of their arrival here. It may be a live view."""
+        """The unfinished turns of a conversation, in the order of their arrival here, and damaged ones last.
+
+        It may be a live view.
+        """
         queue = self._queues.get(conversation)
-        return queue.places.keys() if queue is not None else self._ledger.dormant.turns(conversation)
+        intact = queue.places.keys() if queue is not None else self._ledger.dormant.turns(conversation)
+        damaged = self._ledger.dormant.damaged_turns(conversation)
+        return dict.fromkeys([*intact, *damaged]) if damaged else intact
 
     def dormant_conversations(self, start: str) -> Iterator[str]:
         """The others, in order and once for each turn, from `start` on."""
@@ -166,11 +171,12 @@ class TurnQueues:
         return queue.places.get(task) if queue is not None else None
 
     def blocker(self, task: str) -> str | None:
-        """The head of this turn's queue, if the turn has to wait for it."""
+        """The head of this turn's queue, if the turn has to wait for it. A damaged turn may be the head."""
         place = self.place(task)
         if place is None or place.stage in (Stage.ENDING, Stage.OUTSIDE):
             return None
-        head = self.head(self.resident[task])
+        damaged = self._ledger.dormant.damaged_turns(self.resident[task])
+        head = damaged[0] if damaged else self.head(self.resident[task])
         return head if head != task else None
 
     def messages(self, conversation: str, limit: int) -> list[str]:
@@ -260,6 +266,13 @@ class TurnQueues:
         if self._ran_elsewhere.get(conversation) == task:
             del self._ran_elsewhere[conversation]
         return self._move(task, conversation, None)
+
+    def repaired(self, conversation: str) -> list[str]:
+        """A turn of this conversation is no longer damaged, so it blocks the others only if it is the head."""
+        turns = list(self._queues.get(conversation, TurnHeap()).places)
+        for task in turns:
+            self.moved.emit(task)
+        return turns
 
     def _move(self, task: str, conversation: str, place: Place | None) -> list[str]:
         queue = self._queues.get(conversation)

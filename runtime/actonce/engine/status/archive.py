@@ -10,6 +10,7 @@ from actonce.engine.status.results import ArchiveStatus, CatchUpStatus
 from actonce.mesh.archive_sync import CatchUpProgress
 from actonce.storage.archive import Archive
 from actonce.storage.archive_rows import is_task_key, subject
+from actonce.storage.expiry import has_unknown_pins
 
 
 def status(archive: Archive, progress: CatchUpProgress | None) -> ArchiveStatus:
@@ -49,6 +50,18 @@ def warnings(archive: Archive, progress: CatchUpProgress | None) -> Iterator[str
             f"the archive has {count} damaged {'row' if count == 1 else 'rows'}, such as that of {example}. Reads of "
             "a damaged row fail, and listings and counts omit it, until a peer supplies it. Keep a peer reachable, "
             "and check the disk."
+        )
+    if conversations := {one.conversation for one in archive.head.damaged_open.values() if one.conversation}:
+        count = len(conversations)
+        yield (
+            f"{count} {'conversation waits' if count == 1 else 'conversations wait'} for the repair of a damaged turn, "
+            f"such as {min(conversations)}. Its other turns do not start here until a peer supplies the row. Keep a "
+            "peer reachable, or see `actonce journal repair --help`."
+        )
+    if has_unknown_pins(archive):
+        yield (
+            "finished tasks are kept beyond their retention, because a damaged open task may need their outcomes. "
+            "Keep a peer reachable, or see `actonce journal repair --help`."
         )
     if not archive.head.complete:
         yield (
