@@ -341,3 +341,25 @@ def test_a_heartbeat_survives_an_edit(loop, beat):
     await ctx.post("out", [0, 0])
 """
     assert outcome(agent_of(body), agent_of(f"{body}    # edited\n"), "before post out")[:2] == ("done", [(0, 0)])
+
+
+@pytest.mark.parametrize("at", ["after step pitch", "after post other"])
+@pytest.mark.parametrize("call", ['echo, best["name"]', 'lambda: best["name"]'])
+def test_a_step_keeps_no_result_of_the_member_that_the_old_code_chose(call, at):
+    body = f"""
+    leads = await ctx.step("leads", lambda: [{{"name": "acme"}}, {{"name": "globex"}}])
+    best = leads[ROWS]
+    pitch = await ctx.step("pitch", {call})
+    await ctx.post("other", "Working")
+    await ctx.post("out", [best["name"], pitch])
+"""
+    assert outcome(agent_of(body, "0"), agent_of(body, "1"), at)[:2] == ("failed", [])
+    assert outcome(agent_of(body, "0"), agent_of(f"{body}    # edited\n", "0"), at)[:2] == ("done", [("acme", "acme")])
+
+
+def test_other_data_in_a_closure_counts_as_other_input_after_an_edit():
+    body = """
+    order = {"euros": ROWS}
+    await ctx.post("out", [order["euros"], await ctx.step("quote", lambda: order["euros"])])
+"""
+    assert outcome(agent_of(body, "10"), agent_of(body, "20"), "after step quote")[:2] == ("failed", [])

@@ -23,6 +23,8 @@ from types import FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 from uuid import UUID
 
+from actonce.features.steps.contents import word_digests
+
 DEPTH_MAX = 12
 VALUES_MAX = 20_000
 """Values that one digest covers, which bounds its cost. The rest are left out."""
@@ -58,6 +60,8 @@ class Identity:
     """The objects that the digest does not cover."""
     surroundings: bytes = b""
     """A digest of the first data in those, as in `lambda: draft(row["id"])`. Unchanged code may vary it."""
+    surrounding_words: bytes = b""
+    """The `word_digests` of that data."""
 
     def is_interchangeable(self, other: Identity) -> bool:
         """Whether two calls with equal digests are certainly the same call."""
@@ -82,7 +86,8 @@ def of_call(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, 
     attributes = () if digest.values else tuple(islice(_attributes(digest.opaque), VALUES_KEPT))
     around = (*attributes, *_first_data(one for one in digest.opaque if type(one) in (dict, list)))
     values = tuple(digest.values) or attributes
-    return Identity(digest.data(), digest.text(), values, tuple(digest.opaque), of_value(around))
+    words = word_digests(around) if around else b""
+    return Identity(digest.data(), digest.text(), values, tuple(digest.opaque), of_value(around), words)
 
 
 def of_value(value: object) -> bytes:

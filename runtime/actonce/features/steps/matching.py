@@ -223,7 +223,8 @@ class Matcher:
         self.add(record)
         self._used.update({(record.group, record.input), (record.group, operation.statement)})
         self._loops.add((record.position.branch, operation.statement))
-        is_exact = operation.has_input_of(record)
+        has_other_closure = self._is_edited(record) and operation.surroundings != record.surroundings
+        is_exact = operation.has_input_of(record) and not has_other_closure
         is_reworded = self._is_edited(record) and not operation.has_statement_of(record)
         if is_exact and record.input and self._is_edited(record) and self.is_waived(record):  # waits may be gone
             self._ends_of_waits = [end for end in self._ends_of_waits if end[0] > record.began]
@@ -245,7 +246,10 @@ class Matcher:
 
     def _is_contradicted(self, operation: Operation, record: Record) -> bool:
         is_other_post = record.group.type == POST and not (record.has_key or operation.has_input_of(record))
-        return operation.contradicts(record) or (is_other_post and self.shows_other_data(operation))
+        if is_other_post and self.shows_other_data(operation):
+            return True
+        around = (operation.surrounding_words, record.surrounding_words)
+        return operation.contradicts(record) or name_different_members(*around, self._history.collections)
 
     def shows_other_data(self, post: Operation) -> bool:
         """Whether an edit changes a sent post, beyond times and dates. Of a reworded call, only numbers count."""

@@ -68,6 +68,7 @@ class Operation(Record):
         self.legacy_input = bytes.fromhex(call.legacy)
         self.values = call.values
         self.surroundings = call.surroundings
+        self.surrounding_words = call.surrounding_words
         self.words = word_digests(call.values)
 
     def describe_body(self, packed: bytes) -> None:

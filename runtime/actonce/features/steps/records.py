@@ -86,6 +86,8 @@ class Record:
     handles_error: bool = False
     surroundings: bytes = b""
     """See `Identity.surroundings`. For a step with a key, in a loop, it also covers the input."""
+    surrounding_words: bytes = b""
+    """As `words`, of the surroundings."""
     item: bytes = b""
     """The digest of the variables of the `for` loops around it; empty for none. It counts only after an edit."""
 
@@ -146,6 +148,7 @@ _STORED = (
     "handles_error",
     "surroundings",
     "item",
+    "surrounding_words",
 )
 """In the order of the stored format, which may only be extended."""
 
