@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import linecache
 from collections import Counter
+from contextlib import suppress
 
 import pytest
 from tests.simulation.replay.deploying import release
@@ -363,3 +364,38 @@ def test_other_data_in_a_closure_counts_as_other_input_after_an_edit():
     await ctx.post("out", [order["euros"], await ctx.step("quote", lambda: order["euros"])])
 """
     assert outcome(agent_of(body, "10"), agent_of(body, "20"), "after step quote")[:2] == ("failed", [])
+
+
+@pytest.mark.parametrize("edit", ['[1, "Booked now"]', '[2, "Booked"]'])
+@pytest.mark.parametrize(
+    "body",
+    [
+        """
+    async with asyncio.TaskGroup() as group:
+        group.create_task(ctx.post("out", ROWS))
+        group.create_task(ctx.effect("book", echo, "room"))
+""",
+        """
+    telling = asyncio.ensure_future(ctx.post("out", ROWS))
+    await ctx.effect("book", echo, "room")
+    await ctx.step("next", echo, "day")
+    await telling
+""",
+    ],
+    ids=["task group", "background"],
+)
+def test_an_edited_post_is_not_sent_again_when_a_later_call_overtakes_it(body, edit):
+    with Harness(agent_of(body, '[1, "Booked"]')) as bot:
+        bot.deploy(agent_of(body, edit), at="before return job")
+        with suppress(TaskFailed):
+            bot.submit("job").result()
+        assert bot.posts() == [[1, "Booked"]]
+
+
+def test_a_shorter_loop_does_not_abandon_the_round_that_it_has_announced():
+    body = """
+    for _ in range(ROWS):
+        await ctx.post("out", [0, 0])
+        await ctx.sleep(1)
+"""
+    assert outcome(agent_of(body, "5"), agent_of(body, "2"), "after post out#3")[0] == "failed"

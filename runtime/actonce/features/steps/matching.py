@@ -64,7 +64,6 @@ class Matcher:
         self._keyed_before = {(one.group, one.statement) for one in history.records.values() if one.has_key}
         self._keyed_now: set[tuple[Group, bytes]] = set()
         self._reached: dict[str, Moment] = {}
-        """Branch -> when its latest record began that has matched exactly."""
         self._used: set[tuple[Group, bytes]] = set()
         """The group of each used record, with its input and with its statement."""
         self._loops: set[tuple[str, bytes]] = set()
@@ -158,7 +157,7 @@ class Matcher:
         may_change_places = record.group.type == POST and not self._is_edited(record)
         if not may_change_places and self.is_other_member(operation, record):
             return False
-        is_skipped_round = self._is_passed(record) and (record.group, record.statement) in self._used
+        is_skipped_round = self._is_passed(record, operation) and (record.group, record.statement) in self._used
         if is_skipped_round and not (may_change_places or record.is_parallel or operation.position == record.position):
             return False
         if operation.has_statement_of(record) or self._successors.get(record.statement) == operation.statement:
@@ -166,7 +165,7 @@ class Matcher:
         if record.is_legacy:
             is_apology = self._is_of_failure(operation, record) and record.handles_error
             return operation.handles_error if is_apology else not self._is_passed(record)
-        if self._is_passed(record) or (record.group, record.statement) in self._used:
+        if self._is_passed(record, operation) or (record.group, record.statement) in self._used:
             return False
         if self._is_of_failure(operation, record):
             is_over = record.handles_error and (_is_stale(operation, record) or operation.round != record.round)
@@ -202,8 +201,16 @@ class Matcher:
             return False  # it, or its step, has moved into a task of its own
         return not operation.has_branch_of(record) and self._is_running(record.position.branch)
 
-    def _is_passed(self, record: Record) -> bool:
-        return not record.group.scope and record.began < self._reached.get(record.position.branch, BEGINNING)
+    def reached(self, branch: str) -> Moment:
+        """When the latest record of this branch began that has matched exactly."""
+        return self._reached.get(branch, BEGINNING)
+
+    def _is_passed(self, record: Record, operation: Operation | None = None) -> bool:
+        """An edited operation takes time to match. A later call that overtakes it passes nothing for it."""
+        reached = self.reached(record.position.branch)
+        if operation is not None and self._is_edited(record) and operation.has_branch_of(record):
+            reached = operation.reached
+        return not record.group.scope and record.began < reached
 
     def _is_edited(self, record: Record) -> bool:
         return not record.is_legacy and record.version != self._version
@@ -236,7 +243,7 @@ class Matcher:
             self.unconfirmed = [one for one in self.unconfirmed if is_reworded or one.began > record.began]
             branch = record.position.branch
             if not record.is_legacy or record.group.type == WAIT:
-                self._reached[branch] = max(record.began, self._reached.get(branch, BEGINNING))
+                self._reached[branch] = max(record.began, self.reached(branch))
         elif record.is_binding:
             self.stand_ins[record] = operation
             self._taken_marks.update([record.input, record.statement[:-1]] if is_reworded else [record.input])
@@ -342,25 +349,25 @@ class Matcher:
 
     # Rule 3: nothing new acts while a record is unexplained
 
-    def unexplained(self) -> Iterator[Record]:
-        """The unused records that the run must still come to, oldest first."""
+    def unexplained(self, operation: Operation | None = None) -> Iterator[Record]:
+        """The unused records that the run must still come to, oldest first, as this operation sees them."""
         for record in self.unused:
             is_optional = record.is_skippable or record.group.scope or (record.has_key and record.group.type == STEP)
-            is_passed_post = record.group.type == POST and self._is_passed(record) and not self._is_filtered(record)
-            if record.is_binding and not (is_optional or is_passed_post or record.is_provisional):
+            is_passed_post = record.group.type == POST and self._is_passed(record, operation)
+            is_optional = is_optional or (is_passed_post and not self._is_filtered(record))
+            if record.is_binding and not (is_optional or record.is_provisional):
                 yield record
 
     def _is_filtered(self, record: Record) -> bool:
-        """Whether an edited loop makes the call of this unused record for other items or tasks only."""
-        is_for_item = bool(record.item) or record.position.branch != MAIN
-        return is_for_item and self._is_edited(record) and (record.group, record.statement) in self._used
+        """Whether edited code makes the call of this unused record only for other items, tasks or rounds."""
+        return self._is_edited(record) and (record.group, record.statement) in self._used
 
     def obstacle(self, operation: Operation) -> Record | None:
         """The first record that keeps an operation from running. One that began before waits only for earlier ones."""
         own = operation.record
         if operation.group.scope or not (own is None or self._is_edited(own) or own.is_question):
             return None
-        for record in self.unexplained():
+        for record in self.unexplained(operation):
             if own is not None and record.began > own.began:
                 return None
             if (own is None or record.ran < own.began) and self._blocks(operation, record):
@@ -410,7 +417,7 @@ class Matcher:
         """
         new = "a new " if operation.record is None else ""
         is_call = operation.group.type in (STEP, EFFECT)
-        for one in (record, *(one for one in self.unexplained() if new and self._blocks(operation, one))):
+        for one in (record, *(one for one in self.unexplained(operation) if new and self._blocks(operation, one))):
             is_namesake = is_call and one.group == operation.group and not operation.has_input_of(one)
             how = " with other input" if is_namesake else ""
             why = f"{new}{operation.group} comes before {one.id!r}, which is recorded{how}: {CURE}"

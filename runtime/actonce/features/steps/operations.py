@@ -53,6 +53,8 @@ class Operation(Record):
     """Of a post."""
     newest: Moment = BEGINNING
     """When the latest step ran whose result it may depend on."""
+    reached: Moment = BEGINNING
+    """How far its branch had come when it was called: see `Matcher.reached`."""
     record: Record | None = None
     """The one that it was matched with."""
     is_awaited: bool = True

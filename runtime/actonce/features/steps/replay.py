@@ -146,6 +146,7 @@ class Replay:
             task=task,
             round=previous.round if previous is not None and previous.group.type == POST else position.after,
             legacy_branch=branch.legacy,
+            reached=self.matcher.reached(branch.digest),
             follows_own=previous is not None and previous.position.branch == branch.digest,
             newest=self._newest if branch is MAIN_BRANCH else BEGINNING if previous is None else previous.newest,
         )

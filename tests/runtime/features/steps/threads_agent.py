@@ -1,4 +1,4 @@
-"""A handler with many sync steps, which `tests/simulation/tasks/test_step_threads.py` runs inline and in a worker process."""
+"""A handler with many sync steps, which `test_step_threads.py` runs inline and in a worker process."""
 
 import asyncio
 import threading
