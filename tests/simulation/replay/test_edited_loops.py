@@ -399,3 +399,18 @@ def test_a_shorter_loop_does_not_abandon_the_round_that_it_has_announced():
         await ctx.sleep(1)
 """
     assert outcome(agent_of(body, "5"), agent_of(body, "2"), "after post out#3")[0] == "failed"
+
+
+def test_an_effect_of_one_member_does_not_count_for_the_method_of_another():
+    body = """
+    class Person:
+        def __init__(self, name): self.name = name
+        async def send(self, text): return self.name
+    for_two = await ctx.step("people", lambda: ["ann", "bob"])
+    first, second = map(Person, ROWS)
+    await ctx.post("out", [first.name, await ctx.effect("mail", first.send, "Sold")])
+    await ctx.post("out", [second.name, await ctx.effect("mail", second.send, "Sold")])
+"""
+    old = agent_of(body, "for_two")
+    assert outcome(old, agent_of(body, "for_two[::-1]"), "after effect mail")[:2] == ("failed", [])
+    assert outcome(old, agent_of(body, "list(for_two)"), "after effect mail")[0] == "done"

@@ -61,7 +61,7 @@ class Identity:
     surroundings: bytes = b""
     """A digest of the first data in those, as in `lambda: draft(row["id"])`. Unchanged code may vary it."""
     surrounding_words: bytes = b""
-    """The `word_digests` of that data."""
+    """The `word_digests` of that data, and of the attributes of its objects."""
 
     def is_interchangeable(self, other: Identity) -> bool:
         """Whether two calls with equal digests are certainly the same call."""
@@ -83,10 +83,11 @@ def of_call(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, 
     """The identity of `fn(*args, **kwargs)`."""
     digest = _Digest()
     digest.add((fn, args, kwargs), _Reach.ARGUMENT)
-    attributes = () if digest.values else tuple(islice(_attributes(digest.opaque), VALUES_KEPT))
-    around = (*attributes, *_first_data(one for one in digest.opaque if type(one) in (dict, list)))
+    attributes = tuple(islice(_attributes(digest.opaque), VALUES_KEPT))
+    contents = tuple(_first_data(one for one in digest.opaque if type(one) in (dict, list)))
+    around = contents if digest.values else (*attributes, *contents)
     values = tuple(digest.values) or attributes
-    words = word_digests(around) if around else b""
+    words = word_digests((*contents, *attributes)) if contents or attributes else b""
     return Identity(digest.data(), digest.text(), values, tuple(digest.opaque), of_value(around), words)
 
 
@@ -213,9 +214,10 @@ class _Digest:
 
 def _attributes(objects: Iterable[object]) -> Iterable[object]:
     for one in (one for one in objects if not isinstance(one, ModuleType)):
-        names = field_names(one)
-        found = {name: getattr(one, name, None) for name in names} if names else getattr(one, "__dict__", {})
-        yield from (value for name, value in dict(found).items() if name[0] != "_" and type(value) in (str, int))
+        with suppress(Exception):  # a proxy may refuse any attribute
+            names = field_names(one)
+            found = {name: getattr(one, name, None) for name in names} if names else getattr(one, "__dict__", {})
+            yield from (value for name, value in dict(found).items() if name[0] != "_" and type(value) in (str, int))
 
 
 def _first_data(containers: Iterable[object]) -> Iterator[object]:
