@@ -5,8 +5,7 @@ from dataclasses import replace
 
 import pytest
 from tests.simulation.conversations.conversing import Chat
-from tests.simulation.waits.test_dormant import FORGETFUL, put_to_disk
-from tests.simulation.waits.waiting import ARCHIVING, DAY_S, Desk
+from tests.simulation.waits.waiting import ARCHIVING, DAY_S, FORGETFUL, Desk, put_to_disk
 
 from actonce.core.errors import ArchiveDamaged
 from actonce.engine.status.reporting import degraded

@@ -6,7 +6,17 @@ from dataclasses import replace
 import pytest
 from tests.simulation.conversations.conversing import Chat
 from tests.simulation.mesh import GIVEN_UP_S
-from tests.simulation.waits.waiting import ARCHIVING, DAY_S, MIXED, Desk, agent_maker
+from tests.simulation.waits.waiting import (
+    ARCHIVING,
+    DAY_S,
+    FORGETFUL,
+    MIXED,
+    Desk,
+    agent_maker,
+    are_dormant,
+    compact,
+    put_to_disk,
+)
 
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
@@ -24,25 +34,6 @@ from actonce.tasks.control_state import Target
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_queues import TurnQueues
 from actonce_crdt import pack_value
-
-FORGETFUL = replace(ARCHIVING, retention_s=1.0, forget_after_s=2.0)
-
-
-async def compact(lab):
-    for engine in lab.live():
-        name = engine.me.name
-        engine.compactor._pass = engine.compactor._begin_pass(name, engine.ledger.document.count(name), 0.0)
-    await asyncio.sleep(1.0)
-
-
-def are_dormant(lab, *tasks):
-    return all(task in engine.ledger.dormant for engine in lab.live() for task in tasks)
-
-
-async def put_to_disk(lab, *tasks):
-    await asyncio.sleep(1.5)
-    await compact(lab)
-    await lab.sure(lambda: are_dormant(lab, *tasks))
 
 
 async def restart(chat):

@@ -15,6 +15,7 @@ from actonce_crdt import parse_ref, unpack_value
 DAY_S = 86_400.0
 QUICK = replace(LAN, unload_after_s=0.5)
 ARCHIVING = replace(EAGER_ARCHIVE, unload_after_s=0.5)
+FORGETFUL = replace(ARCHIVING, retention_s=1.0, forget_after_s=2.0)
 
 
 def agent_maker(declare=None, *, guard="available", can_lookup=True):
@@ -128,6 +129,23 @@ class Desk(Lab):
     async def check(self):
         await self.sure(self.converged)
         assert broken(self) == []
+
+
+async def compact(lab):
+    for engine in lab.live():
+        name = engine.me.name
+        engine.compactor._pass = engine.compactor._begin_pass(name, engine.ledger.document.count(name), 0.0)
+    await asyncio.sleep(1.0)
+
+
+def are_dormant(lab, *tasks):
+    return all(task in engine.ledger.dormant for engine in lab.live() for task in tasks)
+
+
+async def put_to_disk(lab, *tasks):
+    await asyncio.sleep(1.5)
+    await compact(lab)
+    await lab.sure(lambda: are_dormant(lab, *tasks))
 
 
 MIXED = Scenario(
