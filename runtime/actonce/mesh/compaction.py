@@ -110,7 +110,7 @@ class Pressure(Protocol):
 
     @property
     def needs_compaction(self) -> bool:
-        """Whether the document is near its limit."""
+        """Whether the document is near its limit, or the disk nearly full."""
         ...
 
 
@@ -247,7 +247,8 @@ class Compactor:
             return True
         # Archiving shrinks the document and hardly grows the journal, so every start would replay the large one.
         stored_bytes = ledger.snapshot_bytes + ledger.journal_bytes
-        is_stale = stored_bytes > max(QUIET_BYTES_MIN, QUIET_SHRINKAGE * ledger.document_bytes)
+        shrinkage = 1 if self._pressure.needs_compaction else QUIET_SHRINKAGE  # stale rows count against the disk
+        is_stale = stored_bytes > max(QUIET_BYTES_MIN, shrinkage * ledger.document_bytes)
         if is_stale and self._has_passed and self._pass is None and self._is_quiet():
             return True
         has_drained = ledger.document.entry_count * SNAPSHOT_SHRINKAGE < ledger.snapshot_entries

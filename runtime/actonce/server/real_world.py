@@ -79,7 +79,9 @@ class RealWorld:
         return self._loop.call_later(delay_s, call)
 
     def disk_free_bytes(self) -> int | None:
-        return self._disk_space.free_bytes
+        """Expired rows free space only within the journal. That counts for at most half: the log cannot use it."""
+        free = self._disk_space.free_bytes
+        return None if free is None else free + min(free, self.journal.reusable_bytes)
 
     def process_gone(self, process: ProcessId) -> bool:
         return host.is_gone(process, self.process)

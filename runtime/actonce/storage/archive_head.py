@@ -9,7 +9,7 @@ from msgspec import Struct, field
 from msgspec.msgpack import Decoder, Encoder
 
 from actonce.core.archive import ArchiveRow, OpenTask, RowFlag
-from actonce.storage.archive_rows import RowInvalid, is_task_key, read_contents, subject
+from actonce.storage.archive_rows import OPEN, RowInvalid, is_task_key, read_contents, subject
 from actonce_crdt import ERASED, Cell, Clear, Erase, Tally, cleared_name
 from actonce_crdt.memory.clears import OTHERS, join_writers, note_writer
 
@@ -65,11 +65,15 @@ class ArchiveHead(Struct):
     """The number of its entries by kind and `OpenTask.awaits`."""
     damaged_open: dict[str, OpenTask] = field(default_factory=dict)
     """By key, the last entries of the open rows that were found damaged here and wait for a repair."""
+    open_size: int = 0
+    """Bytes of the open rows' data. It is too low while there are rows that release 0.3.0 or an earlier one stored."""
 
     def count(self, row: ArchiveRow, sign: int) -> None:
         """Add a row to the totals (`sign` 1), or take it out (-1)."""
         self.fingerprint = (self.fingerprint + sign * int.from_bytes(row.checksum)) % FINGERPRINT_MODULUS
         self.size = max(0, self.size + sign * len(row.data))
+        if row.state == OPEN:
+            self.open_size = max(0, self.open_size + sign * len(row.data))
         if row.flags & RowFlag.DISPUTED:
             self.disputed = max(0, self.disputed + sign)
         group = (row.kind, row.state)

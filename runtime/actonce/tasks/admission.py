@@ -9,6 +9,9 @@ A member that is short of space refuses what is submitted to it. Its peers, and 
 of the members has room, and every replica warns. One small disk therefore cannot stop a healthy mesh: if it fills up,
 its replica stops and the others take over.
 
+Results have no bound, so accepted work may need more than the reserve. Once half of the members have used half of
+theirs, no task starts until there is room again. A pause of fewer would not help, as they store what the others do.
+
 Not promised: a hard bound. Replicas decide on their own, so together they overshoot by what is still being gossiped,
 and each side of a partition admits up to the limit.
 """
@@ -20,7 +23,7 @@ from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 
 from actonce.core.errors import Overloaded
-from actonce.core.events import Port
+from actonce.core.events import Event, Port
 from actonce.core.settings import MIB, Settings
 from actonce.core.world import World
 from actonce.mesh.membership import Membership
@@ -33,8 +36,8 @@ RESUME = 0.9
 """A limit that was reached admits again at this share of it."""
 DOCUMENT_BYTES_CAP = 240 * MIB
 """Just under the 256 MiB beyond which a document can be neither transferred nor read back."""
-DOCUMENT_COPIES = 3
-"""Disk space that is reserved for each byte of the document: a snapshot, its copy in the WAL, and the archive."""
+DOCUMENT_COPIES = 2
+"""Disk space that is reserved for each byte of the document: a snapshot, and the archive."""
 
 
 class Limit(StrEnum):
@@ -53,6 +56,8 @@ class DiskLevel(IntEnum):
     ENOUGH = 0
     LOW = 1
     SHORT = 2
+    NEARLY_FULL = 3
+    """Releases up to 0.3.0 take this for `SHORT`."""
 
 
 RETRY_AFTER_S = {
@@ -115,13 +120,24 @@ class Admission:
         self._inherited_bytes = 0
         """What the document held before the upgrade, as far as it is not archived yet."""
         self._refusing: Limit | None = None
+        self._running_room = Gauge()
+        """As the disk's gauge, for the part of the reserve that is left to the tasks that already run."""
+        self._pause = ""
+        self.pause_changed: Event[[str]] = Event()
+        """Why no task may start for lack of disk space; empty when they may again."""
 
     def tick(self) -> None:
-        """Take a reading, and note when refusals begin or end."""
+        """Take a reading, and note when refusals or a pause begin or end."""
         limit = self.reached()
         if limit is not self._refusing:
             self._refusing = limit
             self._note(f"refuses new tasks: {self.fact(limit)}" if limit is not None else "accepts new tasks again")
+        full = self._nearly_full_members()
+        pause = f"the disk is nearly full on {', '.join(full)}" if self._is_half_of_mesh(len(full)) else ""
+        if pause != self._pause:
+            self._pause = pause
+            self._note(f"starts no tasks until there is room: {pause}" if pause else "starts tasks again")
+            self.pause_changed.emit(pause)
 
     def is_exempt(self, task: str) -> bool:
         """Whether accepted work waits for this task, so that no limit applies to it."""
@@ -164,8 +180,9 @@ class Admission:
 
     @property
     def needs_compaction(self) -> bool:
-        """Whether the document is near its limit, and compaction could archive finished tasks."""
-        return self._ledger.archives and (self.gauges[Limit.DOCUMENT].is_near or self._inherited_bytes > 0)
+        """Whether the document is near its limit or adds to a pause, and compaction could archive finished tasks."""
+        is_pressed = self.gauges[Limit.DOCUMENT].is_near or self._inherited_bytes > 0 or self._running_room.reached
+        return self._ledger.archives and is_pressed
 
     # Disks
 
@@ -173,6 +190,8 @@ class Admission:
     def disk_level(self) -> DiskLevel:
         """That of this replica."""
         gauge = self.gauges[Limit.DISK]
+        if self._running_room.reached:
+            return DiskLevel.NEARLY_FULL
         if gauge.reached:
             return DiskLevel.SHORT
         return DiskLevel.LOW if gauge.is_near else DiskLevel.ENOUGH
@@ -186,8 +205,14 @@ class Admission:
     @property
     def is_mesh_short_of_disk(self) -> bool:
         """Whether at least half of the members are short of space."""
-        short = len(self.peers_low_on_disk(DiskLevel.SHORT)) + self.gauges[Limit.DISK].reached
-        return short > 0 and 2 * short >= len(self._membership.view.members)
+        return self._is_half_of_mesh(len(self.peers_low_on_disk(DiskLevel.SHORT)) + self.gauges[Limit.DISK].reached)
+
+    def _nearly_full_members(self) -> list[str]:
+        peers = self.peers_low_on_disk(DiskLevel.NEARLY_FULL)
+        return sorted([*peers, self._ledger.name]) if self._running_room.reached else peers
+
+    def _is_half_of_mesh(self, count: int) -> bool:
+        return count > 0 and 2 * count >= len(self._membership.view.members)
 
     # Readings
 
@@ -197,9 +222,13 @@ class Admission:
         free_bytes = self._world.disk_free_bytes()
         if free_bytes is None or not settings.disk_reserve_bytes:
             self.gauges[Limit.DISK].update(used=0, allowed=free_bytes or 0)
+            self._running_room.update(used=0, allowed=free_bytes or 0)
         else:
-            reserve = settings.disk_reserve_bytes + DOCUMENT_COPIES * document_bytes
-            self.gauges[Limit.DISK].update(used=reserve, allowed=free_bytes)
+            replaced = self._ledger.snapshot_bytes + self._ledger.journal_bytes  # a snapshot zeroes them via the WAL
+            copies = DOCUMENT_COPIES * document_bytes + replaced
+            backlog = self._ledger.archive.head.open_size  # each task on disk may grow by as much as it holds
+            self.gauges[Limit.DISK].update(used=settings.disk_reserve_bytes + copies + backlog, allowed=free_bytes)
+            self._running_room.update(used=settings.disk_reserve_bytes // 2 + copies, allowed=free_bytes)
         self.gauges[Limit.DOCUMENT].update(used=document_bytes, allowed=self._document_limit(document_bytes))
         self.gauges[Limit.OPEN_TASKS].update(used=len(self._sleepers.awake), allowed=settings.open_tasks_max)
         self.gauges[Limit.WAITING].update(used=self._sleepers.archived_bytes, allowed=settings.waiting_bytes_max)
@@ -221,6 +250,8 @@ class Admission:
         """A health warning for each limit that is near or reached, and for peers that are low on disk space."""
         self._measure()
         mesh_short = self.is_mesh_short_of_disk
+        if self._pause:
+            yield f"no task starts, because {self._pause}. Free space there. Tasks then continue without a restart."
         for limit, gauge in self.gauges.items():
             if limit is Limit.DISK and gauge.reached and not mesh_short:
                 consequence = "This replica refuses submissions, and stops if its disk fills up."

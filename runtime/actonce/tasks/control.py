@@ -235,6 +235,11 @@ class Control:
             self._claims.controls_changed()
         self.pump()
 
+    def pause_for_disk(self, reason: str) -> None:
+        """Start no task, for this reason; an empty one ends the pause."""
+        self.standing.disk_pause = reason
+        self._claims.controls_changed()
+
     @property
     def waits(self) -> bool:
         """Whether a command is in force, or a caller awaits confirmations."""

@@ -12,6 +12,8 @@ Polled sources and schedules stop under any command that concerns them.
 Commands for the agent, a kind and a replica combine, as do concurrent commands from two sides of a partition: whatever
 any of them forbids is forbidden. Cancelled and waiting tasks are not abandoned and continue once allowed.
 
+A lack of disk space (`admission.py`) acts as a pause of the agent, except that schedules miss no occurrence.
+
 Each replica has one instance. `Control` refreshes it and all other parts read it; it has no side effects.
 """
 
@@ -78,6 +80,8 @@ class ActiveControls:
         self._me = me
         self.sources = sources
         self._switches: dict[str, tuple[Switch, ...]] = {}
+        self.disk_pause = ""
+        """Why no task starts for lack of disk space, or empty."""
 
     def refresh(self, controls: Mapping[str, ControlState]) -> bool:
         """Read them anew. Whether anything changed."""
@@ -102,6 +106,10 @@ class ActiveControls:
 
     def held(self, kind: str) -> bool:
         """Nobody may begin a task of this kind."""
+        return bool(self.disk_pause) or self.held_by_command(kind)
+
+    def held_by_command(self, kind: str) -> bool:
+        """A command is why nobody may."""
         if not self._switches:
             return False
         modes = BEGINS_NOT | {"drain"} if kind in self.sources else BEGINS_NOT
@@ -110,7 +118,7 @@ class ActiveControls:
     @property
     def all_held(self) -> bool:
         """Nobody may begin any task."""
-        return self._has(AGENT, BEGINS_NOT)
+        return bool(self.disk_pause) or self._has(AGENT, BEGINS_NOT)
 
     def concerns(self, kind: str) -> bool:
         """Whether a task of this kind may have to wait, on whichever replica it is."""
@@ -127,7 +135,7 @@ class ActiveControls:
 
     def may_start(self, kind: str) -> bool:
         """Whether a task of this kind, or another attempt of it, may begin on this replica."""
-        return not self._switches or not (self.on_standby or self.held(kind))
+        return not (self.on_standby or self.held(kind))
 
     def accepts(self, kind: str) -> bool:
         """Whether new tasks of this kind are accepted."""

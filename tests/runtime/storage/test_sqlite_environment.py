@@ -41,6 +41,15 @@ def imitate_version(monkeypatch, *version):
     monkeypatch.setattr(sqlite3, "sqlite_version", ".".join(map(str, version)))
 
 
+def test_the_space_of_replaced_rows_is_reusable(tmp_path):
+    store, _ = open_store(tmp_path, "kevin", "a", False)
+    with closing(store):
+        store.append([Row(UPDATE, bytes(1_000_000))])
+        assert store.reusable_bytes() == 0
+        store.snapshot(b"")
+        assert 900_000 < store.reusable_bytes() < 1_100_000
+
+
 def test_commits_and_a_vacuum_make_no_file_outside_the_data_folder(tmp_path):
     data, outside = tmp_path / "data", tmp_path / "outside"
     data.mkdir()

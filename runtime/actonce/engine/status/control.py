@@ -66,6 +66,8 @@ def held(controls: ActiveControls, state: TaskState, owner: str) -> str | None:
     if state.task is None or state.done is not None:
         return None
     why = controls.hold_reason(state.task.kind, owner)
+    if not why and controls.disk_pause:
+        return f"does not start: {controls.disk_pause}. Free space there."
     return f"does not start: {why}. {RESUME}" if why else None
 
 

@@ -127,7 +127,7 @@ class Scheduler:
 
     def is_active(self, kind: str) -> bool:
         """Whether no control command stops the schedules of this kind. Otherwise their occurrences are missed."""
-        return self._controls.accepts(kind) and not self._controls.held(kind)
+        return self._controls.accepts(kind) and not self._controls.held_by_command(kind)
 
     def is_keeper(self, kind: str) -> bool:
         """Whether this replica writes the occurrences of this kind."""

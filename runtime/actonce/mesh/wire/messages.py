@@ -84,7 +84,7 @@ class Heartbeat(MessageBase, frozen=True, tag=1):
     throttled: tuple[str, ...] = ()
     """Kinds of task of which the sender begins no more for now, however many others it could start."""
     disk: Count = 0
-    """The sender's free disk space: 0 enough, 1 low, 2 short. See `tasks/admission.py`. Not sent to version 1."""
+    """The sender's free disk space: a `DiskLevel` of `tasks/admission.py`. Not sent to version 1."""
     condition: Count = 0
     """The bits of the sender's `Condition`: see `mesh/condition.py`."""
     held_ms: Count = 0

@@ -89,6 +89,8 @@ class SqliteJournal:
         self._closing = False
         self._is_last_group = False
         self.commits = Stopwatch(time.monotonic)
+        self.reusable_bytes = 0
+        """The free space within the file, as of the last commit."""
         self.archive = SqliteArchive(folder / FILE_NAME)
         self._thread = threading.Thread(name="actonce-journal", daemon=True, target=self._run)
         self._opened = SimpleQueue[Recovered | BaseException]()
@@ -177,6 +179,7 @@ class SqliteJournal:
     def _write(self, store: Store) -> None:
         """Commit group after group until `close`."""
         overwriting = self._overwrite_in_steps(store)
+        self.reusable_bytes = store.reusable_bytes()
         while not self._is_last_group:
             self._wait_for_group()
             if self._queue:
@@ -201,6 +204,7 @@ class SqliteJournal:
                         yield
             except (sqlite3.OperationalError, OSError) as error:  # such as no room for a vacuum; no row is lost
                 failure = str(error)
+            self.reusable_bytes = store.reusable_bytes()
             self._overwrites.popleft()
             self._notify(partial(done, failure))
             yield
@@ -245,6 +249,8 @@ class SqliteJournal:
             self.commits.stop()
         if durables:
             self._notify(partial(call_each, durables))
+        if writes:
+            self.reusable_bytes = store.reusable_bytes()
 
     def _notify(self, call: Callable[[], None]) -> None:
         with contextlib.suppress(RuntimeError):  # the engine's loop is closed

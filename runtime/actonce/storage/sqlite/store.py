@@ -197,6 +197,13 @@ class Store:
             with suppress(sqlite3.OperationalError, OSError):
                 self.vacuum()
 
+    def reusable_bytes(self) -> int:
+        """The size of the file's free pages."""
+        size: int = self._db.execute(
+            "SELECT freelist_count * page_size FROM pragma_freelist_count(), pragma_page_size()"
+        ).fetchone()[0]
+        return size
+
     def overwrite(self) -> Iterator[None]:
         """Remove all traces of the rows that were deleted so far. Others may be written whenever it yields."""
         if self._file is None:
