@@ -884,6 +884,7 @@ class Parts:
         self.fenced.lock_lost.subscribe(lambda task: self.claims.changed([task]))
 
         # Tasks
+        self.admission.pause_changed.subscribe(self.control.pause_for_disk)
         self.executor.slot_freed.subscribe(wake)
         self.executor.starting.subscribe(self.streams.run_started)
         self.claims.taking_over.subscribe(self.poison.taken_over)
