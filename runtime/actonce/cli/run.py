@@ -188,8 +188,8 @@ def parse_slots(_context: click.Context, _option: click.Parameter, text: str | N
     default=LAN.disk_reserve_bytes // MIB,
     show_default=True,
     metavar="MIB",
-    help="Refuse new tasks when --data has less free space than this, plus three times the document. 0 turns the "
-    "check off.",
+    help="Refuse new tasks when --data has less free space than this, plus room for compaction and for tasks "
+    "that wait on disk. Below half of it, tasks pause. 0 turns both off.",
 )
 @click.option(
     "--max-document",

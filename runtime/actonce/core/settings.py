@@ -135,8 +135,9 @@ class Settings:
     """
 
     disk_reserve_bytes: int = 128 * MIB
-    """New tasks are refused when the data folder has less free space than this, plus three times the document. Accepted
-    tasks use the reserve to finish. 0 turns the check off.
+    """New tasks are refused when the data folder has less free space than this, plus room for compaction and for
+    tasks that wait on disk. Accepted tasks use the reserve to finish, and pause once half of the members have used half
+    of it. 0 turns both off.
     """
 
     document_bytes_max: int = 24 * MIB
