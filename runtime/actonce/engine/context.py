@@ -402,8 +402,8 @@ class Context:
 
         Raises:
             WaitTimeout: a task has not finished in time, even with `return_exceptions`.
-            PayloadInvalid: an argument is neither a child nor a task id, is this task itself, or is a later turn of
-                its conversation.
+            PayloadInvalid: an argument is neither a child nor a task id, or cannot end before this task does: it is
+                this task itself, a later turn of its conversation, or part of a deadlock.
             TaskFailed: a task failed, was cancelled or was quarantined. With `return_exceptions` the error is
                 returned in place of that result.
         """

@@ -13,6 +13,7 @@ from actonce.core.errors import PayloadInvalid, TaskFailed, WaitTimeout
 from actonce.engine.actions import Actions
 from actonce.engine.services import HandlerServices
 from actonce.features.steps.api import StepRunner
+from actonce.features.steps.calls import origin
 from actonce.features.steps.identity import of_value
 from actonce.features.steps.operations import Operation
 from actonce.features.steps.recorded import BEGINNING, CALL, GATHER
@@ -33,6 +34,29 @@ class TasksFailed(Exception):
         super().__init__(f"{len(reasons) - reasons.count(None)} of {len(reasons)}")
         self.reasons = reasons
         """In the order of the sorted ids; None for a success."""
+
+
+class Deadlocked(Exception):
+    """The recorded outcome of a gather that was refused after it had begun. Its name is stored."""
+
+
+class _Patience:
+    """See `Patience`. Make it right before the wait."""
+
+    def __init__(self, steps: StepRunner, operation: Operation, *, has_timeout: bool) -> None:
+        self._run = steps.run
+        self._operation = operation
+        self._has_timeout = has_timeout
+        self._surroundings = steps.surroundings()
+        self._is_hidden = origin.get() is not None and steps.run.spec.is_async
+        """The timers and groups of async code in a worker process cannot be seen from here."""
+
+    def has_limit(self) -> bool:
+        return self._has_timeout or self._surroundings.has_timer
+
+    def is_endless(self) -> bool:
+        is_alone = self._operation.is_alone and not self._operation.group.scope and not self._run.branches
+        return is_alone and not self._is_hidden and not self._surroundings.may_be_cancelled
 
 
 class Gathering:
@@ -57,6 +81,10 @@ class Gathering:
         with steps.replay.under_way(self._operation):
             try:
                 packed = await self._perform(limit)
+            except Deadlocked as deadlock:
+                refusal = PayloadInvalid(str(deadlock))
+                steps.errors.release_if_uncaught(refusal, CALL + self._operation.id)
+                raise refusal from None
             except TasksFailed as failed:
                 for task, reason in zip(self._sorted, failed.reasons, strict=True):
                     if reason is not None:
@@ -102,18 +130,22 @@ class Gathering:
         """The packed results.
 
         Raises:
-            TasksFailed, WaitTimeout: not all have one.
+            TasksFailed, WaitTimeout, Deadlocked: not all have one.
         """
         services = self._services
         run = self._steps.run
         deadline = self._steps.deadline
         check_run(run)
         check_reads(run)
+        patience = _Patience(self._steps, self._operation, has_timeout=left_s < math.inf)
         with deadline.waiting(), anyio.move_on_after(max(0.0, left_s)) as scope:
-            done: list[Done] = await services.ask_unless(lambda reply: services.children.gather(run, tasks, reply))
+            gather = partial(services.children.gather, run, tasks, patience)
+            done: list[Done] | str = await services.ask_unless(gather)
         check_run(run)
         if scope.cancelled_caught:
             raise WaitTimeout(f"the gathered tasks did not all end in time: {', '.join(tasks):.200}")
+        if isinstance(done, str):
+            raise Deadlocked(done)
         packed = [await services.values.load(one.result, run, deadline) for one in done]
         if failed := sum(not one.ok for one in done):
             room = REASONS_BYTES_MAX // failed

@@ -8,9 +8,13 @@ ahead of new tasks.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
 from hashlib import blake2b
+from typing import Protocol
 
 from actonce.core.errors import GateClosed, PayloadInvalid
+from actonce.core.events import Event
 from actonce.core.settings import KEY_BYTES_MAX
 from actonce.core.world import nothing
 from actonce.model.run import Run
@@ -23,6 +27,29 @@ from actonce.tasks.turn_queues import POLICY_VERSION
 from actonce_crdt import Done, Task
 
 
+class Patience(Protocol):
+    """What else may end a gather. The handler loop finds that out, and the engine reads it."""
+
+    def has_limit(self) -> bool:
+        """Whether the gather has a timeout, or the handler has put one around it."""
+        ...
+
+    def is_endless(self) -> bool:
+        """Whether nothing in the handler can end it."""
+        ...
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Gather:
+    """A gather that waits."""
+
+    pending: dict[str, None]
+    """Its tasks without an outcome."""
+    patience: Patience
+    refuse: Callable[[str], None]
+    """End it for this reason."""
+
+
 class Children:
     """Children of the tasks that run here."""
 
@@ -31,6 +58,8 @@ class Children:
         self._awaited = awaited
         self._inbox = inbox
         self._executor = executor
+        self.gathers: dict[Run, list[Gather]] = {}
+        self.gather_ended: Event[[Run]] = Event()
 
     def submission(self, task: str) -> Task | None:
         """The entry that created a task, if it is known."""
@@ -45,8 +74,12 @@ class Children:
         known = [done for done in map(self._inbox.outcome, tasks) if done is not None]
         return known if len(known) == len(tasks) else None
 
-    def gather(self, run: Run, tasks: Sequence[str], reply: Callable[[list[Done]], None]) -> Callable[[], None]:
+    def gather(
+        self, run: Run, tasks: Sequence[str], patience: Patience, reply: Callable[[list[Done] | str], None]
+    ) -> Callable[[], None]:
         """Reply with the outcomes of these tasks, in their order, once all have one and a slot is free.
+
+        If the gather is refused as part of a deadlock, the reply is the reason.
 
         Returns how to stop waiting: nobody wants the reply, and the handler, if it goes on, takes a slot when it can.
 
@@ -65,10 +98,10 @@ class Children:
         outcomes: dict[int, Done] = {}
         stops: list[Callable[[], None]] = []
         parked = False
-        waiter = object()
 
         def arrive(index: int, done: Done) -> None:
             outcomes[index] = done
+            waiter.pending.pop(tasks[index], None)
             if parked and len(outcomes) == len(tasks):
                 unpark(answer)
 
@@ -76,28 +109,35 @@ class Children:
             nonlocal parked
             parked = False
             self._awaited.drop(waiter)
+            self.gathers[run].remove(waiter)
+            if not self.gathers[run]:
+                del self.gathers[run]
+            self.gather_ended.emit(run)
             self._executor.unpark(run, then)
 
-        def stop() -> None:
+        def stop(then: Callable[[], None] = nothing) -> None:
             for one in stops:
                 one()
             if parked:
-                unpark(nothing)
+                unpark(then)
 
         def answer() -> None:
             reply([outcomes[index] for index in range(len(tasks))])
 
+        waiter = Gather({}, patience, refuse=lambda why: stop(partial(reply, why)))
         for index, task in enumerate(tasks):
             known = self._inbox.outcome(task)
             if known is not None:  # no wait, or a handler that kills its process would seem to progress
                 outcomes[index] = known
                 continue
+            waiter.pending[task] = None
             stops.append(self._inbox.result(task, lambda done, index=index: arrive(index, done)))  # type: ignore[misc]
         if len(outcomes) == len(tasks):
             answer()
         else:
             parked = True
             self._awaited.put(waiter, tuple(tasks))
+            self.gathers.setdefault(run, []).append(waiter)
             self._executor.park(run)
         return stop
 

@@ -114,10 +114,26 @@ class ConcurrencyGroups:
 
     def blockers(self, task: str) -> list[str]:
         """The active tasks of its group, if this one waits until one of them ends."""
+        name = self.awaited_by(task)
+        return self.holders(name)[0] if name else []
+
+    def awaited_by(self, task: str) -> str:
+        """The id of its group, if that is full without it; else ""."""
+        if not self.lacks_ticket(task):
+            return ""
+        name = self._group_of[task]
+        group = self._groups[name]
+        return name if len(group.active) >= self._limit(group.kind) else ""
+
+    def lacks_ticket(self, task: str) -> bool:
+        """Whether a task is due, and waits for the owner of its group to give it a place."""
         group = self._groups.get(self._group_of.get(task, ""))
-        if group is None or task in group.active or len(group.active) < self._limit(group.kind):
-            return []
-        return sorted(group.active)
+        return group is not None and task not in group.active and self._limit(group.kind) < math.inf
+
+    def holders(self, name: str) -> tuple[list[str], int]:
+        """The active tasks of a full group, and its limit."""
+        group = self._groups[name]
+        return sorted(group.active), int(self._limit(group.kind))
 
     def owners_changed(self) -> None:
         """Any group may have become ours."""

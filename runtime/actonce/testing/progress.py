@@ -30,7 +30,8 @@ def is_at_rest(engine: Engine) -> bool:
     if any(one.due_ms <= engine.world.wall() * 1000 for one in _dormant(engine)):
         return False
     is_durable = engine.ledger.durable_clock == engine.ledger.next_clock
-    return is_durable and all(_waits(engine, task) for task in [*engine.executor.running, *engine.claims.open])
+    all_wait = is_durable and all(_waits(engine, task) for task in [*engine.executor.running, *engine.claims.open])
+    return all_wait and not engine.deadlocks.will_refuse()
 
 
 def _dormant(engine: Engine) -> Iterator[OpenTask]:

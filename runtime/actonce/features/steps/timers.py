@@ -16,6 +16,7 @@ from types import CellType, FunctionType, MethodType
 from typing import Any
 
 import anyio
+import anyio.abc
 
 from actonce.features.steps.recorded import Moment, Outcome, Recorded, start_of_wait
 from actonce_crdt import stamp_wall_s
@@ -70,6 +71,24 @@ class Timers:
                     timer.reschedule(_deadline(timer) - seconds)
 
 
+class Surroundings:
+    """What may cancel the wait that the current task is about to begin. It is found without delaying that task."""
+
+    def __init__(self, main: object) -> None:
+        self.has_timer = False
+        self.may_be_cancelled = True
+        """It is in a task group or a cancel scope, or nothing is known yet."""
+        tasks = [one for one in dict.fromkeys((asyncio.current_task(), main)) if isinstance(one, asyncio.Task)]
+        asyncio.get_running_loop().call_soon(self._scan, tasks)
+
+    def _scan(self, tasks: list[asyncio.Task[Any]]) -> None:
+        coroutines = [one for task in tasks for one in _handler_chain(task)]
+        managers = (one for coroutine in coroutines for one in _open_managers(gc.get_referents(coroutine)))
+        groups = asyncio.TaskGroup | anyio.abc.TaskGroup | anyio.CancelScope
+        self.has_timer = any(timer for task in tasks for timer in _timers_of(task))
+        self.may_be_cancelled = any(isinstance(one, groups) for one in managers)
+
+
 class ResumedTimers:
     """Lets the timers around a wait go on in a rerun, and has them end again what they have ended before."""
 
@@ -110,12 +129,16 @@ class ResumedTimers:
 
 
 def _timers_of(task: asyncio.Task[Any]) -> Iterator[Timer]:
+    return (one for coroutine in _handler_chain(task) for one in _held_by(coroutine) if _deadline(one) < math.inf)
+
+
+def _handler_chain(task: asyncio.Task[Any]) -> Iterator[object]:
     for coroutine in _await_chain(task.get_coro()):
         frame = getattr(coroutine, "cr_frame", None) or getattr(coroutine, "ag_frame", None)
         if frame is None or frame.f_code is asyncio.sleep.__code__:
             continue
         if not str(frame.f_globals.get("__name__")).startswith("actonce."):
-            yield from (one for one in _held_by(coroutine) if _deadline(one) < math.inf)
+            yield coroutine
 
 
 def _await_chain(awaited: object) -> Iterator[object]:
