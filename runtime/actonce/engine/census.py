@@ -1,11 +1,13 @@
 """The resident tasks in groups that reports need not look into, so that a report costs the same with any backlog.
 
-A task is classified again only after its entries, its sleep or its place in a conversation have changed, or its start
-time has come. Changes are merely noted when they happen, and applied in batches by ticks and reads. Nothing here acts.
+A task is classified again only after its entries, its sleep or its place in a conversation have changed, its start
+time has come, or it has become overdue. Changes are merely noted when they happen, and applied in batches by ticks and
+reads. Nothing here acts.
 """
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator, Mapping
 from enum import IntEnum, auto
@@ -16,6 +18,7 @@ from actonce.core.archive import Position
 from actonce.features.telemetry.service import due_since_s
 from actonce.storage.ledger import Ledger
 from actonce.tasks.alarms import Alarms
+from actonce.tasks.concurrency import group_in
 from actonce.tasks.sleepers import Sleepers
 from actonce.tasks.turn_queues import TurnQueues
 from actonce_crdt import TaskState, stamp_wall_s
@@ -23,6 +26,8 @@ from actonce_crdt import TaskState, stamp_wall_s
 TASKS_PER_TICK = 500
 """Changed tasks that one tick classifies. The rest wait for later ticks, or for a read."""
 TASKS_PER_STEP = 16
+OVERDUE_S = 10.0
+"""A due task that has not started for this long is reported, with the cause."""
 
 
 class Category(IntEnum):
@@ -49,6 +54,10 @@ class Group(NamedTuple):
     """With `ok`, the outcome of ended tasks."""
     sources: frozenset[str] = frozenset()
     """What sleepers wait for."""
+    is_overdue: bool = False
+    is_limited: bool = False
+    is_blocked: bool = False
+    """With `is_limited`, sets overdue tasks apart that probably wait for another cause than the rest of their kind."""
 
 
 class Census:
@@ -149,8 +158,6 @@ class Census:
         if state is None:
             return None
         group = self._classify(task, state, wall_ms)
-        if group.category is Category.QUEUED:
-            self._queued_since_s.setdefault(group.kind, {})[task] = queued_since_s(self._ledger, state, wall_ms)
         return _shared(group), (state.task.stamp if state.task is not None else 0, task)
 
     def _classify(self, task: str, state: TaskState, wall_ms: float) -> Group:
@@ -168,10 +175,21 @@ class Census:
         if submission.not_before_ms > wall_ms:
             self._starts.put(task, submission.not_before_ms)
             return Group(Category.HELD, kind)
+        since_s = queued_since_s(self._ledger, state, wall_ms)
         if self._turns.blocker(task) is not None:
-            return Group(Category.HELD, kind)
+            return self._aged(Group(Category.HELD, kind), task, state, since_s, wall_ms)
         self._latest_start_ms = max(self._latest_start_ms, submission.not_before_ms)
-        return Group(Category.QUEUED, kind)
+        self._queued_since_s.setdefault(kind, {})[task] = since_s
+        return self._aged(Group(Category.QUEUED, kind), task, state, since_s, wall_ms)
+
+    def _aged(self, group: Group, task: str, state: TaskState, since_s: float, wall_ms: float) -> Group:
+        """The group of a due task: this one until it is overdue."""
+        overdue_ms = math.ceil((since_s + OVERDUE_S) * 1000)
+        if overdue_ms > wall_ms:
+            self._starts.put(task, overdue_ms)
+            return group
+        is_limited = bool(group_in(state)) and state.ticket is None
+        return group._replace(is_overdue=True, is_limited=is_limited, is_blocked=self._ledger.is_blocked(task))
 
 
 def queued_since_s(ledger: Ledger, state: TaskState, wall_ms: float) -> float:

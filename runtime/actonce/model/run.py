@@ -70,6 +70,8 @@ class Run:
     """Keys of effects that may have passed the gate, until the engine knows. Sinks add them from any thread."""
     backoff_until: float = -math.inf
     """On our clock: the end of the backoff that a sink it waits for asked for. Written by the handler loop."""
+    awaits_worker_since: float = field(default=math.inf, kw_only=True)
+    """On our clock, while it waits for a worker process. Written by the handler loop."""
     writes: list[Write] = field(default_factory=list)
     """Its handler's memory writes, applied if the attempt succeeds. Until then only the handler loop touches them."""
     missing_blob: BlobRef | None = None

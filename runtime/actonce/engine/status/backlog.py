@@ -14,6 +14,7 @@ from itertools import chain
 from actonce.engine.census import Category, queued_since_s
 from actonce.engine.engine import Engine
 from actonce.engine.status import counts
+from actonce.engine.status.overdue import overdue
 from actonce.engine.status.states import ARCHIVED_STATES, DEAD, ended_state
 from actonce.engine.status.steps import Steps, slices
 from actonce.storage.archive_rows import OPEN
@@ -41,6 +42,8 @@ class Backlog:
     """Kind -> how long its oldest queued task has waited."""
     dead: Counter[tuple[str, str]] = field(default_factory=Counter)
     """By kind and one of `DEAD`."""
+    overdue: Counter[str] = field(default_factory=Counter)
+    """By `Cause`."""
 
 
 def backlog(engine: Engine) -> Steps[Backlog]:
@@ -79,6 +82,8 @@ def backlog(engine: Engine) -> Steps[Backlog]:
         found.open[label(kind), phase] += count
     for kind, since_s in scan.queued_since_s.items():
         found.queue_age_s[label(kind)] = max(wall_s - since_s, found.queue_age_s.get(label(kind), 0.0))
+    for row in (yield from overdue(engine)):
+        found.overdue[row["cause"]] += row["count"]
     return found
 
 

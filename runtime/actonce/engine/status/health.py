@@ -9,6 +9,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from actonce.engine.census import OVERDUE_S
 from actonce.engine.engine import Engine
 from actonce.engine.status import archive, blobs, copies, counts, encryption, versions
 from actonce.features.effects.doubts import Doubts
@@ -58,6 +59,7 @@ def troubles(engine: Engine) -> Iterator[str]:
     yield from placements(engine.agent, engine.membership)
     yield from handlers(engine)
     yield from held(engine)
+    yield from deadlocks(engine)
     yield from engine.engine_stalls.warnings()
     yield from engine.stall_holds.warnings()
     yield from engine.listeners.warnings()
@@ -306,6 +308,15 @@ def held(engine: Engine) -> Iterator[str]:
         yield (
             f"{count} held because the deployed code does not fit what was recorded, such as {min(tasks)}. Roll back "
             "or deploy a fix. `actonce tasks --waiting-for deploy` lists them; `actonce dead retry` runs one anyway."
+        )
+
+
+def deadlocks(engine: Engine) -> Iterator[str]:
+    """Cycles of waits in which no gather is refused, because a handler might still end one itself."""
+    if cycles := engine.deadlocks.cycles(OVERDUE_S):
+        yield (
+            f"tasks wait for each other: {min(cycles)}. None goes on, unless a handler gives up its gather. Cancel "
+            "one of them, and give the children another kind, key or conversation."
         )
 
 

@@ -29,6 +29,7 @@ from actonce.engine.status import waits as wait_report
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.diagnostics import traceback_at, without_diagnostics
 from actonce.engine.status.health import refusals, troubles
+from actonce.engine.status.overdue import overdue
 from actonce.engine.status.results import (
     AdmissionRow,
     Explanation,
@@ -41,7 +42,6 @@ from actonce.engine.status.results import (
 )
 from actonce.engine.status.states import EFFECT_STATES, TASK_STATES, effect_state, outcome_state
 from actonce.engine.status.steps import Steps, finish
-from actonce.features.conversations.taking import taker_of
 from actonce.features.sources.scheduler import mesh_wall
 from actonce.features.steps.recorded import describe_step, is_bookkeeping, moment_of
 from actonce.mesh.condition import UNFIT
@@ -173,6 +173,7 @@ def read_status(engine: Engine) -> Steps[Status]:
     membership = engine.membership
     ledger = engine.ledger
     tasks = yield from counts.tasks(engine, partial(task_state, engine))
+    overdue_rows = yield from overdue(engine)
     effects = counts.effects(ledger, effect_state)
     return {
         "agent": engine.agent.name,
@@ -201,6 +202,7 @@ def read_status(engine: Engine) -> Steps[Status]:
             for pool in engine.executor.slots.pools
             if (count := engine.claims.awaiting_slot(pool))
         ],
+        "overdue": overdue_rows,
         "quotas": {
             key: {
                 "held": slot.account.held,
@@ -288,7 +290,7 @@ def task_state(engine: Engine, task: str, state: TaskState) -> str:
     if claim is None or not here:
         ordered = state.task is not None and engine.controls.held(state.task.kind)  # fast path for large backlogs
         return "held" if ordered or _held(engine, state) is not None else "open"
-    if _held_by_control(engine, state) is not None or _held_by_turn(engine, state) is not None:
+    if wait_reasons.held_by_control(engine, state) is not None or wait_reasons.held_by_turn(engine, state) is not None:
         return "held"
     if task not in engine.executor.running and engine.fenced.waiting(task):
         return "waiting"
@@ -402,45 +404,10 @@ def _held(engine: Engine, state: TaskState) -> str | None:
         return reason
     wait = _wait(engine, state)
     if wait is None:
-        return _held_by_turn(engine, state) or _held_by_control(engine, state)
+        return wait_reasons.held_by_turn(engine, state) or wait_reasons.held_by_control(engine, state)
     if wait.on:
-        if engine.ledger.task(wait.on).task is not None:
-            return f"waits for {wait.on}"
-        return (
-            f"waits for {wait.on}, which is not known here. It cannot start without it. Submit that task, or "
-            "cancel this one."
-        )
+        return wait_reasons.held_by_task(engine, wait.on)
     return f"waits until {moment(wait.until_ms / 1000)}"
-
-
-def _held_by_turn(engine: Engine, state: TaskState) -> str | None:
-    """The wait reason of a turn that is not the head of its conversation."""
-    if state.turn is None or state.turn.key in engine.executor.running:
-        return None
-    head = engine.turns.blocker(state.turn.key)
-    if head and taker_of(engine.ledger, state.turn.key) == head:
-        return f"was merged into {head}, and gets its outcome"
-    return f"waits for {head}, the current turn of the conversation {state.turn.conversation}" if head else None
-
-
-def _held_by_control(engine: Engine, state: TaskState) -> str | None:
-    """The wait reason of an open task that a control command holds back, as far as this replica can tell."""
-    if state.task is None or not engine.controls.concerns(state.task.kind):
-        return None
-    task = state.task.key
-    kind = state.task.kind
-    members = engine.membership.in_play()
-    holders = engine.claims.holders(state) & members
-    if task in engine.executor.running:
-        return None
-    if holders and engine.me not in holders:
-        cut = engine.controls.cancelled_by(kind, engine.world.wall(), engine.settings.drain_s)
-        return control.held(engine.controls, state, min(holders).name) if cut else None
-    placement = engine.agent.tasks[kind].placement if kind in engine.agent.tasks else SPREAD
-    first = (
-        engine.me if holders else owner(placement_key(task, state), members, engine.membership.able(kind), placement)
-    )
-    return control.held(engine.controls, state, (first or engine.me).name)
 
 
 def _ranking(task: str, members: frozenset[Member], placement: Placement) -> list[Member]:

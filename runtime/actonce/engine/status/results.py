@@ -182,6 +182,17 @@ class EncryptionStatus(TypedDict):
     lacking_secret: list[str]
 
 
+class OverdueRow(TypedDict):
+    """Due tasks of one kind that one cause has kept back for 10 s. The last three keys describe one of them."""
+
+    kind: str
+    cause: str
+    count: int
+    task: str
+    waited_s: float
+    reason: str
+
+
 class Status(TypedDict):
     """The overview behind `actonce status`. `degraded` holds the health warnings."""
 
@@ -203,6 +214,7 @@ class Status(TypedDict):
     orders: list[ControlRow]
     slots: dict[str, int]
     slot_shortages: list[str]
+    overdue: list[OverdueRow]
     quotas: dict[str, dict[str, int]]
     document: DocumentStatus
     archive: ArchiveStatus

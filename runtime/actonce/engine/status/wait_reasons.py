@@ -1,15 +1,27 @@
-"""For `explain`: why an open task waits, the views of the members, and notes on the replicas that claimed it."""
+"""Why an open task waits. For `explain` also the views of the members, and notes on the replicas that claimed it."""
 
 from __future__ import annotations
 
+import math
 import shlex
 from collections.abc import Iterable, Iterator
+from enum import StrEnum
+from typing import NamedTuple
 
+from actonce.core import ownership
 from actonce.core.ownership import Member, View
+from actonce.core.placement import SPREAD
 from actonce.engine.engine import Engine
-from actonce.engine.status import blobs, elections, followers
+from actonce.engine.status import blobs, control, elections, followers
+from actonce.engine.status import waits as wait_report
+from actonce.features.conversations.taking import taker_of
+from actonce.mesh.condition import Condition
 from actonce.mesh.peers import Peer
+from actonce.model.run import Run
+from actonce.tasks import readiness
 from actonce.tasks.contenders import stand_in_s
+from actonce.tasks.control_state import describe
+from actonce.tasks.delegation import is_delegated_to
 from actonce.tasks.turn_queues import placement_key
 from actonce_crdt import Claim, Record, TaskState, stamp_wall_s
 
@@ -28,6 +40,52 @@ NOTED = (
 OURS = ("settled: ", "slept for ")
 
 
+class Cause(StrEnum):
+    """Why a due task does not start. The values are labels of a metric."""
+
+    SLOTS = "slots"
+    WORKER_PROCESSES = "worker_processes"
+    THROTTLED = "throttled"
+    CONCURRENCY = "concurrency"
+    EARLIER_TURN = "earlier_turn"
+    DEPENDENCY = "dependency"
+    DORMANT = "dormant"
+    PAUSED = "paused"
+    STANDBY = "standby"
+    NO_HANDLER = "no_handler"
+    GUARD = "guard"
+    CANNOT_ACT = "cannot_act"
+    LOOP_BLOCKED = "loop_blocked"
+    TAKEOVER = "takeover"
+    STALL_SUSPECT = "stall_suspect"
+    CRASH_SUSPECT = "crash_suspect"
+    DELEGATED = "delegated"
+    REPLICATION = "replication"
+    UNREADABLE = "unreadable"
+    ERASURE = "erasure"
+    STORAGE = "storage"
+    OTHER_REPLICA = "other_replica"
+    UNKNOWN = "unknown"
+
+
+class Reason(NamedTuple):
+    """A cause, and what an operator reads of it."""
+
+    cause: Cause
+    text: str
+
+
+NO_HANDLER = Reason(
+    Cause.NO_HANDLER, "no live replica can run it. It stays open. Start a replica that has its handler."
+)
+LOOP_BLOCKED = Reason(
+    Cause.LOOP_BLOCKED,
+    "the handler loop is blocked here, and no other replica has a free worker slot. It starts when either "
+    "changes. If this lasts, restart this replica.",
+)
+UNKNOWN = Reason(Cause.UNKNOWN, "no cause is known. If this lasts, restart this replica, and report it as a bug.")
+
+
 def waits(engine: Engine, task: str, state: TaskState, owner: Member | None) -> str | None:
     """Why an open task does not run, as far as this replica can tell; None if it runs or has ended."""
     if pending := person(engine, task) or sink(engine, task) or blobs.wait_reason(engine, task):
@@ -36,56 +94,196 @@ def waits(engine: Engine, task: str, state: TaskState, owner: Member | None) -> 
         return followers.waits(state)
     if state.done is not None or state.task is None or task in engine.executor.running:
         return None
+    reason = _blocked(engine, task) or _unstarted(engine, state, owner)
+    return reason.text if reason is not None else None
+
+
+def of_overdue(engine: Engine, state: TaskState) -> Reason:
+    """Why a task that is due has not started."""
+    assert state.task is not None
+    task = state.task.key
+    kind = state.task.kind
+    run = engine.executor.running.get(task)
+    if run is not None and not run.revoked:
+        return _not_begun(engine, run)
+    if blocked := _blocked(engine, task):
+        return blocked
+    wait = readiness.waits(state, engine.ledger.tasks, math.inf)
+    if wait is not None:
+        return Reason(Cause.DEPENDENCY, held_by_task(engine, wait.on))
+    if text := held_by_turn(engine, state):
+        head = engine.ledger.task(engine.turns.blocker(task) or "")
+        return Reason(Cause.EARLIER_TURN, ", which ".join(filter(None, (text, wait_report.reason(engine, head)))))
+    if engine.controls.held(kind):
+        return _paused(engine, kind)
+    if text := held_by_control(engine, state):
+        return Reason(Cause.STANDBY, text)
+    return _unstarted(engine, state, _owner(engine, state)) or UNKNOWN
+
+
+def of_dormant(engine: Engine, kind: str) -> Reason:
+    """Why due tasks of a kind are not loaded from disk."""
+    if engine.controls.held(kind):
+        return _paused(engine, kind)
+    if engine.membership.settled is not None and not any(
+        map(engine.membership.able(kind), engine.membership.in_play())
+    ):
+        return NO_HANDLER
+    return Reason(Cause.DORMANT, "it is on disk, and is loaded once the earlier due tasks of its kind have started.")
+
+
+def _paused(engine: Engine, kind: str) -> Reason:
+    commands = "; ".join(map(describe, engine.controls.for_kind(kind)))
+    return Reason(Cause.PAUSED, f"does not start: {commands}. {control.RESUME}")
+
+
+def _owner(engine: Engine, state: TaskState) -> Member | None:
+    assert state.task is not None
+    spec = engine.agent.tasks.get(state.task.kind)
+    key = placement_key(state.task.key, state)
+    able = engine.membership.able(state.task.kind)
+    return ownership.owner(key, engine.membership.in_play(), able, spec.placement if spec is not None else SPREAD)
+
+
+def held_by_task(engine: Engine, other: str) -> str:
+    """The wait reason of a task that comes after this unfinished one."""
+    if engine.ledger.task(other).task is not None:
+        return f"waits for {other}"
+    return (
+        f"waits for {other}, which is not known here. It cannot start without it. Submit that task, or cancel this one."
+    )
+
+
+def held_by_turn(engine: Engine, state: TaskState) -> str | None:
+    """The wait reason of a turn that is not the head of its conversation."""
+    if state.turn is None or state.turn.key in engine.executor.running:
+        return None
+    head = engine.turns.blocker(state.turn.key)
+    if head and taker_of(engine.ledger, state.turn.key) == head:
+        return f"was merged into {head}, and gets its outcome"
+    return f"waits for {head}, the current turn of the conversation {state.turn.conversation}" if head else None
+
+
+def held_by_control(engine: Engine, state: TaskState) -> str | None:
+    """The wait reason of an open task that a control command holds back, as far as this replica can tell."""
+    if state.task is None or not engine.controls.concerns(state.task.kind):
+        return None
+    task = state.task.key
+    kind = state.task.kind
+    members = engine.membership.in_play()
+    holders = engine.claims.holders(state) & members
+    if task in engine.executor.running:
+        return None
+    if holders and engine.me not in holders:
+        cut = engine.controls.cancelled_by(kind, engine.world.wall(), engine.settings.drain_s)
+        return control.held(engine.controls, state, min(holders).name) if cut else None
+    first = engine.me if holders else _owner(engine, state)
+    return control.held(engine.controls, state, (first or engine.me).name)
+
+
+def _not_begun(engine: Engine, run: Run) -> Reason:
+    """For a task whose attempt has been started here."""
+    if text := blobs.wait_reason(engine, run.task):
+        return Reason(Cause.STORAGE, text)
+    if run.awaits_worker_since < math.inf:
+        text = (
+            "all worker processes are busy here. It starts when one is free. Raise --process-workers, or add a replica."
+        )
+        return Reason(Cause.WORKER_PROCESSES, text)
+    if run.job is not None:
+        return LOOP_BLOCKED
+    return _cannot_act(engine) or Reason(
+        Cause.REPLICATION, "its claim is not yet on the disk here and read by every member. Check disks and links."
+    )
+
+
+def _blocked(engine: Engine, task: str) -> Reason | None:
     if task in engine.ledger.unreadable.blocked:
-        return "it has an entry that this replica cannot read: upgrade Actonce here, or cancel the task"
+        text = "it has an entry that this replica cannot read: upgrade Actonce here, or cancel the task"
+        return Reason(Cause.UNREADABLE, text)
     if engine.ledger.eraser.dirty and engine.ledger.eraser.covers(task):
-        return "its conversation is being erased"
+        return Reason(Cause.ERASURE, "its conversation is being erased")
     if engine.ledger.is_blocked(task):
-        return "its archived row is damaged here, and no peer has repaired it yet"
+        return Reason(Cause.STORAGE, "its archived row is damaged here, and no peer has repaired it yet")
+    return None
+
+
+def _unstarted(engine: Engine, state: TaskState, owner: Member | None) -> Reason | None:
+    """For an open task that does not run here. None if another replica has it, or nothing is in its way."""
+    assert state.task is not None
+    task = state.task.key
     if active := engine.claims.groups.blockers(task):
-        return f"its concurrency limit is reached. It waits for one of {len(active)} tasks to end, such as {active[0]}."
+        text = f"its concurrency limit is reached. It waits for one of {len(active)} tasks to end, such as {active[0]}."
+        return Reason(Cause.CONCURRENCY, text)
     if held := engine.stall_holds.reason(task, state):
-        return held
+        return Reason(Cause.STALL_SUSPECT, held)
+    holders = engine.claims.holders(state) & engine.membership.in_play()
     guard = engine.fenced.waiting(task) or elections.waits(engine, state)
-    if guard:
-        return guard
-    membership = engine.membership
-    holders = engine.claims.holders(state)
-    for member in sorted(holders & membership.in_play()):
-        if member in membership.view.lingering:
-            return (
+    if guard and (holders or not engine.guards.of(state.task.kind).may_ask()):
+        return Reason(Cause.GUARD, guard)
+    for member in sorted(holders):
+        if member in engine.membership.view.lingering:
+            return Reason(
+                Cause.TAKEOVER,
                 f"{member.name} holds it and is silent. Another replica takes over once {member.name} is "
-                "declared dead. No action is needed."
+                "declared dead. No action is needed.",
             )
         if member != engine.me:
             return None
     if owner is None:
-        return "no live replica can run it. It stays open. Start a replica that has its handler."
-    if owner != engine.me:
-        return f"{owner.name} owns it. Only the owner starts it. Run `actonce explain` there for the reason."
+        return NO_HANDLER if engine.membership.settled is not None else _cannot_act(engine)
+    if owner != engine.me and not holders:
+        return _at_owner(engine, owner)
+    reason = _cannot_act(engine) or (None if holders else _deferral(engine, state)) or _no_room(engine, state)
+    return reason or (Reason(Cause.GUARD, guard) if guard else None)
+
+
+def _at_owner(engine: Engine, owner: Member) -> Reason:
+    """What its heartbeats tell."""
+    peer = engine.membership.peers.get(owner.name)
+    cause = Cause.OTHER_REPLICA
+    fact = ""
+    if Condition.LOOP_BLOCKED in engine.membership.condition_of(owner):
+        cause = Cause.LOOP_BLOCKED
+        fact = " Its handler loop is blocked."
+    elif peer is not None and peer.linked and peer.free <= 0:
+        cause = Cause.SLOTS
+        fact = " It has no free worker slot."
+    text = f"{owner.name} owns it.{fact} Only the owner starts it. Run `actonce explain` there for the reason."
+    return Reason(cause, text)
+
+
+def _cannot_act(engine: Engine) -> Reason | None:
     if missing := list(_missing(engine)):
-        return (
+        return Reason(
+            Cause.CANNOT_ACT,
             f"this replica owns it but may not act: {'; '.join(missing)}. It starts once that clears. If this "
-            "lasts, check `actonce status`."
+            "lasts, check `actonce status`.",
         )
-    if engine.me not in holders and (why := _deferral(engine, state)):
-        return why
+    return None
+
+
+def _no_room(engine: Engine, state: TaskState) -> Reason | None:
+    """Why this replica does not start a task that it could claim, or has claimed."""
+    assert state.task is not None
     if state.task.kind in engine.executor.throttled:
-        return (
-            "other tasks of its kind wait for a quota here, or for a sink. It starts when half of them have "
-            "continued. Check `actonce quota` and the sink."
+        return Reason(
+            Cause.THROTTLED,
+            "other tasks of its kind wait for a quota here, for a sink or for a worker process. It starts when half "
+            "of them have continued. Check `actonce quota` and the sink.",
         )
     if engine.executor.is_blocked:
-        return (
-            "the handler loop is blocked here, and no other replica has a free worker slot. It starts when either "
-            "changes. If this lasts, restart this replica."
-        )
+        return LOOP_BLOCKED
     pool = engine.executor.slots.pool_of(state.task.kind)
     if not pool.free:
-        return (
+        return Reason(
+            Cause.SLOTS,
             f"all {pool.size} worker slots are taken here, and no other replica has a free one. It "
-            f"starts when one is free. {engine.executor.slots.advice(pool)}"
+            f"starts when one is free. {engine.executor.slots.advice(pool)}",
         )
+    claim = state.standing
+    if claim is not None and is_delegated_to(engine.me, claim) and not engine.executor.has(state.task.key):
+        return Reason(Cause.DELEGATED, f"{claim.author} has handed it to this replica, which cannot start it yet.")
     return None
 
 
@@ -111,20 +309,27 @@ def sink(engine: Engine, task: str) -> str | None:
     )
 
 
-def _deferral(engine: Engine, state: TaskState) -> str | None:
+def _deferral(engine: Engine, state: TaskState) -> Reason | None:
     """Why this replica does not yet claim a task that it owns, although it may act."""
     assert state.task is not None
+    if engine.claims.groups.lacks_ticket(state.task.key):
+        text = "its concurrency limit has room, but the replica that owns the limit has not given it a place yet."
+        return Reason(Cause.CONCURRENCY, text)
     spec = engine.agent.tasks[state.task.kind]
     left_s = stand_in_s(engine.membership, spec, placement_key(state.task.key, state), engine.world.now())
     if left_s > 0:
-        return (
+        return Reason(
+            Cause.TAKEOVER,
             f"its preferred replica is gone and has {left_s:.0f} s more to return. Another replica then takes "
-            "it. Restart that replica, or wait."
+            "it. Restart that replica, or wait.",
         )
+    if any(any(engine.membership.returning_with(member)) for member in engine.claims.holders(state)):
+        return Reason(Cause.TAKEOVER, "its claimant is about to be a member again, and keeps it. No action is needed.")
     if engine.executor.must_wait(state):
-        return (
+        return Reason(
+            Cause.CRASH_SUSPECT,
             "a process died while it ran, and another such task runs here. Such tasks start one at a time. No "
-            "action is needed."
+            "action is needed.",
         )
     return None
 
@@ -135,6 +340,8 @@ def _missing(engine: Engine) -> Iterator[str]:
     now = engine.world.now()
     if engine.gate.shut:
         yield "its gate is closed"
+    if not engine.claims.enabled:
+        yield "it is shutting down"
     if membership.settled is None:
         yield "it has not caught up since its start"
     elif membership.act_until() <= now:

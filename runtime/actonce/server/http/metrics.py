@@ -16,6 +16,7 @@ from actonce.engine.status.replication import Lag
 from actonce.engine.status.results import ArchiveStatus, Counters, QuotaReport
 from actonce.engine.status.states import DEAD
 from actonce.engine.status.steps import Steps
+from actonce.engine.status.wait_reasons import Cause
 from actonce.features.telemetry.meters import BUCKETS_S, Counts, Histogram, Meters
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -109,6 +110,10 @@ def _backlog(backlog: Backlog, declared: Sequence[str]) -> Iterator[str]:
     yield _family("mesh_open_tasks", "gauge", "Tasks in the mesh without an outcome.", tasks)
     ages = [({"kind": kind}, round(backlog.queue_age_s.get(kind, 0.0), 3)) for kind in kinds]
     yield _family("mesh_queue_age_seconds", "gauge", "How long the oldest queued task in the mesh has waited.", ages)
+    overdue = [({"cause": cause.value}, backlog.overdue[cause]) for cause in Cause]
+    yield _family(
+        "tasks_overdue", "gauge", "Due tasks that have not started for 10 s, as this replica sees them.", overdue
+    )
     dead = [({"kind": kind, "outcome": outcome}, backlog.dead[kind, outcome]) for kind in kinds for outcome in DEAD]
     yield _family("mesh_dead_letters", "gauge", "Retained tasks in the mesh that ended without a result.", dead)
 

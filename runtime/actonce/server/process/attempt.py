@@ -109,11 +109,13 @@ class ProcessAttempt:
             services.tell(partial(services.executor.begin_long_wait, self._run))
 
         timer = self._loop.call_later(SLOT_KEPT_S, give_up_slot)
+        self._run.awaits_worker_since = services.world.now()
         try:
             with self._calls.deadline.waiting():
                 return await self._pool.acquire(self._run)
         finally:
             timer.cancel()
+            self._run.awaits_worker_since = math.inf
             if gives_up_slot:
                 services.tell(partial(services.executor.end_long_wait, self._run))
 

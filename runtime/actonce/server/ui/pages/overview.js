@@ -3,6 +3,7 @@
 import { backlogChart, throughputChart } from "../components/charts.js";
 import { pauseButton } from "../components/controls.js";
 import { describeReplicas, meshMap } from "../components/mesh-map.js";
+import { overdueTable } from "../components/overdue-table.js";
 import { taskTable } from "../components/task-table.js";
 import { badge, callout, card, empty, heading, prose, replica } from "../components/widgets.js";
 import { getPage } from "../lib/api.js";
@@ -44,6 +45,8 @@ export function view({ rows }) {
         {},
         warnings.map((text) => callout("warn", prose(text))),
       ),
+    status.overdue.length > 0 &&
+      card("Overdue", { flush: true, aside: "due, and not started for 10 s" }, overdueTable(status.overdue)),
     card(
       "Recent tasks",
       { flush: true, aside: h("a", { href: href("tasks") }, "All tasks") },
