@@ -78,6 +78,8 @@ class Note(Enum):
     """Loose: what a wait of a chat's turn asks the user."""
     REPLIED = "replied"
     """Loose: the chat message with this key has answered an approval, and is no turn."""
+    GATHERS = "gathers"
+    """Loose: the tasks that the handler waits for now, so that other replicas can find a deadlock."""
     CALL_BEGAN = "call-began"
     """Loose, diagnostic: the input of a step's function, or of a call that the handler observes."""
     CALL_ENDED = "call-ended"

@@ -52,7 +52,7 @@ from actonce.features.steps.service import Steps
 from actonce.features.steps.thread_writes import ThreadWrites
 from actonce.features.steps.threads import Reservation, StepThreads, uses_thread
 from actonce.features.steps.timeouts import time_limit
-from actonce.features.steps.timers import ResumedTimers, Timers
+from actonce.features.steps.timers import ResumedTimers, Surroundings, Timers
 from actonce.features.telemetry.api import BUILT_IN, ObservedStep
 from actonce.features.telemetry.service import Telemetry
 from actonce.model.run import Gate, Run
@@ -268,6 +268,10 @@ class StepRunner:
     async def timers(self) -> Timers:
         """The time limits that the handler has put around the code that runs here."""
         return await Timers.around(self._main)
+
+    def surroundings(self) -> Surroundings:
+        """The same, and its task groups, once the code that runs here has begun to wait."""
+        return Surroundings(self._main)
 
     def _delivered(self, step: Call, ran: Moment) -> None:
         self.replay.delivered(step.operation, ran=BEGINNING if step.name.startswith(BUILT_IN) else ran)

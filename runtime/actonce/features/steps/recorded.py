@@ -252,6 +252,8 @@ def describe_step(step: Step) -> str:
             return "asked the user"
         case Note.REPLIED:
             return "took a chat message as the answer to an approval"
+        case Note.GATHERS:
+            return "told the other replicas which tasks it gathers"
         case Note.CALL_BEGAN:
             return f"called {label!r}"
         case Note.CALL_ENDED:
