@@ -60,6 +60,8 @@ class Wait(NamedTuple):
 
     until_ms: int = 0
     on: str = ""
+    unless_failed: tuple[str, ...] = ()
+    """Further tasks, whose failure ends the wait."""
 
 
 class TaskLookup(Protocol):
@@ -115,11 +117,8 @@ def waits(state: TaskState, tasks: TaskLookup, wall_ms: float) -> Wait | None:
         return None
     if task.not_before_ms > wall_ms:
         return Wait(until_ms=task.not_before_ms)
-    for key in task.after:
-        other = tasks.get(key)
-        if other is None or other.done is None:
-            return Wait(on=key)
-    return None
+    unfinished = [key for key in dict.fromkeys(task.after) if (other := tasks.get(key)) is None or other.done is None]
+    return Wait(on=unfinished[0], unless_failed=tuple(unfinished[1:]) if task.needs_ok else ()) if unfinished else None
 
 
 def failed_before(task: Task, tasks: TaskLookup) -> str | None:
@@ -149,8 +148,8 @@ class Readiness:
         self._far_scan_scheduled = False
         self._on: dict[str, dict[str, None]] = {}
         """Task -> those that wait for it."""
-        self._waiting: dict[str, str] = {}
-        """Task -> the one that it waits for."""
+        self._waiting: dict[str, tuple[str, ...]] = {}
+        """Task -> those whose outcome may end its wait."""
 
     def __len__(self) -> int:
         return len(self._ready)
@@ -188,8 +187,9 @@ class Readiness:
         """It waits."""
         if wait.on:
             self._wait_no_more(task)
-            self._on.setdefault(wait.on, {})[task] = None
-            self._waiting[task] = wait.on
+            self._waiting[task] = (wait.on, *wait.unless_failed)
+            for other in self._waiting[task]:
+                self._on.setdefault(other, {})[task] = None
         elif task not in self._timers:
             wait_s = max(0.0, wait.until_ms / 1000 - self._world.wall())
             if wait_s > SCAN_S_MAX:
@@ -223,11 +223,10 @@ class Readiness:
 
     def ended(self, task: str) -> None:
         """Rescan the tasks that waited for this one, which now has an outcome."""
-        waiting = self._on.pop(task, None)
-        if waiting is not None:
+        if waiting := list(self._on.get(task, ())):
             for one in waiting:
-                self._waiting.pop(one, None)
-            self._rescan(list(waiting))
+                self._wait_no_more(one)
+            self._rescan(waiting)
 
     def over(self, task: str) -> None:
         """It will never begin: it has an outcome, or was forgotten."""
@@ -236,8 +235,7 @@ class Readiness:
         self._wait_no_more(task)
 
     def _wait_no_more(self, task: str) -> None:
-        on = self._waiting.pop(task, None)
-        if on is not None:
+        for on in self._waiting.pop(task, ()):
             waiting = self._on[on]
             waiting.pop(task)
             if not waiting:
