@@ -6,11 +6,11 @@ This is each replica's own cache policy. Nothing is written, and any entry for a
 from __future__ import annotations
 
 import math
-from collections.abc import Container
+from collections.abc import Container, Iterator
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import islice, takewhile
 
-from actonce.core.archive import NEVER, OpenOrder
+from actonce.core.archive import NEVER, OpenOrder, OpenTask
 from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.storage.ledger import Ledger
@@ -79,6 +79,13 @@ class Dormancy:
     def open_tasks(self) -> list[str]:
         """Their ids. There may be millions."""
         return [*self._claims.open, *(one.task for one in self._ledger.dormant.entries())]
+
+    def due_before(self, kind: str, until_ms: float) -> Iterator[OpenTask]:
+        """The tasks of a kind that are still dormant though they were due by then, earliest first."""
+        start = self._deadlines.get(kind, _Deadlines()).start
+        listed = self._ledger.archive.open_tasks(OpenOrder.DUE, (kind, *start)) if start[0] <= until_ms else ()
+        due = takewhile(lambda one: one.kind == kind and one.due_ms <= until_ms, listed)
+        return (one for one in due if one.task not in self._ledger.state.tasks)
 
     def recover(self) -> None:
         """Call it once the ledger has recovered."""
