@@ -206,6 +206,7 @@ class Engine(Parts):
         if now < self.gate.until:
             self.deletions.tick()
             self.due_schedules.tick()
+            self.deadlocks.tick()
         self.compactor.tick(
             acting=now < self.gate.until and self.claims.enabled, crowded=self.executor.slots.is_crowded
         )

@@ -63,6 +63,7 @@ from actonce.features.telemetry.service import Telemetry
 from actonce.features.tokens.revocations import Revocations
 from actonce.features.tokens.service import Tokens
 from actonce.features.waits.api import WaitServices
+from actonce.features.waits.deadlocks import Deadlocks
 from actonce.features.waits.holds import Holds
 from actonce.features.waits.service import Waits
 from actonce.features.waits.signals import SIGNAL, Signals
@@ -686,6 +687,20 @@ class Parts:
             running=self.executor.running,
             wall=partial(mesh_wall, self.world, self.membership),
         )
+        self.children = Children(
+            ledger=self.ledger, inbox=self.inbox, executor=self.executor, awaited=self.claims.awaited
+        )
+        self.deadlocks = Deadlocks(
+            world=self.world,
+            ledger=self.ledger,
+            membership=self.membership,
+            barrier=self.barrier,
+            executor=self.executor,
+            claims=self.claims,
+            turns=self.turns,
+            children=self.children,
+            steps=self.steps,
+        )
         self.purge = Purge(world=self.world, ledger=self.ledger, texts=self.texts, blobs=self.blobs, note=self.note)
 
     def _build_services(self) -> HandlerServices:
@@ -712,9 +727,7 @@ class Parts:
             executor=self.executor,
             steps=steps,
             inbox=self.inbox,
-            children=Children(
-                ledger=self.ledger, inbox=self.inbox, executor=self.executor, awaited=self.claims.awaited
-            ),
+            children=self.children,
             conversations=self.conversations,
             quotas=self.quotas,
             memory=self.memory,
@@ -904,6 +917,7 @@ class Parts:
         self.claims.sleepers.moved.subscribe(self.census.mark_dirty)
         self.turns.moved.subscribe(self.census.mark_dirty)
         self.turns.moved.subscribe(self.dormancy.turn_moved)
+        self.children.gather_ended.subscribe(self.deadlocks.gather_ended)
         self.claims.taking_over.subscribe(self.telemetry.taking_over)
         self.executor.starting.subscribe(self.telemetry.run_starting)
 
