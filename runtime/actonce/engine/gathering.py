@@ -40,8 +40,8 @@ class Deadlocked(Exception):
     """The recorded outcome of a gather that was refused after it had begun. Its name is stored."""
 
 
-class _Patience:
-    """See `Patience`. Make it right before the wait."""
+class _Exits:
+    """What else may end one gather. Make it right before the wait."""
 
     def __init__(self, steps: StepRunner, operation: Operation, *, has_timeout: bool) -> None:
         self._run = steps.run
@@ -137,9 +137,9 @@ class Gathering:
         deadline = self._steps.deadline
         check_run(run)
         check_reads(run)
-        patience = _Patience(self._steps, self._operation, has_timeout=left_s < math.inf)
+        exits = _Exits(self._steps, self._operation, has_timeout=left_s < math.inf)
         with deadline.waiting(), anyio.move_on_after(max(0.0, left_s)) as scope:
-            gather = partial(services.children.gather, run, tasks, patience)
+            gather = partial(services.children.gather, run, tasks, exits)
             done: list[Done] | str = await services.ask_unless(gather)
         check_run(run)
         if scope.cancelled_caught:

@@ -27,7 +27,7 @@ from actonce.tasks.turn_queues import POLICY_VERSION
 from actonce_crdt import Done, Task
 
 
-class Patience(Protocol):
+class Exits(Protocol):
     """What else may end a gather. The handler loop finds that out, and the engine reads it."""
 
     def has_limit(self) -> bool:
@@ -45,7 +45,7 @@ class Gather:
 
     pending: dict[str, None]
     """Its tasks without an outcome."""
-    patience: Patience
+    exits: Exits
     refuse: Callable[[str], None]
     """End it for this reason."""
 
@@ -75,7 +75,7 @@ class Children:
         return known if len(known) == len(tasks) else None
 
     def gather(
-        self, run: Run, tasks: Sequence[str], patience: Patience, reply: Callable[[list[Done] | str], None]
+        self, run: Run, tasks: Sequence[str], exits: Exits, reply: Callable[[list[Done] | str], None]
     ) -> Callable[[], None]:
         """Reply with the outcomes of these tasks, in their order, once all have one and a slot is free.
 
@@ -124,7 +124,7 @@ class Children:
         def answer() -> None:
             reply([outcomes[index] for index in range(len(tasks))])
 
-        waiter = Gather({}, patience, refuse=lambda why: stop(partial(reply, why)))
+        waiter = Gather({}, exits, refuse=lambda why: stop(partial(reply, why)))
         for index, task in enumerate(tasks):
             known = self._inbox.outcome(task)
             if known is not None:  # no wait, or a handler that kills its process would seem to progress

@@ -199,14 +199,19 @@ def test_a_long_gather_writes_few_notes(kind, most):
     run(scenario)
 
 
-def test_before_the_upgrade_nothing_is_written_and_the_limit_is_named():
+def test_before_the_upgrade_a_cycle_across_replicas_writes_no_note_and_its_limit_is_named():
     async def scenario():
-        lab = await started(nested(), "abc", *CYCLES["five levels"], version=3)
+        lab = await started(nested(other={"concurrency": 1}), "abc", *CYCLES["two groups"], version=3)
         await lab.lapse(15)
+        assert sum(bool(engine.children.gathers) for engine in lab.live()) == 2
         assert notes(lab) == []
-        assert [row["cause"] for row in reporting.status(lab.engine("a"))["overdue"]] == ["concurrency"]
+        assert {row["cause"] for row in reporting.status(lab.engine("a"))["overdue"]} == {"concurrency"}
 
     run(scenario)
+
+
+def test_before_the_upgrade_a_cycle_on_one_replica_is_ended():
+    assert len(finish(nested(), "a", *CYCLES["a child"], version=3)) == 1
 
 
 @pytest.mark.parametrize("victim", "abc")

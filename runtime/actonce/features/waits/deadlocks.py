@@ -1,6 +1,6 @@
 """Ends cycles of waits by refusing one `ctx.gather`, and names those that it must not end.
 
-`runtime/docs/internals/ownership.md` has the argument.
+`runtime/docs/internals/waits.md` has the argument.
 """
 
 from __future__ import annotations
@@ -164,9 +164,9 @@ class Deadlocks:
         return WaitGraph(ledger=self._ledger, groups=self._claims.groups, turns=self._turns, gathered=gathered)
 
     def _here(self, run: Run) -> Gathered:
-        gathers = [one for one in self._children.gathers.get(run, ()) if not one.patience.has_limit()]
+        gathers = [one for one in self._children.gathers.get(run, ()) if not one.exits.has_limit()]
         tasks = dict.fromkeys(islice(chain.from_iterable(one.pending for one in gathers), TASKS_MAX))
-        is_certain = len(gathers) == 1 and gathers[0].patience.is_endless() and self._executor.idle_waits(run) == 1
+        is_certain = len(gathers) == 1 and gathers[0].exits.is_endless() and self._executor.idle_waits(run) == 1
         return Gathered(tuple(tasks), is_certain)
 
     def _elsewhere(self, task: str, state: TaskState) -> Gathered:

@@ -81,9 +81,8 @@ class WaitGraph:
         if failed_before(state.task, self._ledger.tasks) is not None:
             return None
         if earlier := [other for other in state.task.after if self._ledger.task(other).done is None]:
-            return Need(
-                "comes after", earlier, stuck_at=len(earlier) if state.task.needs_ok else 1
-            )  # a failure ends it
+            stuck_at = len(earlier) if state.task.needs_ok else 1  # the failure of any one ends the wait
+            return Need("comes after", earlier, stuck_at=stuck_at)
         if gathered := self._gathered(task, state):
             return Need("gathers", gathered, is_gather=True)
         if self._turns.interrupter_of(state) is not None:
