@@ -216,7 +216,7 @@ def status_page(facts: dict[str, Any]) -> RenderableType:
         *(Text.assemble(("archive  ", "bold"), cell(line)) for line in _archive_lines(facts)),
         *(Text.assemble(("links    ", "bold"), cell(line)) for line in _link_lines(facts)),
         *(Text.assemble(("slots    ", "bold"), cell(line)) for line in facts.get("slot_shortages", ())),
-        *(Text.assemble(("overdue  ", "bold"), line) for line in _overdue_lines(facts)),
+        *(Text.assemble(("waiting  ", "bold"), line) for line in _overdue_lines(facts)),
         *(Text.assemble(("ignored  ", "bold"), line) for line in _ignored_lines(facts)),
     ]
     parts += [Text(cell(f"degraded: {fact}"), style="yellow") for fact in facts["degraded"]]
@@ -234,7 +234,7 @@ def status_lines(facts: dict[str, Any]) -> list[str]:
         *(f"archive {line}" for line in _archive_lines(facts)),
         *(f"links {line}" for line in _link_lines(facts)),
         *(f"slots {line}" for line in facts.get("slot_shortages", ())),  # release 0.2.0 reports none
-        *(f"overdue {line}" for line in _overdue_lines(facts)),
+        *(f"waiting {line}" for line in _overdue_lines(facts)),
         *(f"ignored {line}" for line in _ignored_lines(facts)),
         *(f"degraded: {fact}" for fact in facts["degraded"]),
         *(f"note: {note}" for note in facts["notes"][-NOTES:]),
@@ -242,7 +242,7 @@ def status_lines(facts: dict[str, Any]) -> list[str]:
 
 
 def _overdue_lines(facts: dict[str, Any]) -> list[str]:
-    line = "{cause}: {count:,} of kind {kind}, such as {task} for {waited_s:,.0f} s: {reason}"
+    line = "to start ({cause}): {count:,} of kind {kind}, such as {task} for {waited_s:,.0f} s: {reason}"
     return [cell(line.format_map(row)) for row in facts.get("overdue", ())]  # release 0.3.0 reports none
 
 

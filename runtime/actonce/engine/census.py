@@ -68,6 +68,8 @@ class Census:
         self._sleepers = sleepers
         self._turns = turns
         self._wall = wall
+        self.began_s = wall()
+        """The unix time since which this process has watched its tasks."""
         self._dirty: set[str] = set()
         self.mark_dirty: Callable[[str], None] = self._dirty.add
         """Note that a task may belong to another group."""

@@ -256,3 +256,17 @@ def test_after_two_stopped_replicas_the_third_takes_over_once_it_knows_better(on
         assert await mesh.until(lambda: mesh.engine(stopped[0]).ledger.task("good/1").done is not None, 15.0)
 
     run(scenario)
+
+
+@pytest.mark.slow
+def test_status_names_why_a_held_task_does_not_start():
+    async def scenario():
+        mesh = Frozen(1, hold_s=10_000.0)
+        await mesh.begin()
+        await mesh.lapse(30)
+        [last] = mesh.nodes.keys() - set(mesh.froze)
+        rows = status(mesh.engine(last))["overdue"]
+        assert {row["cause"] for row in rows} == {"stall_suspect"}
+        assert BAD in [row["task"] for row in rows]  # so is a task that ran beside it
+
+    run(scenario)

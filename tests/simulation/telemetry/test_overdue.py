@@ -5,13 +5,12 @@ from collections import Counter
 from dataclasses import replace
 
 import anyio
-import pytest
 from tests.runtime.harness import Lab, run
-from tests.simulation.stalls.test_gil import BAD, Frozen
+from tests.simulation.waits.waiting import ARCHIVING
 
 from actonce.cli.show import status_lines
 from actonce.core.placement import Traits
-from actonce.core.settings import EAGER_ARCHIVE, LAN
+from actonce.core.settings import LAN
 from actonce.engine.census import OVERDUE_S
 from actonce.engine.queries import Queries
 from actonce.engine.status import overdue, reporting, wait_reasons
@@ -36,7 +35,6 @@ def shop():
     agent.task("work")(work)
     agent.task("single", concurrency=1)(work)
     agent.task("decide", guard="majority")(work)
-    agent.task("near", placement="region=eu", stand_in_after="1m")(work)
 
     @agent.task("chat")
     async def chat(ctx, payload):
@@ -94,7 +92,7 @@ async def test_a_task_is_named_from_ten_seconds_on_until_it_starts(lab, monkeypa
     assert named(lab) == {}
     await lab.lapse(1.5)
     status = reporting.status(lab.engine("a"))
-    line = "overdue slots: 1 of kind work, such as work/1 for 11 s: all 1 worker slots are taken here"
+    line = "waiting to start (slots): 1 of kind work, such as work/1 for 11 s: all 1 worker slots are taken here"
     assert any(one.startswith(line) for one in status_lines(status))
     lab.cancel("a", "work/0")
     await lab.lapse(1)
@@ -103,9 +101,20 @@ async def test_a_task_is_named_from_ten_seconds_on_until_it_starts(lab, monkeypa
 
 @case("ab", ONE_SLOT)
 async def test_every_replica_names_full_slots(lab, monkeypatch):
+    put(lab, "work", 2)
+    await lab.sure(lambda: all(engine.executor.running for engine in lab.live()))
+    await lab.lapse(1)
     put(lab, "work", 10)
     await lab.lapse(LATE_S)
     assert named(lab, "a") == named(lab, "b") == {"slots": 8}
+
+
+@case("ab", ONE_SLOT)
+async def test_only_its_claimant_knows_that_a_claimed_task_has_no_slot(lab, monkeypatch):
+    put(lab, "work", 10)
+    await lab.lapse(LATE_S)
+    assert sum(state.standing is not None for state in lab.engine("a").ledger.state.tasks.values()) == 3
+    assert (named(lab, "a"), named(lab, "b")) == ({"slots": 7}, {"slots": 8})
 
 
 @case()
@@ -219,17 +228,22 @@ async def test_a_replica_that_may_not_act(lab, monkeypatch):
 
 @case("ab", replace(LAN, start_alone_after_s=1000.0))
 async def test_a_replica_that_has_not_caught_up(lab, monkeypatch):
-    put(lab, "work")
-    await lab.lapse(1)
+    put(lab, "work", 6)
+    await lab.lapse(LATE_S)
+    assert all(engine.executor.running for engine in lab.live())
     lab.kill("b")
     lab.restart("a")
-    await lab.lapse(LATE_S)
-    assert named(lab) == {"cannot_act": 1}
+    await lab.lapse(OVERDUE_S / 2)
+    assert named(lab) == {}
+    await lab.lapse(OVERDUE_S)
+    assert named(lab) == {"cannot_act": 6}
 
 
 def test_a_preferred_replica_that_may_return():
     async def scenario():
-        lab = Lab(shop(), "ab")
+        agent = shop()
+        agent.task("near", placement="region=eu", stand_in_after="1m")(work)
+        lab = Lab(agent, "ab")
         lab.nodes["b"].traits = Traits(region="eu")
         await lab.form()
         lab.kill("b")
@@ -251,20 +265,6 @@ async def test_a_silent_claimant(lab, monkeypatch):
     assert named(lab, other) == {}
     await lab.lapse(OVERDUE_S)
     assert named(lab, other) == {"takeover": 1}
-
-
-@pytest.mark.slow
-def test_a_task_that_may_freeze_the_next_replica():
-    async def scenario():
-        mesh = Frozen(1, hold_s=10_000.0)
-        await mesh.begin()
-        await mesh.lapse(30)
-        [last] = mesh.nodes.keys() - set(mesh.froze)
-        assert [(row["cause"], row["task"]) for row in reporting.status(mesh.engine(last))["overdue"]] == [
-            ("stall_suspect", BAD)
-        ]
-
-    run(scenario)
 
 
 @case("ab")
@@ -330,11 +330,14 @@ async def test_a_damaged_row(lab, monkeypatch):
     assert named(lab) == {"storage": 1}
 
 
-@case(settings=replace(EAGER_ARCHIVE, slots=1, open_tasks_max=12))
+@case(settings=replace(ARCHIVING, slots=1, open_tasks_max=12))
 async def test_due_tasks_that_are_still_on_disk(lab, monkeypatch):
     monkeypatch.setattr(dormancy, "WINDOW", 2)
     put(lab, "work", 12, delay="10s")
-    await lab.sure(lambda: len(lab.engine("a").ledger.dormant) == 12)
+    await lab.lapse(1.5)
+    engine = lab.engine("a")
+    engine.compactor._pass = engine.compactor._begin_pass("a", engine.ledger.document.count("a"), 0.0)
+    await lab.sure(lambda: len(engine.ledger.dormant) == 12)
     await lab.lapse(10 + LATE_S)
     assert (named(lab).keys(), named(lab).total()) == ({"slots", "dormant"}, 11)
     pause(lab)

@@ -68,12 +68,23 @@ def _sample(tasks: Sequence[object]) -> list[tuple[int, int]]:
     return [(index, min(stride, len(tasks) - index)) for index in range(0, len(tasks), stride)]
 
 
+def _reachable_others(engine: Engine) -> frozenset[Member]:
+    """The replicas that report on their own claims. Until this one has caught up, its view is that of its last run."""
+    membership = engine.membership
+    if membership.settled is None:
+        return frozenset(peer.member for peer in membership.peers.values() if peer.linked)
+    return membership.view.members - {engine.me}
+
+
 class _Survey:
+    """One report in the making."""
+
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._wall_s = engine.world.wall()
         self._now = engine.world.now()
         self._lacking_values = {load.task for load in engine.blobs.loads if load.is_stuck}
+        self._others = _reachable_others(engine)
         self.rows: dict[tuple[str, Cause], OverdueRow] = {}
 
     def overdue_s(self, state: TaskState) -> float:
@@ -91,8 +102,7 @@ class _Survey:
             has_begun = run.has_begun and task.key not in self._lacking_values
             return self._now - (run.awaits_worker_since if has_begun else run.claimed_at)
         claim = state.standing
-        is_elsewhere = (engine.claims.holders(state) & engine.membership.view.members) - {engine.me}
-        if is_elsewhere and not elections.undecided(engine, state):
+        if engine.claims.holders(state) & self._others and not elections.undecided(engine, state):
             return 0.0  # only that replica knows whether it runs
         if claim is not None and claim.holder:  # a task that is handed to and fro gets a new claim each time
             since_s = due_since_s(engine.ledger, state)
@@ -100,8 +110,10 @@ class _Survey:
             since_s = queued_since_s(engine.ledger, state, self._wall_s * 1000)
         if state.tries is not None:
             since_s = max(since_s, state.tries.retry_at_ms / 1000)
-        absent_s = self._absent_s(Member(*claim.claimant)) if claim is not None else math.inf
-        return min(self._wall_s - since_s, absent_s)
+        if claim is None:
+            return self._wall_s - since_s
+        since_s = max(since_s, engine.census.began_s)  # it may have run until this process started
+        return min(self._wall_s - since_s, self._absent_s(Member(*claim.claimant)))
 
     def _absent_s(self, claimant: Member) -> float:
         """How long ago it may still have run its tasks, if that is known."""

@@ -118,6 +118,8 @@ def of_overdue(engine: Engine, state: TaskState) -> Reason:
         return _paused(engine, kind)
     if text := held_by_control(engine, state):
         return Reason(Cause.STANDBY, text)
+    if engine.membership.settled is None:  # it knows no owner
+        return _cannot_act(engine) or UNKNOWN
     return _unstarted(engine, state, _owner(engine, state)) or UNKNOWN
 
 

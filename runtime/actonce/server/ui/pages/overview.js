@@ -46,7 +46,7 @@ export function view({ rows }) {
         warnings.map((text) => callout("warn", prose(text))),
       ),
     status.overdue.length > 0 &&
-      card("Overdue", { flush: true, aside: "due, and not started for 10 s" }, overdueTable(status.overdue)),
+      card("Waiting to start", { flush: true, aside: "due for 10 s or more" }, overdueTable(status.overdue)),
     card(
       "Recent tasks",
       { flush: true, aside: h("a", { href: href("tasks") }, "All tasks") },
