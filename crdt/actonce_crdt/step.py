@@ -86,12 +86,14 @@ class Note(Enum):
     """Loose, diagnostic: its duration, token usage and error."""
     TRACEBACK = "traceback"
     """Loose, diagnostic: where the attempt failed whose failure its author writes next."""
+    TRIAL = "trial"
+    """Loose, diagnostic: the task becomes, or stops being, the only suspect of a crash that runs in its process."""
     UNKNOWN = "unknown"
     """Something of a later version."""
 
 
 _NOTES = {note.value: note for note in Note}
-_DIAGNOSTIC = tuple(_NOTE_MARK + note.value for note in (Note.CALL_BEGAN, Note.CALL_ENDED, Note.TRACEBACK))
+_DIAGNOSTIC = tuple(_NOTE_MARK + note.value for note in (Note.CALL_BEGAN, Note.CALL_ENDED, Note.TRACEBACK, Note.TRIAL))
 
 
 def note_fields(note: Note, subject: str, before: str) -> tuple[str, str]:
@@ -108,7 +110,7 @@ def read_note(step: Step) -> tuple[Note | None, str, str]:
 
 
 def is_diagnostic(step: Step) -> bool:
-    """Whether this note is only for people. It must not affect how its task runs."""
+    """Whether this note only helps to find a fault. It must not affect how its task's handler is replayed."""
     return step.name.endswith(_DIAGNOSTIC)
 
 

@@ -19,7 +19,8 @@ from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, OnDoubt
-from actonce.tasks.poison import DEATHS_MAX
+from actonce.tasks.poison import OUTLIVED_S
+from actonce.tasks.trials import DEATHS_MAX, TRIAL_S_MAX
 
 GIVEN_UP_S = LAN.suspicion_s + LAN.grace_s
 """Silence after which the others take a replica's tasks over."""
@@ -111,11 +112,17 @@ class Mesh(Lab):
         return "\n".join([super().story(), *again])
 
     async def quarantine(self, keys: Sequence[str]) -> list[str]:
-        """Of these messages those that were set aside, by rule, though innocent: three kills met their claims."""
+        """Of these messages those that were set aside, by rule, though innocent.
+
+        Three kills met their claims, or two did, the second within the trial that followed the first.
+        """
         assert await self.quiet(), self.story()
         states = whole_state(self.live()[0]).tasks
         aside = [key for key in keys if (done := states[f"reply/{key}"].done) is not None and done.how == "aside"]
-        assert all(states[f"reply/{key}"].deaths >= DEATHS_MAX for key in aside), self.story()
+        for task in (f"reply/{key}" for key in aside):
+            times = [start.at for start in self.started if start.task == task]
+            was_tried = len(times) >= 2 and times[-1] - times[-2] < OUTLIVED_S + TRIAL_S_MAX
+            assert states[task].deaths >= DEATHS_MAX or was_tried, self.story()
         return aside
 
     async def check_once(self, keys: Mapping[str, None] | Sequence[str]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
+from itertools import islice
 
 from actonce.core.events import Event
 from actonce.core.ownership import Member, is_first, next_epoch, owner
@@ -37,6 +38,12 @@ RETRY_WAIT_S_MAX = 60.0
 
 READY_SCAN_MAX = 256
 """Ready tasks that one `pump` may claim or delegate; the rest follow in the next."""
+
+UNHEARD_SCAN_MAX = 64
+"""The newest open tasks, among which one is sought that a dead owner may have started without our hearing of it."""
+
+UNHEARD_S = 2.0
+"""How long after a death such a task is sought. If its submission died too, the client sends it again."""
 
 EPOCH_MAX = 2**50
 """Far above those of any view, and within what a claim entry can hold."""
@@ -86,12 +93,11 @@ class Claims:
         self._queues = {first: self._ready} | {pool: Readiness(world, self.changed) for pool in others}
         """The ready tasks of each pool, so that a backlog in one never holds up the other. Waits are in `_ready`."""
         self._rescan = RescanTracker(membership)
-        self._apart: dict[str, None] = {}
-        """Ready tasks that saw a process die, kept from running beside another such task (see `poison`).
-
-        They are rescanned when that changes.
-        """
-        self._apart_from: object = None
+        self._trials = executor.trials
+        self._unheard_from: dict[Member, float] = {}
+        """Dead member -> until when we look for a task that it may have started without our hearing of it."""
+        self._is_taking_over = False
+        """A process has died, and its tasks have not had their turn yet."""
         self._barred: dict[str, dict[str, None]] = {}
         """Kind -> ready tasks blocked by an unavailable guard, a control command or throttling."""
         self._granted: dict[str, tuple[int, int]] = {}
@@ -118,24 +124,14 @@ class Claims:
                 self._executor.revoke(key)
             elif state is not None:
                 self._scan(key, state)
-            elif self._apart:
-                self._brought_on(key)
             if state is None and self._ready.is_awaited(key) and self._ledger.task(key).done is not None:
                 self._ready.ended(key)  # its outcome came in an archive row
             if key in self._turns.resident and (state is None or state.task is None or state.turn is None):
                 self.changed(self._turns.forget(key))
 
-    def _brought_on(self, key: str) -> None:
-        """Handle a new step or effect, which may show that its task did not kill its last claimant."""
-        state = self._ledger.state
-        effect = state.effects.get(key)
-        record = effect.intent if effect is not None else state.steps.get(key)
-        if record is not None and record.task in self._apart:
-            self._apart_from = None
-
     def _over(self, task: str) -> None:
         """It has an outcome, or was forgotten."""
-        for known in (self.open, self._apart, self._given_up, self._granted, self._delegated, self._waited):
+        for known in (self.open, self._given_up, self._granted, self._delegated, self._waited):
             known.pop(task, None)
         self.sleepers.drop(task)
         self.awaited.drop(task)
@@ -148,6 +144,7 @@ class Claims:
         self._ready.over(task)
 
     def _unqueue(self, task: str) -> None:
+        self._trials.waiting.pop(task, None)
         for queue in self._queues.values():
             queue.discard(task)
 
@@ -189,7 +186,7 @@ class Claims:
 
     def _let_sleep(self, task: str) -> None:
         """Take an unloaded task out of all queues and scans until it wakes."""
-        for known in (self._apart, self._given_up, self._delegated, self._still_here):
+        for known in (self._given_up, self._delegated, self._still_here):
             known.pop(task, None)
         self._unqueue(task)
         self._rescan.drop(task)
@@ -367,8 +364,8 @@ class Claims:
     @property
     def waits(self) -> bool:
         """A view has changed, or a task has no room yet: another replica may have some."""
-        is_ready = any(self._queues.values())
-        tasks = is_ready or self._delegated or self._granted or self._apart or self._barred or self._rescan.remaining
+        is_ready = any(self._queues.values()) or self._trials.waiting
+        tasks = is_ready or self._delegated or self._granted or self._barred or self._rescan.remaining
         return self._seen_version != self._membership.version or bool(tasks)
 
     def pump(self) -> None:
@@ -390,6 +387,7 @@ class Claims:
         self._delegated |= dict.fromkeys(self._executor.release_deferred(), 0.0)
         if self._delegated:
             self._take_delegated()
+        self._trials.pump()
         if not self.enabled:
             return
         self.groups.pump(self.owns)
@@ -397,36 +395,60 @@ class Claims:
             self._stand_by()
         if self._executor.is_blocked:
             self._hand_over_unstarted()
-        apart = self._apart
-        self._apart = {}
-        due = self._apart_is_due(apart)
-        if due and apart:
-            self.changed(apart)
         for kind in list(filter(self._may_take, self._barred)):
             self.changed(self._barred.pop(kind))
         for task in list(self._granted):
             if self._holds(task, self._ledger.state.tasks[task]) and self._may_start(task):
                 self._executor.start(task, *self._granted.pop(task))
+        if (dead := self._poison.take_dead()) is not None:
+            self._trials.set_leads(self._poison.leads(self.sleepers.awake))
+            self._unheard_from = {} if self._poison.was_alert else dict.fromkeys(dead, self._world.now() + UNHEARD_S)
+            self._is_taking_over = bool(dead)
+        if self._unheard_from:
+            self._seek_unheard()
+        self._take_lead()
+        if self._trials.is_trying:
+            return
+        if self._is_taking_over:
+            self._is_taking_over = False
+            self._executor.slots.make_room(len(self._queues.get(self._executor.slots.auto, ())))
+        if (released := self._trials.release()) is not None:
+            self.changed([released])
         for pool, queue in self._queues.items():
             if queue:
                 self._take_ready(pool, queue)
-        if not due:
-            self._apart |= {task: None for task in apart if task not in self._apart}
 
-    def _apart_is_due(self, apart: Mapping[str, None]) -> bool:
-        """Whether the inputs of `Executor.must_wait` have changed since the last scan.
+    def _seek_unheard(self) -> None:
+        """Make a lead of the newest unclaimed task that a dead member owned. No turn starts before we hear of it."""
+        now = self._world.now()
+        self._unheard_from = {member: until for member, until in self._unheard_from.items() if now < until}
+        for task in islice(reversed(self.open), UNHEARD_SCAN_MAX):
+            state = self._ledger.state.tasks[task]
+            if state.claim is None and state.turn is None and self._is_ready(task):
+                placement = self._kinds[self._kind(task)].placement
+                if any(is_first(member, task, self._membership.in_play(), placement) for member in self._unheard_from):
+                    self._trials.leads.append(task)
+                    self._unheard_from = {}
+                    return
 
-        The tasks themselves are not compared: new entries for one of them cause a rescan anyway.
-        """
-        before = self._apart_from
-        self._apart_from = None
-        if apart:
-            asking = self._guards.asking()
-            room = [not self._controls.on_standby and self._executor.free_in(pool) > asking for pool in self._queues]
-            members = self._membership.version
-            deaths = len(self._membership.proved)
-            self._apart_from = (self._executor.running_suspects(), room, members, deaths)
-        return self._apart_from is None or before != self._apart_from
+    def _is_ready(self, task: str) -> bool:
+        return any(task in queue for queue in self._queues.values())
+
+    def _take_lead(self) -> None:
+        """Claim the next lead that is ours and may start. One that only lacks a worker slot gets the next free one."""
+        trials = self._trials
+        while trials.leads and not trials.is_trying:
+            task = trials.leads[0]
+            if self._is_ready(task) and not self._controls.on_standby and self._may_take(kind := self._kind(task)):
+                if not self._executor.has_room(kind, self._guards.asking()):
+                    return
+                state = self._ledger.state.tasks[task]
+                if not trials.defers(task, state) and not self._waits(task, state):
+                    self._unqueue(task)
+                    self._rescan.mark_dirty(task)
+                    trials.try_lead(task)
+                    self._claim(task, kind)
+            trials.leads.popleft()
 
     def _take_ready(self, pool: Pool, queue: Readiness) -> None:
         """By priority and age; what cannot be taken now keeps its place."""
@@ -476,7 +498,7 @@ class Claims:
             return True
         if self._ledger.is_blocked(task):
             return False
-        return self._executor.may_begin(kind) and not self._executor.must_wait(state)
+        return self._executor.may_begin(kind)
 
     def _holds(self, task: str, state: TaskState) -> bool:
         return self._guards.of(self._kind(task)).holds(task, state, self._granted[task][0])
@@ -542,9 +564,7 @@ class Claims:
 
     def _claim(self, task: str, kind: str) -> None:
         state = self._ledger.state.tasks[task]
-        if self._executor.must_wait(state):
-            self._apart[task] = None
-        elif not self._waits(task, state):
+        if not self._trials.defers(task, state) and not self._waits(task, state):
             epoch = self._write(task, state, None)
             if epoch is not None:
                 self._guards.of(kind).ask(task, epoch)

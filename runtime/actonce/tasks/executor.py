@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
@@ -22,9 +22,10 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.engine_stalls import EngineStalls
-from actonce.tasks.poison import APART_S, DEATHS_MAX, WAITED_LONG_S, Poison, must_be_apart
+from actonce.tasks.poison import WAITED_LONG_S, Poison
 from actonce.tasks.readiness import failed_before
 from actonce.tasks.slots import Pool, Slots
+from actonce.tasks.trials import Trials
 from actonce.tasks.turn_queues import TurnQueues
 from actonce_crdt import Done, TaskState, Try, is_diagnostic, pack_value
 
@@ -118,6 +119,7 @@ class Executor:
         self.is_withdrawn: Port[Callable[[str], bool]] = Port()
         """Whether a task is an occurrence of a schedule that was deleted."""
         self.slots = Slots(world, settings, agent, on_grown=self._freed)
+        self.trials = Trials(world=world, ledger=ledger, poison=poison, wake=self.slot_freed.emit)
         self.running: dict[str, Run] = {}
         self._guarded: dict[str, Run] = {}
         """Those of `running` whose guard limits until when they may act."""
@@ -157,8 +159,10 @@ class Executor:
         runs = self.slots.pool_of(run.spec.kind).runs
         if self.running.get(run.task) is run and run not in self._parked and run not in self._long_waits:
             runs.add(run)
+            self.trials.slot_taken(run)
         else:
             runs.discard(run)
+            self.trials.slot_released(run)
 
     def set_blocked(self, is_blocked: bool) -> None:
         """The handler loop has stopped running, or runs again."""
@@ -245,8 +249,8 @@ class Executor:
         before = failed_before(state.task, self._ledger.tasks)
         if before is not None:
             return Finished(None, f"{before}, which it comes after, failed"), ""
-        if state.deaths >= DEATHS_MAX:
-            return Finished(None, f"set aside: it ended its process {state.deaths} times"), "aside"
+        if (deadly := self._poison.verdict(state.task.key, state)) is not None:
+            return Finished(None, deadly), "aside"
         if (frozen := self._stalls.verdict(state.task.key, state, epoch)) is not None:
             return Finished(None, frozen), "aside"
         if state.attempts > spec.retries:  # its last owner died between the last failure and writing the outcome
@@ -269,25 +273,11 @@ class Executor:
             run.inherit(self._ledger.state)
             self.starting.emit(run)
             run.job = self.launcher.get()(run)
+            self.trials.handler_began(run)
 
     def must_wait(self, state: TaskState) -> bool:
-        """Whether this task, which saw a process die, must not start beside another such task that is running."""
-        mine = self._poison.deaths(state)
-        return mine > 0 and any(must_be_apart(mine, deaths, age_s) for deaths, age_s in self._deadly())
-
-    def running_suspects(self) -> frozenset[tuple[int, bool]]:
-        """The inputs of `must_wait` from the running tasks. While they are equal, an unchanged task gets the same
-        answer.
-        """
-        return frozenset((deaths, age_s < APART_S) for deaths, age_s in self._deadly())
-
-    def _deadly(self) -> Iterator[tuple[int, float]]:
-        """Of each task that saw processes die and runs here, not only waits: how many, and for how long it has run."""
-        now = self._world.now()
-        # The newest first, as it usually decides. Some may be forgotten: a handler that was told to end may take days.
-        for task, run in reversed(self.running.items()):
-            if run not in self._parked and (deaths := self._ledger.task(task).deaths):
-                yield deaths, now - run.claimed_at
+        """Whether this task has seen so many processes die that it waits to start apart from others like it."""
+        return state.task is not None and state.task.key in self.trials.waiting
 
     def cancel(self, task: str) -> None:
         """Cancel a task that we run. None of its effects is sent from now on."""

@@ -1,4 +1,4 @@
-"""Poison tasks, which kill the process that runs them: deaths are counted per claim, then the task is quarantined.
+"""Poison tasks, which kill the process that runs them: what a death says about the tasks of that process.
 
 A replica that takes a task over from a process that *died* with it (a proven death, or a later incarnation of that
 replica) records the count with its claim. These cases do not count:
@@ -19,8 +19,8 @@ when a process died or this one restarted, and those that arrive soon after, are
 start only once the claim is on disk and read by every replica in play. At most one death goes uncounted, for a task
 that kills its process within a millisecond. Ownership relies on this too: see `runtime/docs/internals/ownership.md`.
 
-Innocent tasks die with the poison one. So tasks that saw a death start one after another on a replica, and those that
-saw two run apart from all other such tasks (`must_be_apart`). The guilty task then dies without them.
+Innocent tasks die with the poison one, so no count convicts a task. Only a counted death during its trial does: see
+`trials`. Such a death is not counted against the other tasks of that process.
 """
 
 from __future__ import annotations
@@ -33,10 +33,8 @@ from actonce.guards.guard import Guards
 from actonce.mesh.membership import Membership
 from actonce.model.reclaim import RECLAIM
 from actonce.storage.ledger import Ledger
-from actonce_crdt import Claim, Intent, Note, Passed, Step, TaskState, Try, read_note
+from actonce_crdt import Claim, Intent, Note, Passed, Step, TaskState, Try, is_diagnostic, read_note, stamp_wall_s
 
-DEATHS_MAX = 3
-"""A task is quarantined after this many processes died while running it."""
 ALERT_S = 10.0
 """After a process died, or this one restarted, so long every task is a suspect: it may be what killed it."""
 LEAVES_LONG_S = 1.0
@@ -47,24 +45,17 @@ WAITED_LONG_S = 60.0
 It may wait for days and see any number of crashes. One that kills its process after each such wait does so at most once
 a minute.
 """
-APART_S = 0.02
-"""How long a task with one death runs before another such task may start beside it.
-
-A task that kills at once has done so by then. A slower one is isolated from its second death on, so a takeover need not
-wait longer.
-"""
-
-
-def must_be_apart(deaths: int, running: int, running_s: float) -> bool:
-    """Whether a task with `deaths` must not start beside one with `running` deaths that has run for `running_s`.
-
-    A task whose first death went uncounted kills fast, and the tasks that died with it have more deaths than it has.
-    One that kills slowly is always counted. So each is kept apart from all others that saw a death for a while, and
-    permanently once it has seen two.
-    """
-    if not deaths or not running or deaths >= DEATHS_MAX:
-        return False
-    return running_s < APART_S or max(deaths, running) > 1
+LAST_S = 0.05
+"""A lead's last entry is at most this, plus two round trips, older than the last for any task of a dead process."""
+OUTLIVED_S = 1.0
+"""A task is no lead if its process still sent a heartbeat this long after the task's last entry."""
+TRIAL_BEGINS = "begins"
+TRIAL_ENDS = "ends"
+"""The subjects of `Note.TRIAL`."""
+ADVICE = (
+    "Look for os._exit, a crash in native code or a lack of memory, or declare its kind with "
+    'executor="process". Then run `actonce dead retry`.'
+)
 
 
 class Poison:
@@ -83,19 +74,80 @@ class Poison:
         self._members: frozenset[Member] = frozenset()
         self._left: set[Member] = set()
         self._suspects: set[str] = set()
+        self._dead: set[Member] | None = None
+        self.was_alert = False
+        """The latest death came within `ALERT_S` of another, so its process started no task without telling us."""
+        self._explained: set[Member] = set()
+        """Dead processes in which a task was on trial."""
+        self._convicted: dict[str, str] = {}
+        """Task -> the replica that died during its trial."""
 
     def scan(self, members: frozenset[Member], tasks: Iterable[str]) -> None:
         """These members are in play, these tasks open. Called at least whenever the former change."""
         peers = self._membership.peers.values()
         self._left |= {peer.member for peer in peers if peer.leaving}
         lost = self._members - members - self._left
-        if any(not self._membership.only_silent(member) for member in lost) or self._restarted:
+        dead = {member for member in lost if not self._membership.only_silent(member)}
+        if dead or self._restarted:
+            self._dead = dead | (self._dead or set())
+            self.was_alert = self._now() < self._alert_until
             self._suspects.update(tasks)
             self._alert_until = self._now() + ALERT_S
         elif lost:  # one of them may have frozen it, and `stall_holds` must see the next claim
             self._suspects.update(tasks)
         self._members = members
         self._restarted = False
+
+    def take_dead(self) -> set[Member] | None:
+        """The peers that died since the last call. None if there are none, unless this process has just restarted."""
+        dead = self._dead
+        self._dead = None
+        return dead
+
+    def leads(self, tasks: Iterable[str]) -> list[str]:
+        """Those of these open tasks for which dead processes wrote last, the likeliest to have killed one first."""
+        orphans: list[tuple[TaskState, Claim]] = []
+        for state in map(self._ledger.task, tasks):
+            claim = state.standing
+            if claim is not None and Member(*claim.claimant) not in self._members and self._died_with(state, claim):
+                orphans.append((state, claim))
+        self._explained = {Member(*claim.claimant) for state, claim in orphans if self._convicts(state, claim)}
+        found: list[tuple[bool, int, str]] = []
+        gathered = self._last_outcomes({claim.key for state, claim in orphans if self._is_passed(state, claim)})
+        for state, claim in orphans:
+            stamp = max(self._last_stamp(claim), gathered.get(claim.key, 0))
+            is_waiting = self._is_passed(state, claim) and state.passed is not None and state.passed.stamp >= stamp
+            member = Member(*claim.claimant)
+            if not is_waiting and member not in self._explained and not self._has_outlived(member, stamp):
+                found.append((stamp > claim.stamp, stamp, claim.key))  # what a step returns is likelier to kill
+        since = stamp_wall_s(max((stamp for _, stamp, _ in found), default=0)) - self._last_s()
+        return [task for _, stamp, task in sorted(found, reverse=True) if stamp_wall_s(stamp) >= since]
+
+    def _last_s(self) -> float:
+        """A handler waits for the disk and its peers after its last entry, and other tasks write meanwhile."""
+        round_trips_s = [one for peer in self._membership.peers.values() for one in peer.round_trips_s]
+        return min(LAST_S + 2 * max(round_trips_s, default=0.0), OUTLIVED_S)
+
+    def _has_outlived(self, member: Member, stamp: int) -> bool:
+        """Skew does no harm: both times are the dead process's, and no stamp is behind its author's clock."""
+        peer = self._membership.peers.get(member.name)
+        return peer is not None and peer.member == member and peer.wall_s > stamp_wall_s(stamp) + OUTLIVED_S
+
+    def _last_outcomes(self, parents: set[str]) -> dict[str, int]:
+        """Parent -> the stamp of the latest outcome of its children. The end of a gather has no other record."""
+        stamps: dict[str, int] = {}
+        for state in self._ledger.state.tasks.values() if parents else ():
+            if state.done is not None and state.task is not None and state.task.parent in parents:
+                stamps[state.task.parent] = max(state.done.stamp, stamps.get(state.task.parent, 0))
+        return stamps
+
+    def _last_stamp(self, claim: Claim) -> int:
+        """The stamp of this claim, or of the task's latest step, intent or receipt."""
+        view = self._ledger.state
+        effects = [view.effects[key] for key in view.effects_of(claim.key)]
+        stamps = [step.stamp for step in view.steps_of(claim.key) if not is_diagnostic(step)]
+        stamps += [one.stamp for effect in effects for one in (effect.intent, effect.receipt) if one is not None]
+        return max([claim.stamp, *stamps])
 
     def is_suspect(self, task: str) -> bool:
         """Whether its claim must be known to all before its handler starts."""
@@ -104,13 +156,35 @@ class Poison:
     def over(self, task: str) -> None:
         """It has an outcome."""
         self._suspects.discard(task)
+        self._convicted.pop(task, None)
 
     def taken_over(self, task: str, claim: Claim) -> None:
         """We are about to claim it after this claim: count a death, if it was one."""
         self._suspects.add(task)
         state = self._ledger.state.tasks[task]
         if self._is_news(state, claim):
+            if self._was_on_trial(claim):
+                self._convicted[task] = claim.claimant[0]
             self._pass(task, state, claim.epoch, deaths=1)
+
+    def verdict(self, task: str, state: TaskState) -> str | None:
+        """Why the task is quarantined, or None."""
+        replica = self._convicted.get(task)
+        if replica is None:
+            return None
+        results = [step for step in self._ledger.state.steps_of(task) if step.name and read_note(step)[0] is None]
+        last = max(results, key=lambda step: step.stamp, default=None)
+        where = f"after step {last.name!r}" if last is not None else "before it had finished a step"
+        times = max(2, state.deaths)  # the death that made it a lead is not counted if it had made progress
+        return (
+            f"set aside: it ended its process {times} times, {where}. It was the only suspect that ran on {replica} "
+            f"when that replica died. {ADVICE}"
+        )
+
+    def needs_trial(self, state: TaskState) -> bool:
+        """Whether the death of the task's claimant counts against it, and does not convict it."""
+        claim = state.standing
+        return claim is not None and self._is_news(state, claim) and not self._was_on_trial(claim)
 
     def deaths(self, state: TaskState) -> int:
         """How many deaths the task will have if we claim it now."""
@@ -119,12 +193,34 @@ class Poison:
 
     def _is_news(self, state: TaskState, claim: Claim) -> bool:
         """Whether this claim's process died without progress on the task, and the death is not yet counted."""
-        told = state.passed is not None and state.passed.epoch >= claim.epoch
-        if told or state.task is None or not self._died(Member(*claim.claimant)):
+        if not self._died_with(state, claim) or not self.counts(state, claim):
+            return False
+        return Member(*claim.claimant) not in self._explained or self._was_on_trial(claim)
+
+    def counts(self, state: TaskState, claim: Claim) -> bool:
+        """Whether a death of this claim's process would count against the task."""
+        return not self._is_passed(state, claim) and not self._brought_on(claim)
+
+    def _is_passed(self, state: TaskState, claim: Claim) -> bool:
+        return state.passed is not None and state.passed.epoch >= claim.epoch
+
+    def _died_with(self, state: TaskState, claim: Claim) -> bool:
+        """Whether this claim's process is dead, and may have run the task's code."""
+        if state.task is None or not self._died(Member(*claim.claimant)):
             return False
         if state.task.kind == RECLAIM:
             return False  # it runs no user code, and quarantining or delaying it would strand permits
-        return self._guards.of(state.task.kind).begun(state, claim) and not self._brought_on(claim)
+        return self._guards.of(state.task.kind).begun(state, claim)
+
+    def _convicts(self, state: TaskState, claim: Claim) -> bool:
+        return self._was_on_trial(claim) and self.counts(state, claim)
+
+    def _was_on_trial(self, claim: Claim) -> bool:
+        """Whether a trial under this claim has begun and not ended."""
+        mine = (claim.epoch, claim.claimant[0])
+        steps = [step for step in self._ledger.state.steps_of(claim.key) if (step.base_epoch, step.author) == mine]
+        notes = [step for step in steps if read_note(step)[0] is Note.TRIAL]
+        return bool(notes) and read_note(max(notes, key=lambda step: step.stamp))[1] == TRIAL_BEGINS
 
     def _brought_on(self, claim: Claim) -> bool:
         """Whether an attempt failed, a step was finished, or an effect intended, under this claim."""
@@ -139,7 +235,7 @@ class Poison:
         """Record that the handler is waiting, so that our death meanwhile is not counted against the task."""
         state = self._ledger.task(task)
         claim = state.standing
-        if claim is not None and (state.passed is None or state.passed.epoch < claim.epoch):
+        if claim is not None and not self._is_passed(state, claim):
             self._pass(task, state, claim.epoch, deaths=0)
 
     def still_leaving(self, tasks: Iterable[str]) -> None:

@@ -25,6 +25,8 @@ AUTO_SLOTS_MIN = 32
 AUTO_SLOTS_MAX = 4096
 HEADROOM = 32
 """Free automatic slots after a quick probe. There is at most one probe in a tick, so this also bounds the growth."""
+TAKEOVER_HEADROOM = 256
+"""Free automatic slots, at most, that are added at once for the tasks of a process that has died."""
 QUICK_LAG_S = 0.05
 """Above this lag the automatic pool stops growing."""
 SLOW_LAG_S = 0.2
@@ -65,6 +67,7 @@ class Slots:
         """Many automatic slots are taken, and a peer is behind. No more are handed out, and HTTP writes wait."""
         self._is_auto = settings.slots == "auto"
         self._is_probing = False
+        self._is_slow = False
         automatic = _automatic_kinds(settings, agent)
         self.auto = Pool(size=AUTO_SLOTS_MIN, kinds=automatic)
         self.fixed = Pool(size=fixed_slots(settings), kinds=frozenset(agent.tasks) - automatic)
@@ -107,6 +110,12 @@ class Slots:
             self._is_probing = True
             self._world.runner.after_handlers(partial(self._resize, self._world.now()))
 
+    def make_room(self, count: int) -> None:
+        """Let this many tasks of a dead process resume at once, unless we lag. The next probe decides anew."""
+        if not self._is_slow and not self.is_strained:
+            wanted = len(self.auto.runs) + min(count, TAKEOVER_HEADROOM)
+            self.auto.size = max(self.auto.size, min(wanted, AUTO_SLOTS_MAX))
+
     def _is_behind(self, peer: Peer) -> bool:
         usual_s = 2 * self._settings.heartbeat_s + min(peer.round_trips_s, default=0.0)
         return self._world.now() - peer.echoed > usual_s + PEER_LAG_SHARE * self._settings.contact_window_s
@@ -116,9 +125,10 @@ class Slots:
         lag_s = self._world.now() - probed_at
         pool = self.auto
         before = pool.size
+        self._is_slow = lag_s > SLOW_LAG_S
         if lag_s <= QUICK_LAG_S and not self.is_strained:
             pool.size = min(len(pool.runs) + HEADROOM, AUTO_SLOTS_MAX)
-        elif lag_s > SLOW_LAG_S:
+        elif self._is_slow:
             pool.size = max(int(SHRINK * min(pool.size, len(pool.runs))), AUTO_SLOTS_MIN)
         if pool.size > before:
             self._on_grown()

@@ -19,8 +19,8 @@ from actonce.model.agent import Agent
 from actonce.model.sources import Polled
 from actonce.tasks.children import child_key
 from actonce.tasks.inbox import task_id
-from actonce.tasks.poison import APART_S, DEATHS_MAX, must_be_apart
 from actonce.tasks.readiness import Terms, Wait, make_terms, waits
+from actonce.tasks.trials import DEATHS_MAX
 from actonce_crdt import Cancel, Done, Json, Passed, Task, TaskState, pack_value, unpack_value
 
 NOW_S = 1_000.0
@@ -103,16 +103,6 @@ def test_the_keys_of_children_differ() -> None:
     keys = {child_key(parent, name) for parent in ("a/1", f"a/{long}", f"b/{long}") for name in ("#1", "#2", long)}
     assert len(keys) == 9
     assert task_id("k", child_key("a/1", "#1")) == "k/a/1>#1"
-
-
-def test_who_is_kept_apart() -> None:
-    assert not must_be_apart(0, 2, 0.0)
-    assert not must_be_apart(2, 0, 0.0)
-    assert must_be_apart(1, 1, 0.0)
-    assert not must_be_apart(1, 1, APART_S)
-    assert must_be_apart(1, 2, APART_S)
-    assert must_be_apart(2, 1, APART_S)
-    assert not must_be_apart(DEATHS_MAX, 2, 0.0), "it is about to be set aside"
 
 
 class Flaky:

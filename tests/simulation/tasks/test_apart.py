@@ -1,146 +1,321 @@
-"""Tasks that saw a process die begin one after the other, and are looked at again only when there is a reason to."""
+"""Trials: a poison task is told from the tasks that died with it, and those are neither stalled nor quarantined."""
 
 from __future__ import annotations
 
-from typing import Any
-
 import anyio
 import pytest
-from tests.runtime.harness import Lab, run
+from tests.runtime.harness import Lab, broken, run
 
-from actonce.engine.context import Context
+from actonce.core.ownership import is_first
+from actonce.core.settings import LAN, Settings
 from actonce.engine.status.reporting import explain
 from actonce.model.agent import Agent
-from actonce.tasks import executor, poison
 from actonce.tasks.children import child_key
-from actonce.tasks.executor import Executor
 from actonce.tasks.inbox import task_id
-from actonce_crdt import Intent, Passed, TaskState, pack_value
+from actonce.tasks.poison import OUTLIVED_S
+from actonce.tasks.slots import HEADROOM
+from actonce.tasks.trials import APART_S, DEATHS_MAX, TRIAL_S
+from actonce_crdt import Passed, unpack_value
 
-TASKS = 16
-APART_S = 5.0
-LOOKS_MAX = 3
-"""At each task, while nothing happens. One for each change of views after a death."""
-
-
-def endless() -> Agent:
-    agent = Agent("kevin")
-
-    @agent.task("work")
-    async def work(ctx: Context, payload: Any) -> None:
-        await anyio.Event().wait()
-
-    return agent
+RESUMED_S = 0.5
 
 
-@pytest.fixture(autouse=True)
-def long_apart(monkeypatch: pytest.MonkeyPatch) -> None:
-    """So long that much can happen meanwhile."""
-    monkeypatch.setattr(poison, "APART_S", APART_S)
-    monkeypatch.setattr(executor, "APART_S", APART_S)
+class Chats(Lab):
+    """Replicas that run chats and poison tasks. With `restarts`, a process that a task has killed comes back."""
+
+    def __init__(self, names="abc", seed=1, *, restarts=False, guard="available", slots=64):
+        self.restarts = restarts
+        self.guard = guard
+        self.kills = 0
+        self.calls = {}
+        """Chat -> the replica and time of its latest model call."""
+        super().__init__(
+            self._agent, names, Settings(slots=slots), seed=seed, roster=tuple(names) if guard == "majority" else ()
+        )
+
+    def _agent(self, world, feed):
+        agent = Agent("kevin")
+
+        async def think(seconds):
+            await anyio.sleep(seconds)
+            await world.alive()
+
+        async def kill():
+            await world.alive()
+            self.kills += 1
+            world.kill()
+            if self.restarts:
+                self.loop.call_later(0.3, lambda: self.start(world.name))
+            await world.alive()
+
+        async def model(task, seconds):
+            await world.alive()
+            self.calls[task] = (world.name, self.loop.time())
+            await think(seconds)
+
+        @agent.task("chat")
+        async def chat(ctx, seconds):
+            await ctx.step("model", model, ctx.task, seconds)
+
+        @agent.task("after_step", guard=self.guard)
+        async def after_step(ctx, steps):
+            for _ in range(steps):
+                await ctx.step("model", think, 0.3)
+            await kill()
+
+        @agent.task("in_tool", guard=self.guard)
+        async def in_tool(ctx, _):
+            await ctx.step("model", think, 0.3)
+            await ctx.step("tool", kill)
+
+        @agent.task("at_start", guard=self.guard)
+        async def at_start(ctx, _):
+            await kill()
+
+        @agent.task("after_sleep")
+        async def after_sleep(ctx, seconds):
+            await ctx.sleep(seconds)
+            await kill()
+
+        @agent.task("after_child")
+        async def after_child(ctx, seconds):
+            await ctx.gather(await ctx.spawn("child", seconds))
+            await kill()
+
+        @agent.task("child")
+        async def child(ctx, seconds):
+            await think(seconds)
+
+        @agent.task("later")
+        async def later(ctx, seconds):
+            await think(seconds)
+            await kill()
+
+        return agent
+
+    async def chat(self, count, seconds):
+        await self.form()
+        for number in range(count):
+            self.submit("a", "chat", seconds, str(number))
+        await self.sure(lambda: len(self.calls) == count)
+
+    async def kill_and_start(self, name):
+        self.kill(name)
+        await anyio.sleep(0.3)
+        self.start(name)
+
+    async def ended(self, task, limit_s=90.0):
+        def done():
+            return next(filter(None, (engine.ledger.task(task).done for engine in self.live())), None)
+
+        assert await self.until(lambda: done() is not None, limit_s), self.story()
+        return done()
+
+    async def check_chats(self):
+        for task in list(self.calls):
+            assert (await self.ended(task)).ok, task
+        assert await self.done(), self.story()
+        assert broken(self) == []
 
 
-async def taken_over() -> tuple[Lab, list[str]]:
-    """b dies with some tasks at work; a has begun one of them. The others, all of which have to wait for it."""
-    lab = Lab(endless(), "ab")
-    await lab.form()
-    for number in range(TASKS):
-        lab.put("work", key=str(number))
-    await lab.sure(lambda: sum(len(engine.executor.running) for engine in lab.live()) == TASKS)
-    taken = list(lab.engine("b").executor.running)
-    lab.kill("b")
-    a = lab.engine("a").executor
-    await lab.sure(lambda: any(task in a.running for task in taken))
-    waiting = [task for task in taken if task not in a.running]
-    assert len(waiting) == len(taken) - 1 > 2
-    return lab, waiting
-
-
-def test_who_waits_costs_nothing_while_nothing_happens(monkeypatch: pytest.MonkeyPatch) -> None:
-    looks: list[str] = []
-    must_wait = Executor.must_wait
-
-    def counted(self: Executor, state: TaskState) -> bool:
-        assert state.task is not None
-        looks.append(state.task.key)
-        return must_wait(self, state)
-
-    async def scenario() -> None:
-        lab, waiting = await taken_over()
-        await anyio.sleep(0.2)
-        monkeypatch.setattr(Executor, "must_wait", counted)
-        await anyio.sleep(APART_S / 2)
-        assert len(looks) <= LOOKS_MAX * len(waiting), "it is looked at them in every turn"
-        assert not any(task in lab.engine("a").executor.running for task in waiting)
-        for task in waiting:
-            facts = explain(lab.engine("a"), task)
-            assert facts is not None
-            assert facts["waits"].startswith("a process died while it ran, and another such task runs here")
+def test_chats_resume_at_once_after_each_of_two_kills():
+    async def scenario():
+        lab = Chats()
+        await lab.chat(60, 30.0)
+        for name in "ab":
+            await anyio.sleep(10.0)
+            lab.kill(name)
+            await anyio.sleep(RESUMED_S)
+            assert name not in {replica for replica, _ in lab.calls.values()}
+        await lab.check_chats()
 
     run(scenario)
 
 
-def test_one_begins_whenever_the_last_has_proved_harmless() -> None:
-    async def scenario() -> None:
-        lab, waiting = await taken_over()
-        a, began = lab.engine("a").executor, lab.loop.time()
-        for nth in range(1, len(waiting) + 1):
-            await lab.sure(lambda nth=nth: sum(task in a.running for task in waiting) == nth)  # type: ignore[misc]
-            assert 0 <= lab.loop.time() - began - nth * APART_S < 0.5
+def test_automatic_slots_let_all_chats_of_a_dead_replica_resume_together():
+    async def scenario():
+        lab = Chats("ab", slots="auto")
+        await lab.chat(4 * HEADROOM, 30.0)
+        await anyio.sleep(2 * OUTLIVED_S)
+        taken = [task for task, (replica, _) in lab.calls.items() if replica == "b"]
+        assert len(taken) > HEADROOM + 2
+        lab.kill("b")
+        await anyio.sleep(RESUMED_S)
+        assert {lab.calls[task][0] for task in taken} == {"a"}
+        times = [lab.calls[task][1] for task in taken]
+        assert max(times) - min(times) < LAN.tick_s / 5
 
     run(scenario)
 
 
-def test_one_begins_when_the_one_that_it_waits_for_has_ended() -> None:
-    async def scenario() -> None:
-        lab, waiting = await taken_over()
-        a = lab.engine("a")
-        [first] = [task for task in a.executor.running if lab.state(task).deaths]
-        a.commands.cancel(first, lambda how: None)
-        began = lab.loop.time()
-        await lab.sure(lambda: any(task in a.executor.running for task in waiting))
-        assert lab.loop.time() - began < 0.5
+def test_kills_in_quick_succession_convict_no_chat_that_had_run_for_long():
+    async def scenario():
+        lab = Chats()
+        await lab.chat(12, 10.0)
+        await anyio.sleep(2 * OUTLIVED_S)
+        lab.kill("a")
+        await anyio.sleep(TRIAL_S / 2)
+        lab.kill("b")
+        lab.kill("c")
+        for name in "abc":
+            lab.start(name)
+        await lab.check_chats()
 
     run(scenario)
 
 
-def test_one_begins_beside_one_that_waits() -> None:
+def test_after_a_third_kill_chats_wait_for_a_bounded_time():
+    async def scenario():
+        lab = Chats("a")
+        await lab.chat(20, 60.0)
+        for _ in range(DEATHS_MAX):
+            await anyio.sleep(2.0)
+            await lab.kill_and_start("a")
+        restarted_at = lab.loop.time()
+        await anyio.sleep(2.0)
+        waiting = [task for task, (_, at) in lab.calls.items() if at < restarted_at]
+        assert "a process died while it ran" in explain(lab.engine("a"), waiting[-1])["waits"]
+        await anyio.sleep(APART_S[0] - 1.0)
+        assert all(at > restarted_at for _, at in lab.calls.values())
+        await lab.check_chats()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("kind", "payload", "where"),
+    [
+        ("after_step", 1, "after step 'model'"),
+        ("after_step", 5, "after step 'model"),
+        ("in_tool", None, "after step 'model'"),
+        ("at_start", None, "before it had finished a step"),
+        ("after_sleep", 2.0, ""),
+    ],
+)
+@pytest.mark.parametrize("names", ["a", "abc"])
+@pytest.mark.seeds(quick=[1], soak=range(2, 20))
+def test_a_poison_task_kills_two_processes(seed, names, kind, payload, where):
+    async def scenario():
+        lab = Chats(names, seed, restarts=names == "a")
+        await lab.chat(12, 5.0)
+        await anyio.sleep(0.5)
+        lab.submit("a", kind, payload, "k", conversation="c")
+        done = await lab.ended(f"{kind}/k")
+        assert done.how == "aside"
+        assert unpack_value(done.result).startswith(f"set aside: it ended its process 2 times, {where}")
+        assert lab.kills == 2
+        await lab.check_chats()
+
+    run(scenario)
+
+
+@pytest.mark.seeds(quick=[1], soak=range(2, 20))
+def test_a_task_that_kills_before_its_claim_is_read_kills_two_processes(seed):
+    async def scenario():
+        lab = Chats(seed=seed)
+        a = await lab.form()
+        key = next(key for key in "klmnopq" if not is_first(a.me, f"at_start/{key}", a.membership.in_play()))
+        lab.submit("a", "at_start", None, key)
+        assert (await lab.ended(f"at_start/{key}")).how == "aside"
+        assert lab.kills == 2
+
+    run(scenario)
+
+
+def test_a_task_whose_submission_died_with_it_kills_two_processes():
+    async def scenario():
+        lab = Chats()
+        a = await lab.form()
+        await anyio.sleep(0.5)
+        key = next(key for key in "klmnopq" if is_first(a.me, f"at_start/{key}", a.membership.in_play()))
+        lab.kills += 1
+        lab.kill("a")  # as if that task had been submitted there, and had killed it before anything was sent
+        await anyio.sleep(0.5)
+        lab.submit("b", "at_start", None, key)
+        assert (await lab.ended(f"at_start/{key}", 5.0)).how == "aside"
+        assert lab.kills == 2
+
+    run(scenario)
+
+
+def test_a_task_that_kills_after_a_gather_kills_two_processes():
+    """On one replica, whose disk has the child's outcome. A peer may not have read it."""
+
+    async def scenario():
+        lab = Chats("a", restarts=True)
+        await lab.chat(12, 5.0)
+        lab.submit("a", "after_child", 2.0, "k")
+        assert (await lab.ended("after_child/k")).how == "aside"
+        assert lab.kills == 2
+        await lab.check_chats()
+
+    run(scenario)
+
+
+def test_a_guarded_poison_task_kills_two_processes():
+    async def scenario():
+        lab = Chats("abcde", guard="majority")
+        await lab.chat(12, 5.0)
+        await anyio.sleep(2.0)  # for the roster
+        lab.submit("a", "after_step", 1, "k")
+        assert (await lab.ended("after_step/k", 10.0)).how == "aside"
+        assert lab.kills == 2
+        await lab.check_chats()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("seconds", [TRIAL_S + 0.01, 1.5 * TRIAL_S, 2 * TRIAL_S, 1.0, 15.0])
+@pytest.mark.parametrize("names", ["a", "abc"])
+@pytest.mark.seeds(slow=[1], soak=range(2, 20))
+def test_a_task_that_kills_later_gets_no_other_task_quarantined(seed, names, seconds):
+    async def scenario():
+        lab = Chats(names, seed, restarts=True)
+        await lab.form()
+        for number in range(20):
+            lab.submit("a", "chat", 2.0, str(number))
+        lab.submit("a", "later", seconds, "k")
+        assert (await lab.ended("later/k")).how == "aside"
+        assert lab.kills <= DEATHS_MAX + 3
+        await lab.sure(lambda: len(lab.calls) == 20)
+        await lab.check_chats()
+
+    run(scenario)
+
+
+def test_a_death_that_convicts_a_task_is_not_counted_against_others():
+    async def scenario():
+        lab = Chats("a", restarts=True)
+        await lab.chat(1, 60.0)
+        await anyio.sleep(0.5)
+        for key in "12":
+            lab.submit("a", "after_step", 1, key)
+            assert (await lab.ended(f"after_step/{key}")).how == "aside"
+            await anyio.sleep(1.0)
+        assert lab.kills == 4
+        assert lab.state("chat/0").deaths == 2
+        await lab.check_chats()
+
+    run(scenario)
+
+
+def test_a_child_starts_beside_its_waiting_parent():
     """Or a child that saw a process die would wait for its parent, and that for the child."""
     agent = Agent("kevin")
 
     @agent.task("child")
-    async def child(ctx: Context, payload: Any) -> str:
+    async def child(ctx, payload):
         return "grown"
 
     @agent.task("parent")
-    async def parent(ctx: Context, payload: Any) -> Any:
+    async def parent(ctx, payload):
         return await ctx.gather(await ctx.spawn("child", None, key="c"))
 
-    async def scenario() -> None:
+    async def scenario():
         lab = Lab(agent)
         ledger = (await lab.form()).ledger
         for task in ("parent/k", task_id("child", child_key("parent/k", "c"))):
-            ledger.write(Passed(task, ledger.stamp(), "b", 0, 2))
+            ledger.write(Passed(task, ledger.stamp(), "b", 0, DEATHS_MAX))
         assert await lab.outcome("parent") == (True, ["grown"])
-
-    run(scenario)
-
-
-def test_one_begins_when_it_turns_out_to_have_got_on() -> None:
-    """What b had posted is read late: then its death was no fault of that task."""
-
-    async def scenario() -> None:
-        lab, waiting = await taken_over()
-        a, task = lab.engine("a"), waiting[-1]
-        claim = lab.state(task).standing
-        assert claim is not None
-        assert claim.author == "b"
-        await anyio.sleep(0.2)
-        intent = Intent(f"{task}/#1", a.ledger.stamp(), "b", task, claim.epoch, "room", pack_value(None))
-        a.ledger.write(intent)
-        began = lab.loop.time()
-        await lab.sure(lambda: task in a.executor.running)
-        assert lab.loop.time() - began < 0.5
-        assert not any(other in a.executor.running for other in waiting if other != task)
 
     run(scenario)

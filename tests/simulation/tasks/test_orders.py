@@ -21,7 +21,8 @@ from actonce.lab.sim.run import Scenario, Work, run_seed
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
 from actonce.tasks.executor import Executor
-from actonce.tasks.poison import DEATHS_MAX, LEAVES_LONG_S, Poison
+from actonce.tasks.poison import LEAVES_LONG_S, Poison
+from actonce.tasks.trials import DEATHS_MAX, Trials
 from actonce_crdt import unpack_value
 
 BACK_S = 0.3
@@ -118,8 +119,10 @@ async def poisoned(seed: int, names: str, after_s: float, innocents: int) -> Off
 @pytest.mark.seeds(slow=[0], soak=[1, 2])
 def test_a_task_that_kills_its_process_is_set_aside(seed: int, after_s: float, names: str) -> None:
     cluster = run(poisoned, seed, names, after_s, 6)
-    assert cluster.outcome("kills/k") == ("aside", f"set aside: it ended its process {DEATHS_MAX} times")
-    assert DEATHS_MAX <= len(cluster.suicides) <= DEATHS_MAX + UNHEARD
+    how, why = cluster.outcome("kills/k")
+    assert how == "aside"
+    assert re.match(r"set aside: it ended its process \d times, before it had finished a step", why)
+    assert 2 <= len(cluster.suicides) <= DEATHS_MAX + UNHEARD
     for number in range(6):
         assert cluster.outcome(f"thinks/i{number}") == ("done", "thought"), "an innocent task was given up"
     assert broken(cluster) == []
@@ -175,7 +178,7 @@ def test_a_task_that_gets_on_is_not_set_aside_whatever_dies() -> None:
 
 def test_what_was_set_aside_can_be_tried_again_and_dropped() -> None:
     async def scenario() -> None:
-        cluster = await poisoned(2, "abc", 0.1, 0)
+        cluster = await poisoned(2, "abc", 0.5, 0)
         before = len(cluster.suicides)
         answers: list[str] = []
         cluster.live()[0].commands.retry("kills/k", answers.append)
@@ -342,8 +345,13 @@ def death_not_counted(patch: pytest.MonkeyPatch) -> None:
 
 
 def deaths_of_the_innocent(patch: pytest.MonkeyPatch) -> None:
+    """A task that saw processes die is on trial although others run beside it."""
+    patch.setattr(Poison, "_was_on_trial", lambda self, claim: self._ledger.task(claim.key).deaths >= DEATHS_MAX - 1)
+
+
+def suspects_not_apart(patch: pytest.MonkeyPatch) -> None:
     """Tasks that saw processes die run together, again and again."""
-    patch.setattr(Executor, "must_wait", lambda self, state: False)
+    patch.setattr(Trials, "defers", lambda self, task, state: False)
 
 
 @pytest.mark.parametrize("fault", [attempt_not_replicated, death_not_counted], ids=lambda fault: fault.__name__)
@@ -353,7 +361,7 @@ def test_a_poison_task_goes_round_for_ever_without_the_rule(
     fault(monkeypatch)
 
     async def scenario() -> None:
-        cluster = Office(1, "abc")
+        cluster = Office(4, "abc")
         await cluster.meet()
         for name in "abc":
             cluster.submit(name, "kills", 0.0, "k")
@@ -374,6 +382,20 @@ def test_the_innocent_are_given_up_without_the_rule(monkeypatch: pytest.MonkeyPa
         cluster.submit("a", "kills", 0.5, "k")
         assert await cluster.done()
         assert "aside" in {cluster.outcome(f"thinks/i{number}")[0] for number in range(6)}
+
+    run(scenario)
+
+
+def test_a_poison_task_hides_among_others_without_the_rule(monkeypatch: pytest.MonkeyPatch) -> None:
+    suspects_not_apart(monkeypatch)
+
+    async def scenario() -> None:
+        cluster = Office(1, "a")
+        await cluster.meet()
+        for number in range(6):
+            cluster.submit("a", "thinks", 1.5, f"i{number}")
+        cluster.submit("a", "kills", 0.5, "k")
+        assert await cluster.until(lambda: len(cluster.suicides) > 2 * DEATHS_MAX, 60.0)
 
     run(scenario)
 

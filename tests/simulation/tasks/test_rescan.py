@@ -72,7 +72,7 @@ def facts(claims: Claims) -> tuple[Any, ...]:
     """All that a look can change."""
     ready, executor = claims._ready, claims._executor
     own: tuple[Mapping[str, Any], ...] = (
-        *(claims.open, claims._delegated, claims._granted, claims._given_up, claims._barred, claims._apart),
+        *(claims.open, claims._delegated, claims._granted, claims._given_up, claims._barred, claims._trials.waiting),
     )
     runs = {task: run.revoked for task, run in executor.running.items()}
     runs_not = (list(executor._retries), list(executor._due))

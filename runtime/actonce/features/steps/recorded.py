@@ -260,5 +260,7 @@ def describe_step(step: Step) -> str:
             return f"ended the call of {label!r}"
         case Note.TRACEBACK:
             return f"failed attempt {label}"
+        case Note.TRIAL:
+            return f"noted that its trial as the only suspect of a crash {label}"
         case Note.UNKNOWN:
             return f"wrote a note on step {label!r} that this version does not know"
