@@ -902,6 +902,8 @@ class Parts:
         self.executor.starting.subscribe(self.streams.run_started)
         self.claims.taking_over.subscribe(self.poison.taken_over)
         self.claims.taking_over.subscribe(self._note_takeover)
+        self.executor.trials.noted.subscribe(self.steps.write_outside_note)
+        self.steps.replayed.subscribe(self.executor.trials.step_replayed)
 
         # Features
         self.corrector.work_found.subscribe(wake)

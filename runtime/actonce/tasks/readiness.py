@@ -154,6 +154,9 @@ class Readiness:
     def __len__(self) -> int:
         return len(self._ready)
 
+    def __contains__(self, task: str) -> bool:
+        return task in self._ready
+
     def put(self, task: str, priority: int) -> None:
         """It may begin. One that may already keeps its place."""
         if task in self._ready:
