@@ -24,7 +24,7 @@ from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.delegation import DELEGATE_TIMEOUT_S, is_any_able, is_delegated_to, may_start, pick
 from actonce.tasks.executor import NEVER_BEGAN, Executor
 from actonce.tasks.merge_holds import MergeHolds
-from actonce.tasks.poison import Poison
+from actonce.tasks.poison import Lead, Poison
 from actonce.tasks.readiness import Readiness, waits
 from actonce.tasks.rescan import RescanTracker
 from actonce.tasks.sleepers import Sleepers
@@ -427,7 +427,7 @@ class Claims:
             if state.claim is None and state.turn is None and self._is_ready(task):
                 placement = self._kinds[self._kind(task)].placement
                 if any(is_first(member, task, self._membership.in_play(), placement) for member in self._unheard_from):
-                    self._trials.leads.append(task)
+                    self._trials.leads.append(Lead(task))
                     self._unheard_from = {}
                     return
 
@@ -438,7 +438,7 @@ class Claims:
         """Claim the next lead that is ours and may start. One that only lacks a worker slot gets the next free one."""
         trials = self._trials
         while trials.leads and not trials.is_trying:
-            task = trials.leads[0]
+            task = trials.leads[0].task
             if self._is_ready(task) and not self._controls.on_standby and self._may_take(kind := self._kind(task)):
                 if not self._executor.has_room(kind, self._guards.asking()):
                     return
@@ -446,7 +446,7 @@ class Claims:
                 if not trials.defers(task, state) and not self._waits(task, state):
                     self._unqueue(task)
                     self._rescan.mark_dirty(task)
-                    trials.try_lead(task)
+                    trials.try_lead(trials.leads[0])
                     self._claim(task, kind)
             trials.leads.popleft()
 

@@ -27,6 +27,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 from actonce.core.ownership import Member
 from actonce.guards.guard import Guards
@@ -56,6 +57,14 @@ ADVICE = (
     "Look for os._exit, a crash in native code or a lack of memory, or declare its kind with "
     'executor="process". Then run `actonce dead retry`.'
 )
+
+
+class Lead(NamedTuple):
+    """A task for which a dead process wrote last."""
+
+    task: str
+    within_s: float = math.inf
+    """The process died at most this long after the task's last entry."""
 
 
 class Poison:
@@ -104,7 +113,7 @@ class Poison:
         self._dead = None
         return dead
 
-    def leads(self, tasks: Iterable[str]) -> list[str]:
+    def leads(self, tasks: Iterable[str]) -> list[Lead]:
         """Those of these open tasks for which dead processes wrote last, the likeliest to have killed one first."""
         orphans: list[tuple[TaskState, Claim]] = []
         for state in map(self._ledger.task, tasks):
@@ -112,26 +121,34 @@ class Poison:
             if claim is not None and Member(*claim.claimant) not in self._members and self._died_with(state, claim):
                 orphans.append((state, claim))
         self._explained = {Member(*claim.claimant) for state, claim in orphans if self._convicts(state, claim)}
-        found: list[tuple[bool, int, str]] = []
+        found: list[tuple[bool, int, Lead]] = []
         gathered = self._last_outcomes({claim.key for state, claim in orphans if self._is_passed(state, claim)})
         for state, claim in orphans:
             stamp = max(self._last_stamp(claim), gathered.get(claim.key, 0))
             is_waiting = self._is_passed(state, claim) and state.passed is not None and state.passed.stamp >= stamp
             member = Member(*claim.claimant)
-            if not is_waiting and member not in self._explained and not self._has_outlived(member, stamp):
-                found.append((stamp > claim.stamp, stamp, claim.key))  # what a step returns is likelier to kill
+            outlived_s = self._outlived_s(member, stamp)
+            if not is_waiting and member not in self._explained and (outlived_s or 0.0) <= OUTLIVED_S:
+                within_s = math.inf if outlived_s is None else outlived_s + self._membership.settings.heartbeat_s
+                lead = Lead(claim.key, within_s)
+                found.append((stamp > claim.stamp, stamp, lead))  # what a step returns is likelier to kill
         since = stamp_wall_s(max((stamp for _, stamp, _ in found), default=0)) - self._last_s()
-        return [task for _, stamp, task in sorted(found, reverse=True) if stamp_wall_s(stamp) >= since]
+        return [lead for _, stamp, lead in sorted(found, reverse=True) if stamp_wall_s(stamp) >= since]
 
     def _last_s(self) -> float:
         """A handler waits for the disk and its peers after its last entry, and other tasks write meanwhile."""
         round_trips_s = [one for peer in self._membership.peers.values() for one in peer.round_trips_s]
         return min(LAST_S + 2 * max(round_trips_s, default=0.0), OUTLIVED_S)
 
-    def _has_outlived(self, member: Member, stamp: int) -> bool:
-        """Skew does no harm: both times are the dead process's, and no stamp is behind its author's clock."""
+    def _outlived_s(self, member: Member, stamp: int) -> float | None:
+        """How long after this stamp it sent its last heartbeat, if that is known.
+
+        Both times are the dead process's. Its stamps run ahead only if a peer's clock does, and then this is too low.
+        """
         peer = self._membership.peers.get(member.name)
-        return peer is not None and peer.member == member and peer.wall_s > stamp_wall_s(stamp) + OUTLIVED_S
+        if peer is None or peer.member != member or not peer.wall_s:
+            return None
+        return peer.wall_s - stamp_wall_s(stamp)
 
     def _last_outcomes(self, parents: set[str]) -> dict[str, int]:
         """Parent -> the stamp of the latest outcome of its children. The end of a gather has no other record."""

@@ -6,7 +6,8 @@ suspect starts. `poison` reads these notes at a takeover.
 
 A start, a step's result and an intent are replicated before the handler goes on. So a task that kills its process right
 after one of them is among the last for which that process wrote anything. These *leads* start first and one at a time,
-each for a short trial, and nothing else is claimed meanwhile. All other tasks then start together.
+each for a short trial, and nothing else is claimed meanwhile. One that has run for longer than it
+could have taken to kill is cleared. All other tasks then start together.
 
 A task that kills later leaves no such trace, and only the count of deaths tells. One that has seen two is on trial
 while no task runs beside it that has seen nearly as many. To bring that about, tasks that have seen three start spread
@@ -24,13 +25,15 @@ from actonce.core.events import Event
 from actonce.core.world import World
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.poison import TRIAL_BEGINS, TRIAL_ENDS, Poison
+from actonce.tasks.poison import TRIAL_BEGINS, TRIAL_ENDS, Lead, Poison
 from actonce_crdt import Note, Step, TaskState
 
 DEATHS_MAX = 3
 """From this many deaths on, a task that was no lead can be quarantined, and starts apart from others like it."""
 TRIAL_S = 0.1
 """How long a lead's trial lasts after its handler has started, or has replayed a step."""
+CLEARING_S_MAX = 0.2
+"""It lasts up to this long, if that clears the lead."""
 TRIAL_S_MAX = 0.5
 """A lead's trial ends this long after its claim if its handler has not started, as when it waits for its guard."""
 LAGGING_S_MAX = 2.0
@@ -39,8 +42,8 @@ PROBES = 4
 """Round trips to the handler loop before `TRIAL_S` counts. A starting handler makes a few to the engine itself."""
 TIMER_SLACK_S = 0.001
 """How early a timer may run."""
-LEADS_S = 0.15
-"""No further lead is tried this long after the first. The rest start with all other tasks."""
+LEADS_MAX = 5
+"""So many leads of one death are tried. The rest start with all other tasks."""
 APART_S = (10.0, 30.0, 90.0, 270.0)
 """The time over which tasks start that have seen `DEATHS_MAX` deaths, one more, and so on."""
 
@@ -59,10 +62,12 @@ class Trials:
         self._by_deaths: dict[int, dict[Run, None]] = {}
         """The runs that hold a worker slot and have seen deaths, by their number."""
 
-        self.leads: deque[str] = deque()
+        self.leads: deque[Lead] = deque()
         """The leads that have not been tried, the likeliest first."""
-        self._leads_until = math.inf
+        self._tried = 0
         self._lead = ""
+        self._within_s = math.inf
+        self._cleared_at = math.inf
         self._lead_claimed_at = 0.0
         self._lead_until = 0.0
         self._probes = 0
@@ -77,10 +82,10 @@ class Trials:
 
     # Leads
 
-    def set_leads(self, leads: Iterable[str]) -> None:
+    def set_leads(self, leads: Iterable[Lead]) -> None:
         """A process has died, and these tasks are to be tried."""
         self.leads = deque(leads)
-        self._leads_until = math.inf
+        self._tried = 0
 
     @property
     def is_trying(self) -> bool:
@@ -92,19 +97,21 @@ class Trials:
         now = self._world.now()
         until = self._lead_claimed_at + LAGGING_S_MAX if self._probes else self._lead_until
         if self._lead and (now + TIMER_SLACK_S >= until or self._ledger.task(self._lead).done is not None):
+            if not self._probes and now + TIMER_SLACK_S >= self._cleared_at:
+                self._running_leads = {run for run in self._running_leads if run.task != self._lead}
             self._lead = ""
-            if now >= self._leads_until:
+            if self._tried >= LEADS_MAX:
                 self.leads.clear()
             self._review()
             self._wake()
 
-    def try_lead(self, task: str) -> None:
+    def try_lead(self, lead: Lead) -> None:
         """This lead is about to be claimed."""
-        now = self._world.now()
-        if self._leads_until == math.inf:
-            self._leads_until = now + LEADS_S
-        self._lead = task
-        self._lead_claimed_at = now
+        self._tried += 1
+        self._lead = lead.task
+        self._within_s = max(TRIAL_S, lead.within_s)
+        self._cleared_at = math.inf
+        self._lead_claimed_at = self._world.now()
         self._end_turn_in(TRIAL_S_MAX)
 
     def handler_began(self, run: Run) -> None:
@@ -119,7 +126,8 @@ class Trials:
     def _probed(self, run: Run, left: int) -> None:
         self._probes -= 1
         if run.task == self._lead and run in self._running_leads:
-            self._end_turn_in(TRIAL_S)
+            self._cleared_at = self._world.now() + self._within_s
+            self._end_turn_in(self._within_s if self._within_s <= CLEARING_S_MAX else TRIAL_S)
             if left:
                 self._probe(run, left)
 
@@ -200,7 +208,7 @@ class Trials:
             self.noted.emit(run.task, Note.TRIAL, TRIAL_BEGINS, b"")
 
     def _only_suspect(self) -> Run | None:
-        if self._lead:  # an earlier lead that still runs may be a task that kills a little later
+        if self._lead:  # an earlier lead that was not cleared may be a task that kills a little later
             leads = list(self._running_leads)
             return leads[0] if [run.task for run in leads] == [self._lead] else None
         most = max(self._by_deaths, default=0)

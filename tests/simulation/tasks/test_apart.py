@@ -57,6 +57,11 @@ class Chats(Lab):
         async def chat(ctx, seconds):
             await ctx.step("model", model, ctx.task, seconds)
 
+        @agent.task("busy")
+        async def busy(ctx, seconds):
+            for _ in range(round(4 / seconds)):
+                await ctx.step("model", model, ctx.task, seconds)
+
         @agent.task("after_step", guard=self.guard)
         async def after_step(ctx, steps):
             for _ in range(steps):
@@ -203,6 +208,23 @@ def test_a_poison_task_kills_two_processes(seed, names, kind, payload, where):
         done = await lab.ended(f"{kind}/k")
         assert done.how == "aside"
         assert unpack_value(done.result).startswith(f"set aside: it ended its process 2 times, {where}")
+        assert lab.kills == 2
+        await lab.check_chats()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("kind", ["after_step", "at_start"])
+@pytest.mark.seeds(slow=range(4), soak=range(4, 20))
+def test_a_poison_task_kills_two_processes_among_chats_that_finish_steps(seed, kind):
+    async def scenario():
+        lab = Chats(seed=seed, restarts=True)
+        await lab.form()
+        for number in range(60):
+            lab.submit("a", "busy", 0.4 + number / 100, str(number))
+        await anyio.sleep(1.5 + seed / 30)
+        lab.submit("a", kind, 1, "k", conversation="c")
+        assert (await lab.ended(f"{kind}/k")).how == "aside"
         assert lab.kills == 2
         await lab.check_chats()
 
