@@ -8,8 +8,9 @@ from tests.simulation.waits.waiting import ARCHIVING, DAY_S, Desk, put_to_disk
 
 from actonce import Overloaded
 from actonce.core.settings import LAN, MIB
+from actonce.engine.census import OVERDUE_S
 from actonce.engine.queries import Queries
-from actonce.engine.status.reporting import degraded
+from actonce.engine.status.reporting import degraded, status
 from actonce.lab.sim.cluster import simulate
 
 RESERVE = ARCHIVING.disk_reserve_bytes
@@ -73,6 +74,8 @@ async def mesh_pauses_and_continues(guard):
     for engine in desk.live():
         assert any("no task starts, because the disk is nearly full on b, c." in one for one in degraded(engine))
     assert "nearly full on b, c" in Queries(desk.engine("a")).explain(tasks[0])["held"]
+    await asyncio.sleep(OVERDUE_S)
+    assert [(row["cause"], row["count"]) for row in status(desk.engine("a"))["overdue"]] == [("disk", 6)]
     desk.cancel("a", tasks[0])
     assert "cancelled" in await desk.outcome(tasks[0])
     await set_free(desk, "b", PLENTY)

@@ -8,7 +8,8 @@ from tests.simulation.conversations.conversing import Chat
 from tests.simulation.waits.waiting import ARCHIVING, DAY_S, FORGETFUL, Desk, put_to_disk
 
 from actonce.core.errors import ArchiveDamaged
-from actonce.engine.status.reporting import degraded
+from actonce.engine.census import OVERDUE_S
+from actonce.engine.status.reporting import degraded, status
 from actonce.lab.sim.cluster import simulate
 from actonce.storage.archive_rows import task_key
 
@@ -73,8 +74,9 @@ async def repaired_turn_is_not_due():
     chat = await sleeping_turn(terms={"delay": "1d"})
     damage_without_peer(chat)
     await chat.say("a", 1)
-    await asyncio.sleep(3.0)
+    await asyncio.sleep(OVERDUE_S + 1)
     assert not chat.started
+    assert [(row["task"], row["cause"]) for row in status(chat.engine("a"))["overdue"]] == [("chat/1", "storage")]
     chat.start("b")
     await chat.ended(1)
 

@@ -64,6 +64,7 @@ class Cause(StrEnum):
     UNREADABLE = "unreadable"
     ERASURE = "erasure"
     STORAGE = "storage"
+    DISK = "disk"
     OTHER_REPLICA = "other_replica"
     UNKNOWN = "unknown"
 
@@ -111,6 +112,10 @@ def of_overdue(engine: Engine, state: TaskState) -> Reason:
     wait = readiness.waits(state, engine.ledger.tasks, math.inf)
     if wait is not None:
         return Reason(Cause.DEPENDENCY, held_by_task(engine, wait.on))
+    if state.turn is not None and (damaged := engine.ledger.dormant.damaged_turns(state.turn.conversation)):
+        return Reason(
+            Cause.STORAGE, f"waits until a peer has repaired {damaged[0]}, a damaged turn of its conversation"
+        )
     if text := held_by_turn(engine, state):
         head = engine.ledger.task(engine.turns.blocker(task) or "")
         return Reason(Cause.EARLIER_TURN, ", which ".join(filter(None, (text, wait_report.reason(engine, head)))))
@@ -135,6 +140,8 @@ def of_dormant(engine: Engine, kind: str) -> Reason:
 
 
 def _paused(engine: Engine, kind: str) -> Reason:
+    if not engine.controls.held_by_command(kind):
+        return Reason(Cause.DISK, f"does not start: {engine.controls.disk_pause}. Free space there.")
     commands = "; ".join(map(describe, engine.controls.for_kind(kind)))
     return Reason(Cause.PAUSED, f"does not start: {commands}. {control.RESUME}")
 
@@ -330,9 +337,11 @@ def _deferral(engine: Engine, state: TaskState) -> Reason | None:
     if engine.executor.must_wait(state):
         return Reason(
             Cause.CRASH_SUSPECT,
-            "a process died while it ran, and another such task runs here. Such tasks start one at a time. No "
-            "action is needed.",
+            "a process died while it ran, for the third time or more. Such tasks start apart, so that the one which "
+            "kills is found. No action is needed.",
         )
+    if engine.executor.trials.is_trying:
+        return Reason(Cause.CRASH_SUSPECT, "a process has died, and the tasks that may have killed it start first.")
     return None
 
 
