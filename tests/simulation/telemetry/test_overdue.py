@@ -20,7 +20,8 @@ from actonce.model.agent import Agent
 from actonce.server.http.metrics import metrics
 from actonce.tasks import claims, dormancy
 from actonce.tasks.control_state import Target
-from actonce.tasks.executor import Executor
+from actonce.tasks.poison import DEATHS_MAX, Poison
+from actonce.tasks.trials import Trials
 
 LATE_S = OVERDUE_S + 1
 ONE_SLOT = replace(LAN, slots=1)
@@ -269,7 +270,9 @@ async def test_a_silent_claimant(lab, monkeypatch):
 
 @case("ab")
 async def test_a_suspect_of_a_crash_is_named_by_its_owner(lab, monkeypatch):
-    monkeypatch.setattr(Executor, "must_wait", lambda self, state: True)
+    monkeypatch.setattr(Poison, "deaths", lambda self, state: DEATHS_MAX)
+    monkeypatch.setattr(Poison, "needs_trial", lambda self, state: True)
+    monkeypatch.setattr(Trials, "release", lambda self: None)
     put(lab, "work")
     await lab.lapse(LATE_S)
     assert named(lab, "a") + named(lab, "b") == {"crash_suspect": 1, "other_replica": 1}

@@ -56,12 +56,12 @@ def warnings(archive: Archive, progress: CatchUpProgress | None) -> Iterator[str
         yield (
             f"{count} {'conversation waits' if count == 1 else 'conversations wait'} for the repair of a damaged turn, "
             f"such as {min(conversations)}. Its other turns do not start here until a peer supplies the row. Keep a "
-            "peer reachable, or see `actonce journal repair --help`."
+            "peer reachable; without one, use `actonce journal repair`."
         )
     if has_unknown_pins(archive):
         yield (
             "finished tasks are kept beyond their retention, because a damaged open task may need their outcomes. "
-            "Keep a peer reachable, or see `actonce journal repair --help`."
+            "Keep a peer reachable; without one, use `actonce journal repair`."
         )
     if not archive.head.complete:
         yield (
