@@ -19,8 +19,8 @@ from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, OnDoubt
-from actonce.tasks.poison import OUTLIVED_S
-from actonce.tasks.trials import DEATHS_MAX, TRIAL_S_MAX
+from actonce.tasks.poison import DEATHS_MAX, OUTLIVED_S
+from actonce.tasks.trials import TRIAL_S_MAX
 
 GIVEN_UP_S = LAN.suspicion_s + LAN.grace_s
 """Silence after which the others take a replica's tasks over."""

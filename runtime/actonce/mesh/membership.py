@@ -363,6 +363,11 @@ class Membership:
         return self.misses_somebody and not self.required()
 
     @property
+    def is_all_restarted(self) -> bool:
+        """Whether this replica has restarted, and no process of its last view is still a member."""
+        return self._last is not None and self._last.members.isdisjoint(self.view.members)
+
+    @property
     def misses_somebody(self) -> bool:
         """Whether a replica has left our view that may be alive, on the other side of a partition."""
         return bool(self._removed - self._dead - self.view.members)

@@ -437,7 +437,7 @@ class Claims:
     def _take_lead(self) -> None:
         """Claim the next lead that is ours and may start. One that only lacks a worker slot gets the next free one."""
         trials = self._trials
-        while trials.leads and not trials.is_trying:
+        while trials.has_leads and not trials.is_trying:
             task = trials.leads[0].task
             if self._is_ready(task) and not self._controls.on_standby and self._may_take(kind := self._kind(task)):
                 if not self._executor.has_room(kind, self._guards.asking()):

@@ -20,7 +20,8 @@ start only once the claim is on disk and read by every replica in play. At most 
 that kills its process within a millisecond. Ownership relies on this too: see `runtime/docs/internals/ownership.md`.
 
 Innocent tasks die with the poison one, so no count convicts a task. Only a counted death during its trial does: see
-`trials`. Such a death is not counted against the other tasks of that process.
+`trials`. Such a death is not counted against the other tasks of that process. Before the third, it does not convict if
+it was part of an outage of the whole mesh, whose cause is likelier to be outside.
 """
 
 from __future__ import annotations
@@ -36,6 +37,8 @@ from actonce.model.reclaim import RECLAIM
 from actonce.storage.ledger import Ledger
 from actonce_crdt import Claim, Intent, Note, Passed, Step, TaskState, Try, is_diagnostic, read_note, stamp_wall_s
 
+DEATHS_MAX = 3
+"""From this many deaths on, any death during a task's trial convicts it, and it starts apart from others like it."""
 ALERT_S = 10.0
 """After a process died, or this one restarted, so long every task is a suspect: it may be what killed it."""
 LEAVES_LONG_S = 1.0
@@ -82,6 +85,8 @@ class Poison:
         self._leaving_since = math.inf
         self._members: frozenset[Member] = frozenset()
         self._left: set[Member] = set()
+        self._met: set[Member] = set()
+        """The processes that this one has been linked to."""
         self._suspects: set[str] = set()
         self._dead: set[Member] | None = None
         self.was_alert = False
@@ -95,6 +100,7 @@ class Poison:
         """These members are in play, these tasks open. Called at least whenever the former change."""
         peers = self._membership.peers.values()
         self._left |= {peer.member for peer in peers if peer.leaving}
+        self._met |= {peer.member for peer in peers if peer.linked}
         lost = self._members - members - self._left
         dead = {member for member in lost if not self._membership.only_silent(member)}
         if dead or self._restarted:
@@ -128,7 +134,8 @@ class Poison:
             is_waiting = self._is_passed(state, claim) and state.passed is not None and state.passed.stamp >= stamp
             member = Member(*claim.claimant)
             outlived_s = self._outlived_s(member, stamp)
-            if not is_waiting and member not in self._explained and (outlived_s or 0.0) <= OUTLIVED_S:
+            is_spared = member in self._explained and not self._was_on_trial(claim)
+            if not is_waiting and not is_spared and (outlived_s or 0.0) <= OUTLIVED_S:
                 within_s = math.inf if outlived_s is None else outlived_s + self._membership.settings.heartbeat_s
                 lead = Lead(claim.key, within_s)
                 found.append((stamp > claim.stamp, stamp, lead))  # what a step returns is likelier to kill
@@ -180,9 +187,14 @@ class Poison:
         self._suspects.add(task)
         state = self._ledger.state.tasks[task]
         if self._is_news(state, claim):
-            if self._was_on_trial(claim):
+            if self._was_on_trial(claim) and (state.deaths + 1 >= DEATHS_MAX or not self._died_in_outage(claim)):
                 self._convicted[task] = claim.claimant[0]
             self._pass(task, state, claim.epoch, deaths=1)
+
+    def _died_in_outage(self, claim: Claim) -> bool:
+        """Whether its process died before ours started, and no other replica of several had stayed up."""
+        is_unmet = Member(*claim.claimant) not in self._met
+        return is_unmet and len(self._members) > 1 and self._membership.is_all_restarted
 
     def verdict(self, task: str, state: TaskState) -> str | None:
         """Why the task is quarantined, or None."""

@@ -25,11 +25,9 @@ from actonce.core.events import Event
 from actonce.core.world import World
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
-from actonce.tasks.poison import TRIAL_BEGINS, TRIAL_ENDS, Lead, Poison
+from actonce.tasks.poison import DEATHS_MAX, TRIAL_BEGINS, TRIAL_ENDS, Lead, Poison
 from actonce_crdt import Note, Step, TaskState
 
-DEATHS_MAX = 3
-"""From this many deaths on, a task that was no lead can be quarantined, and starts apart from others like it."""
 TRIAL_S = 0.1
 """How long a lead's trial lasts after its handler has started, or has replayed a step."""
 CLEARING_S_MAX = 0.2
@@ -64,6 +62,7 @@ class Trials:
 
         self.leads: deque[Lead] = deque()
         """The leads that have not been tried, the likeliest first."""
+        self.leads_max = LEADS_MAX
         self._tried = 0
         self._lead = ""
         self._within_s = math.inf
@@ -88,6 +87,11 @@ class Trials:
         self._tried = 0
 
     @property
+    def has_leads(self) -> bool:
+        """Whether a further lead is to be tried."""
+        return bool(self.leads) and self._tried < self.leads_max
+
+    @property
     def is_trying(self) -> bool:
         """Whether a lead has its turn, so that nothing else may be claimed."""
         return bool(self._lead)
@@ -99,9 +103,9 @@ class Trials:
         if self._lead and (now + TIMER_SLACK_S >= until or self._ledger.task(self._lead).done is not None):
             if not self._probes and now + TIMER_SLACK_S >= self._cleared_at:
                 self._running_leads = {run for run in self._running_leads if run.task != self._lead}
-            self._lead = ""
-            if self._tried >= LEADS_MAX:
+            if self._running_leads:  # no later lead would be the only suspect
                 self.leads.clear()
+            self._lead = ""
             self._review()
             self._wake()
 
@@ -194,7 +198,7 @@ class Trials:
 
     def _review(self) -> None:
         """Record who is on trial, if that has changed."""
-        if not self._lead and not self.leads:
+        if not self._lead and not self.has_leads:
             self._running_leads.clear()
         run = self._only_suspect()
         before = self._on_trial

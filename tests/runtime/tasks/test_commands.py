@@ -19,8 +19,8 @@ from actonce.model.agent import Agent
 from actonce.model.sources import Polled
 from actonce.tasks.children import child_key
 from actonce.tasks.inbox import task_id
+from actonce.tasks.poison import DEATHS_MAX
 from actonce.tasks.readiness import Terms, Wait, make_terms, waits
-from actonce.tasks.trials import DEATHS_MAX
 from actonce_crdt import Cancel, Done, Json, Passed, Task, TaskState, pack_value, unpack_value
 
 NOW_S = 1_000.0

@@ -23,8 +23,7 @@ from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
-from actonce.tasks.poison import WAITED_LONG_S
-from actonce.tasks.trials import DEATHS_MAX
+from actonce.tasks.poison import DEATHS_MAX, WAITED_LONG_S
 from actonce_crdt import Json
 
 SECONDS = 8.0

@@ -12,9 +12,9 @@ from actonce.engine.status.reporting import explain
 from actonce.model.agent import Agent
 from actonce.tasks.children import child_key
 from actonce.tasks.inbox import task_id
-from actonce.tasks.poison import OUTLIVED_S
+from actonce.tasks.poison import DEATHS_MAX, OUTLIVED_S
 from actonce.tasks.slots import HEADROOM
-from actonce.tasks.trials import APART_S, DEATHS_MAX, TRIAL_S
+from actonce.tasks.trials import APART_S, TRIAL_S
 from actonce_crdt import Passed, unpack_value
 
 RESUMED_S = 0.5
@@ -163,6 +163,24 @@ def test_kills_in_quick_succession_convict_no_chat_that_had_run_for_long():
         lab.kill("b")
         lab.kill("c")
         for name in "abc":
+            lab.start(name)
+        await lab.check_chats()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("names", ["ab", "abc"])
+@pytest.mark.seeds(quick=[1], soak=range(2, 20))
+def test_a_kill_of_all_replicas_during_a_trial_convicts_no_chat(seed, names):
+    async def scenario():
+        lab = Chats(names, seed)
+        await lab.chat(12, 10.0)
+        lab.kill("a")
+        await anyio.sleep(TRIAL_S / 2)
+        assert any(engine.executor.trials.is_trying for engine in lab.live())
+        for name in names[1:]:
+            lab.kill(name)
+        for name in names:
             lab.start(name)
         await lab.check_chats()
 
