@@ -10,7 +10,8 @@ import pytest
 
 from actonce.core.errors import JournalDamaged, JournalInUse, JournalUnreadable
 from actonce.core.journal import UPDATE, Row
-from actonce.storage.sqlite import disk_set, maintenance, remnants
+from actonce.lab.bench import naive
+from actonce.storage.sqlite import disk_set, high_water_mark, maintenance, remnants
 from actonce.storage.sqlite import store as journal_store
 from actonce.storage.sqlite.journal import open_store
 
@@ -115,3 +116,24 @@ def test_an_sqlite_that_is_too_old_is_named(tmp_path, monkeypatch):
     imitate_version(monkeypatch, 3, 7, 17)
     with pytest.raises(JournalUnreadable, match=r"SQLite 3\.16 or later, and this Python has 3\.7\.17"):
         maintenance.check(tmp_path)
+
+
+def test_on_macos_the_drive_is_flushed_before_the_mark_says_that_rows_are_durable(tmp_path, monkeypatch):
+    marked = []
+    with closing(open_store(tmp_path, "kevin", "a", False)[0]) as store, monkeypatch.context() as patch:
+        before = high_water_mark.read_mark(tmp_path)
+        patch.setattr(sys, "platform", "darwin")
+        patch.setattr(high_water_mark, "sync_file", lambda _: marked.append(high_water_mark.read_mark(tmp_path)))
+        store.append([Row(UPDATE, b"row")])
+        store.record_durable()
+        assert marked == [before]
+        assert high_water_mark.read_mark(tmp_path).seq > before.seq
+
+
+def test_the_benchmarks_read_their_memory_without_proc(monkeypatch):
+    on_linux = (naive.rss_bytes(), naive.peak_rss_bytes())
+    monkeypatch.setattr(sys, "platform", "freebsd14")
+    monkeypatch.setattr(naive, "Path", None)
+    monkeypatch.setattr(subprocess, "check_output", lambda command: f" {on_linux[0] // 1024}\n".encode())
+    assert naive.rss_bytes() == on_linux[0]
+    assert naive.peak_rss_bytes() > on_linux[1] / 2

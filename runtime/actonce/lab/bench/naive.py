@@ -100,12 +100,18 @@ def measure_naive(tasks: int, every: int) -> list[Size]:
 
 def rss_bytes() -> int:
     """Resident memory of this process."""
+    if sys.platform != "linux":
+        return int(subprocess.check_output(["ps", "-o", "rss=", "-p", str(os.getpid())])) * 1024
     pages = int(Path("/proc/self/statm").read_text().split()[1])
     return pages * os.sysconf("SC_PAGE_SIZE")
 
 
 def peak_rss_bytes() -> int:
     """The highest resident memory that this process has had."""
+    import resource  # not on Windows, where the command line must still import
+
+    if sys.platform != "linux":  # on Linux, `ru_maxrss` starts at the size of the parent
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
     status = Path("/proc/self/status").read_text()
     return int(status.partition("VmHWM:")[2].split()[0]) * 1024
 

@@ -22,6 +22,7 @@ from __future__ import annotations
 import json
 import os
 import sqlite3
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from errno import EIO
@@ -155,6 +156,8 @@ class Store:
 
     def record_durable(self) -> None:
         """Record in the high-water mark that all rows are on disk. Call this before acknowledging them."""
+        if sys.platform == "darwin":
+            self._mark.sync()  # flushes the drive's whole cache, where Apple's SQLite has only ordered the writes
         self._mark.write(self._seq)
 
     def checkpoint(self) -> None:
