@@ -189,7 +189,8 @@ class Poison:
         if self._is_news(state, claim):
             if self._was_on_trial(claim) and (state.deaths + 1 >= DEATHS_MAX or not self._died_in_outage(claim)):
                 self._convicted[task] = claim.claimant[0]
-            self._pass(task, state, claim.epoch, deaths=1)
+            is_first_uncounted = task in self._convicted and not state.deaths  # it had made progress before that death
+            self._pass(task, state, claim.epoch, deaths=1 + is_first_uncounted)
 
     def _died_in_outage(self, claim: Claim) -> bool:
         """Whether its process died before ours started, and no other replica of several had stayed up."""
@@ -204,10 +205,9 @@ class Poison:
         results = [step for step in self._ledger.state.steps_of(task) if step.name and read_note(step)[0] is None]
         last = max(results, key=lambda step: step.stamp, default=None)
         where = f"after step {last.name!r}" if last is not None else "before it had finished a step"
-        times = max(2, state.deaths)  # the death that made it a lead is not counted if it had made progress
         return (
-            f"set aside: it ended its process {times} times, {where}. It was the only suspect that ran on {replica} "
-            f"when that replica died. {ADVICE}"
+            f"set aside: it ended its process {state.deaths} times, {where}. It was the only suspect that ran on "
+            f"{replica} when that replica died. {ADVICE}"
         )
 
     def needs_trial(self, state: TaskState) -> bool:

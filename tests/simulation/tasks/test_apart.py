@@ -226,7 +226,7 @@ def test_a_poison_task_kills_two_processes(seed, names, kind, payload, where):
         done = await lab.ended(f"{kind}/k")
         assert done.how == "aside"
         assert unpack_value(done.result).startswith(f"set aside: it ended its process 2 times, {where}")
-        assert lab.kills == 2
+        assert lab.kills == lab.live()[0].ledger.task(f"{kind}/k").deaths == 2
         await lab.check_chats()
 
     run(scenario)
