@@ -19,7 +19,7 @@ from actonce.lab.sim.archive_checkers import whole_state
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent, OnDoubt
-from actonce.tasks.poison import DEATHS_MAX, OUTLIVED_S
+from actonce.tasks.poison import DEATHS_MAX
 from actonce.tasks.trials import TRIAL_S_MAX
 
 GIVEN_UP_S = LAN.suspicion_s + LAN.grace_s
@@ -119,10 +119,11 @@ class Mesh(Lab):
         assert await self.quiet(), self.story()
         states = whole_state(self.live()[0]).tasks
         aside = [key for key in keys if (done := states[f"reply/{key}"].done) is not None and done.how == "aside"]
+        killed_at = {event.pid: event.at for event in self.history.of("killed")}
         for task in (f"reply/{key}" for key in aside):
-            times = [start.at for start in self.started if start.task == task]
-            was_tried = len(times) >= 2 and times[-1] - times[-2] < OUTLIVED_S + TRIAL_S_MAX
-            assert states[task].deaths >= DEATHS_MAX or was_tried, self.story()
+            starts = [start for start in self.started if start.task == task]
+            was_tried = bool(starts) and killed_at[starts[-1].pid] - starts[-1].at < TRIAL_S_MAX
+            assert states[task].deaths >= (2 if was_tried else DEATHS_MAX), self.story()
         return aside
 
     async def check_once(self, keys: Mapping[str, None] | Sequence[str]) -> None:

@@ -49,7 +49,7 @@ def segments_ignored(patch):
 
 
 def unexplained_records_ignored(patch):
-    patch.setattr(Matcher, "unexplained", lambda self: iter(()))
+    patch.setattr(Matcher, "unexplained", lambda *args: iter(()))
 
 
 def members_not_told_apart(patch):

@@ -97,13 +97,17 @@ def doubts_resent(patch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("plant", "says"),
-    [(errors_forgotten, "StepsChanged"), (numbered_by_arrival, "another call's result"), (doubts_resent, "called by")],
+    ("plant", "seed", "says"),
+    [
+        (errors_forgotten, 1, "StepsChanged"),
+        (numbered_by_arrival, 2, "another call's result"),
+        (doubts_resent, 2, "called by"),
+    ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_bug_is_found(plant, says, catch, monkeypatch):
+def test_a_planted_bug_is_found(plant, seed, says, catch, monkeypatch):
     plant(monkeypatch)
-    catch(2, lambda seed: any(re.search(says, text) for text in problems(seed, CRASHES)))
+    catch(seed, lambda seed: any(re.search(says, text) for text in problems(seed, CRASHES)))
 
 
 async def lost_claim(seed):

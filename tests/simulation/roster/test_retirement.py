@@ -10,6 +10,7 @@ from tests.simulation.roster.replacing import LIMIT, RESOURCE, SHARE, WINDOW_S, 
 from actonce.core.errors import NoSuchTarget, RosterRefused, WrongState
 from actonce.engine.queries import Queries
 from actonce.engine.retirement import DeathUnproved
+from actonce.features.quotas.service import Quotas
 from actonce.lab.sim.limit_checkers import limits_kept
 
 
@@ -129,6 +130,7 @@ def test_permits_that_exist_twice_are_withdrawn(cause, planted, monkeypatch):
             assert (await retire(fleet, "c")).permits == {RESOURCE: SHARE}
             for source, target in sorted(fleet.network.cuts):
                 fleet.uncut(source, target)
+            monkeypatch.setattr(Quotas, "share_with_newcomers", lambda self: None)  # a share would repay its debt
             fleet.start("c")
             await fleet.sure(lambda: fleet.is_ready("c"))
             fleet.kill("c")

@@ -2,6 +2,7 @@
 
 import asyncio
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 from tests.marks import first_is_quick
@@ -15,6 +16,7 @@ from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.retirement import Retired
 from actonce.engine.status.steps import finish
+from actonce.features.quotas.service import Quotas
 from actonce.mesh.blobs import repair
 from actonce.server.http.metrics import metrics
 
@@ -142,7 +144,8 @@ async def permits_wait_for_a_new_peer():
     studio = await Studio().form("a")
     await asyncio.sleep(1)
     studio.network.delay_s = (0.01, 0.01)
-    studio.add("n")
+    with patch.object(Quotas, "linked", lambda *args: None):  # it reports its demand late, as release 0.3.0 does
+        studio.add("n")
     await studio.sure(lambda: studio.is_ready("n"))
     await studio.leave("a")
     await studio.until(lambda: studio.permits() == LIMIT, 5)

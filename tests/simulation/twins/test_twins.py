@@ -147,7 +147,7 @@ def chat_agent(world, feed):
     async def chat(ctx, message):
         history = ctx.conversation.list("history")
         seen = list(history)
-        await anyio.sleep(0.05)
+        await anyio.sleep(0.05 + message["chat"] / 200)
         if fails(message["chat"], message["n"]):
             raise ValueError("this turn fails")
         await ctx.post("room", {**message, "seen": seen})

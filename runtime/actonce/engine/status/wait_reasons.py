@@ -278,7 +278,7 @@ def _no_room(engine: Engine, state: TaskState) -> Reason | None:
     if state.task.kind in engine.executor.throttled:
         return Reason(
             Cause.THROTTLED,
-            "other tasks of its kind wait for a quota or a worker process here, or for a sink. It starts when half "
+            "other tasks of its kind wait for a quota here, or for a sink or a worker process. It starts when half "
             "of them have continued. Check `actonce quota` and the sink.",
         )
     if engine.executor.is_blocked:
