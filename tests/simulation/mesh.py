@@ -126,8 +126,10 @@ class Mesh(Lab):
             assert states[task].deaths >= (2 if was_tried else DEATHS_MAX), self.story()
         return aside
 
-    async def check_once(self, keys: Mapping[str, None] | Sequence[str]) -> None:
-        """Every one of these messages was answered, once."""
+    async def check_once(self, keys: Mapping[str, None] | Sequence[str], aside: Sequence[str] = ()) -> None:
+        """Every one of these messages was answered, once. One that was set aside may have no answer."""
         assert await self.quiet(), self.story()
+        posted = self.feed.keys()
+        keys = [key for key in keys if key not in aside or f"reply/{key}/#1" in posted]
         assert not self.failures, self.story()
         assert sorted(self.feed.keys()) == sorted(f"reply/{key}/#1" for key in keys), self.story()

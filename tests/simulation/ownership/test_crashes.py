@@ -114,7 +114,7 @@ def test_rolling_restarts_under_load(seed: int) -> None:
             assert await mesh.formed(), mesh.story()
         aside = await mesh.quarantine(keys)  # half a second, six kills
         assert len(aside) <= 1, mesh.story()
-        await mesh.check_once([key for key in keys if key not in aside])
+        await mesh.check_once(keys, aside)
 
     run(scenario)
 

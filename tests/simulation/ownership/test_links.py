@@ -37,8 +37,7 @@ async def breaking(seed: int) -> None:
         mesh.restart(down)
     aside = await mesh.quarantine(keys)
     assert len(aside) <= 3, aside
-    unanswered = [key for key in aside if f"reply/{key}/#1" not in mesh.feed.keys()]
-    await mesh.check_once([key for key in keys if key not in unanswered])
+    await mesh.check_once(keys, aside)
     assert set(mesh.lost()) <= {f"reply/{key}" for key in aside}, mesh.story()
 
 
