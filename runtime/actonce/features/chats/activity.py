@@ -1,0 +1,44 @@
+"""What a turn has done besides answering, read from its entries. Pure."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+from actonce.features.chats.questions import Question, notes_in
+from actonce.features.chats.usage import Usage, usage_in
+from actonce.features.steps.recorded import BEGINNING
+from actonce.features.steps.records import CHILD, Record
+from actonce_crdt import Note, State, Step, read_note
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Activity:
+    """An action is an effect, a post, a child task or a change to a schedule."""
+
+    has_acted: bool
+    has_acted_unasked: bool
+    """Before its first question."""
+    usage: Usage
+
+
+def read_activity(view: State, task: str, after: int) -> Activity:
+    """The usage is that since the question with the number `after`."""
+    steps = view.steps_of(task)
+    asked = [(step.stamp, question.number) for step in steps for _, question in notes_in([step], Question)]
+    actions = [step.stamp for step in steps if _is_action(step)]
+    actions += [intent.stamp for key in view.effects_of(task) if (intent := view.effects[key].intent) is not None]
+    first_asked = min(asked)[0] if asked else math.inf
+    since = min((stamp for stamp, number in asked if number == after), default=0)
+    return Activity(
+        has_acted=bool(actions),
+        has_acted_unasked=any(stamp < first_asked for stamp in actions),
+        usage=usage_in(step for step in steps if step.stamp > since),
+    )
+
+
+def _is_action(step: Step) -> bool:
+    note, subject, _ = read_note(step)
+    if note is Note.BEGAN and step.result:
+        return Record.unpack(subject, step.result, BEGINNING).group.type == CHILD
+    return note is Note.SCHEDULED
