@@ -29,7 +29,7 @@ from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending, SyncSpending
 from actonce.features.schedules.definitions import Arguments, pack_scheduled
 from actonce.features.steps.api import awaited, inside
-from actonce.features.steps.diagnostics import UNOBSERVED, Began, Observation
+from actonce.features.steps.diagnostics import Began, Observation
 from actonce.features.steps.entropy import UUID, Random
 from actonce.features.steps.functions import may_be_skipped, run_from_thread
 from actonce.features.steps.inputs import capture
@@ -158,8 +158,9 @@ class Context:
     def observe(self, name: str, input: object = None) -> Observation:
         """Show a call in the dashboard with its input, duration and error: `with ctx.observe("model", prompt) as call`.
 
-        `call.returned(response)` or `call.used(input_tokens=..., output_tokens=...)` adds its token usage. It does
-        nothing unless inputs are recorded, never blocks, and has no part in replay.
+        `call.returned(response)` or `call.used(input_tokens=..., output_tokens=...)` adds its token usage, which a
+        chat reports to its client. It shows nothing unless inputs are recorded, never blocks, and has no part in
+        replay.
 
         Args:
             input: any value, or a function that returns it, which is called only if inputs are recorded.
@@ -168,9 +169,9 @@ class Context:
             ConfigError: the name is invalid.
         """
         check_step_name(name, what="a call")
-        if not self._run.records_inputs:
-            return UNOBSERVED
-        shown = capture(input if isinstance(input, FunctionType | partial) else lambda: input)
+        shown = None
+        if self._run.records_inputs:
+            shown = capture(input if isinstance(input, FunctionType | partial) else lambda: input)
         began = Began(name, inside.get() or "", is_step=False, input=shown)
         return Observation(lambda call, event: self._backend.notify(Calls.observe, call, event), began)
 

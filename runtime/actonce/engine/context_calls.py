@@ -16,6 +16,7 @@ from actonce.engine.actions import Actions
 from actonce.engine.gathering import Gathering
 from actonce.engine.services import HandlerServices
 from actonce.features.chats.api import Asking
+from actonce.features.chats.usage import UsageLog
 from actonce.features.conversations.api import message_spec
 from actonce.features.conversations.taking_api import take_messages
 from actonce.features.effects.functions import FunctionEffects
@@ -44,6 +45,7 @@ from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.inbox import check_kind
 from actonce.tasks.readiness import make_terms
 from actonce.tasks.turn_terms import with_conversation
+from actonce_crdt import Note
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +73,8 @@ class Calls:
         if (chat := services.agent.chats.get(run.spec.kind)) is not None:
             record = partial(services.chats.record_question, run)
             self._asking = Asking(chat, run.steps, emit=partial(self._emitter.emit, step=""), record=record)
+            if services.values.blobs.keeps_notes:
+                self.steps.call_log = UsageLog(services.world.now, self._write_note, records_inputs=run.records_inputs)
         self.waits = WaitRunner(services=services.for_waits, steps=self.steps, step=self.step)
         self.effects = FunctionEffects(services.for_effects, self.steps)
         self.actions = Actions(services, self.steps)
@@ -78,6 +82,10 @@ class Calls:
         self.memory = MemoryView(services.memory, run, services.world.wall, services.agent.merges)
         self.memory._transaction.check_thread_write = self.steps.thread_writes.check
         self.memory._transaction.replay = self.steps.replay
+
+    def _write_note(self, note: Note, subject: str, packed: bytes) -> None:
+        services = self.services.for_steps
+        services.tell(partial(services.steps.write_note, self.run, note, subject, packed))
 
     def _restart(self, step: str) -> None:
         """The step's function is called again: its events are withdrawn, and its posts and children keep their keys."""

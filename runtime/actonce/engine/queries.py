@@ -56,6 +56,7 @@ from actonce.engine.status.results import (
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.steps import Steps
 from actonce.engine.status.tokens import TokenRow, token_row
+from actonce.features.chats.activity import Activity, read_activity
 from actonce.features.memory.scopes import AFTER_SCOPES
 from actonce.features.schedules.definitions import Arguments, Definition, define, read_conversation
 from actonce.features.schedules.listing import ListedSchedule, page
@@ -467,6 +468,10 @@ class Queries:
     def chat_turn(self, task: str) -> ChatTurn | None:
         """None if the task is unknown here, or no turn of a chat."""
         return find_turn(self._engine, task)
+
+    def chat_activity(self, task: str, *, after: int = 0) -> Activity:
+        """The actions of a turn, and its usage since the question with the number `after`."""
+        return read_activity(self._engine.ledger.view_of(task), task, after)
 
     def current_chat_turn(self, conversation: str) -> ChatTurn | None:
         """The turn that runs, waits or runs next."""
