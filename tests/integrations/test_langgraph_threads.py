@@ -14,6 +14,7 @@ from langgraph.channels import DeltaChannel
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, StateGraph
 from langgraph.prebuilt import ToolNode
+from langgraph.store.memory import InMemoryStore
 from langgraph.types import Command, interrupt
 
 from actonce import Agent, Client, SyncClient, TaskFailed
@@ -42,7 +43,8 @@ def saying(graph, word, config=None):
 
 
 CHAT = durable(build())
-LABELLER = durable(build())
+SUPPORT = durable(asking())
+LABELLER = durable(build(checkpointer=InMemorySaver()))
 
 
 @pytest.fixture
@@ -64,15 +66,42 @@ def turn():
 # Several graphs
 
 
-def test_a_second_graph_is_refused_the_thread_of_the_first(turn):
-    first, second = (durable(build()) for _ in range(2))
+def test_a_graph_with_another_checkpointer_is_refused_the_thread_of_the_first(turn):
+    first, second = (durable(build(checkpointer=InMemorySaver())) for _ in range(2))
     with pytest.raises(TaskFailed, match="thread=NAME"):
         turn(lambda ctx: [saying(graph, "a")(ctx) for graph in (first, second)])
     turn(saying(CHAT, "a"))
     for body in (saying(LABELLER, "b"), lambda ctx: LABELLER.get_state().values):
         with pytest.raises(TaskFailed, match=r"LABELLER would get the thread of .*CHAT"):
             turn(body)
-    assert turn(saying(LABELLER, "shared", ADA)) == ["a", "shared"]
+
+
+@pytest.mark.parametrize(("config", "warnings"), [(None, 1), (ADA, 0)])
+def test_graphs_share_a_thread_with_a_warning_unless_they_name_it(turn, caplog, config, warnings):
+    second = durable(build("second"))
+    for word in "ab":
+        turn(saying(CHAT, word, ADA))
+        log = turn(saying(second, word.upper(), config))
+    assert log == ["a", "A", "b", "B"]
+    assert caplog.text.count("share a thread") == warnings
+
+
+def test_a_graph_takes_neither_the_answer_nor_the_unfinished_run_of_another(turn):
+    turn(saying(SUPPORT, "a"))
+    with pytest.raises(TaskFailed, match="resume with the graph that asked"):
+        turn(lambda ctx: CHAT.invoke(Command(resume="yes")))
+    chosen = iter([CHAT, SUPPORT])
+    turn.bot.crash(at="after step")
+    with pytest.raises(TaskFailed, match="choose the graph in a step"):
+        turn(lambda ctx: next(chosen).invoke({"log": []}))
+
+
+def test_a_store_of_one_process_is_kept_with_a_warning(caplog):
+    durable(build())
+    assert not caplog.text
+    store = InMemoryStore()
+    assert durable(build(store=store)).store is store
+    assert "InMemoryStore, is not replicated" in caplog.text
 
 
 def test_a_named_thread_is_apart(turn):

@@ -1,17 +1,19 @@
-"""Answers a graph's interrupts with the `approve=` function of its call."""
+"""Answers a graph's interrupts and breakpoints with the `approve=` function of its call."""
 
 from __future__ import annotations
 
 import inspect
 import json
-from collections.abc import Iterator
 from typing import Any
 
-from langgraph.types import Command, Interrupt, StateSnapshot
+from langgraph.channels import LastValue
+from langgraph.constants import END
+from langgraph.types import Command, Interrupt
 
-from actonce import WaitTimeout, current_context
+from actonce import ConfigError, WaitTimeout, current_context
 from actonce.integrations.approvals import ApprovalRequest, Approver, ask
 from actonce.integrations.handler_loop import run_blocking
+from actonce.integrations.langgraph.breakpoints import Breakpoint, breakpoints_in, denial, open_calls
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.langgraph.tools import asking_tool
 from actonce.integrations.langgraph.values import digest
@@ -21,29 +23,56 @@ ARGUMENTS_CHARS_MAX = 60_000
 
 
 class Questions:
-    """The interrupts with which a run has ended."""
+    """The interrupts and breakpoints at which a run has ended. It is false if there are none."""
 
-    def __init__(self, run: Run, state: StateSnapshot) -> None:
+    def __init__(self, run: Run, graph: Any) -> None:
+        self._run = run
+        self._graph = graph
+        self._config = {"configurable": {"thread_id": run.thread.id}}
+        state = self._state = graph._plain.get_state(self._config, subgraphs=True)
         nodes = {one.id: task.name for task in state.tasks for one in task.interrupts}
-        self._asked = [(one, list(_requests(run, one, nodes.get(one.id, "")))) for one in state.interrupts]
+        self._interrupts = [
+            (one, _requests(run, one.id, one, _asked_by(run, one, nodes.get(one.id, "")))) for one in state.interrupts
+        ]
+        self._breakpoints = [
+            (one, _requests(run, f"breakpoint {number}", one.state, _asked_at(one)))
+            for number, one in enumerate(breakpoints_in(graph, state))
+        ]
+        self._requests = [request for _, requests in (*self._interrupts, *self._breakpoints) for request in requests]
+
+    def __bool__(self) -> bool:
+        return bool(self._requests)
 
     async def answer(self, approve: Approver) -> Command[Any] | None:
-        """The input that resumes the graph, or None if it asks nothing."""
-        answers = {}
-        for interrupt, requests in self._asked:
-            answers[interrupt.id] = _resume_value(
-                interrupt, [await ask(approve, _announce(request)) for request in requests]
-            )
-        return Command(resume=answers) if answers else None
+        """The input with which the graph goes on."""
+        return self._next_input({one.signal: await ask(approve, _announce(one)) for one in self._requests})
 
     def answer_blocking(self, approve: Approver) -> Command[Any] | None:
         """As `answer`."""
-        answers = {}
-        for interrupt, requests in self._asked:
-            answers[interrupt.id] = _resume_value(
-                interrupt, [_ask_blocking(approve, _announce(request)) for request in requests]
-            )
-        return Command(resume=answers) if answers else None
+        return self._next_input({one.signal: _ask_blocking(approve, _announce(one)) for one in self._requests})
+
+    def _next_input(self, answers: dict[str, Any]) -> Command[Any] | None:
+        for stop, requests in self._breakpoints:
+            verdicts = [answers[request.signal] for request in requests]
+            if any(isinstance(verdict, Command) for verdict in verdicts):
+                raise ConfigError(f"the breakpoint before {stop.node!r} takes no value: return True, False or a reason")
+            for task in stop.tool_tasks:
+                self._run.verdicts[task] = list(zip(stop.calls, verdicts, strict=True))
+            if not stop.tool_tasks and verdicts[0] is not True:
+                return self._end(verdicts[0])
+        resume = {
+            interrupt.id: _resume_value(interrupt, [answers[request.signal] for request in requests])
+            for interrupt, requests in self._interrupts
+        }
+        return Command(resume=resume) if resume else None
+
+    def _end(self, answer: Any) -> Command[Any] | None:
+        """Drop the nodes that are due. Open tool calls get a result, without which providers refuse the history."""
+        self._graph.update_state(self._config, None, as_node=END)
+        denials = [denial(call, answer) for call in open_calls(self._state)]
+        if isinstance(self._graph.channels.get("messages"), LastValue) and denials:
+            denials = [*self._state.values["messages"], *denials]
+        return Command(update={"messages": denials}) if denials else None
 
 
 def is_question(chunk: Any) -> bool:
@@ -51,7 +80,7 @@ def is_question(chunk: Any) -> bool:
     payload = chunk[-1] if isinstance(chunk, tuple) and chunk else chunk
     if isinstance(payload, dict) and payload.keys() >= {"type", "ns", "data"}:  # version="v2"
         return bool(payload.get("interrupts")) or is_question(payload["data"])
-    return isinstance(payload, dict) and bool(payload.get("__interrupt__"))
+    return isinstance(payload, dict) and "__interrupt__" in payload
 
 
 def _announce(request: ApprovalRequest) -> ApprovalRequest:
@@ -81,18 +110,29 @@ def _is_single(value: Any) -> bool:
     return isinstance(value, dict) and value.get("type") == "tool_approval" and {"name", "args"} <= value.keys()
 
 
-def _requests(run: Run, interrupt: Interrupt[Any], node: str) -> Iterator[ApprovalRequest]:
+def _asked_by(run: Run, interrupt: Interrupt[Any], node: str) -> list[tuple[str, Any]]:
     value = interrupt.value
     if _is_batch(value):
-        calls = [(action["name"], action["args"]) for action in value["action_requests"]]
-    elif _is_single(value):
-        calls = [(value["name"], value["args"])]
-    else:
-        calls = [(asking_tool(run, interrupt.id) or node, value)]
+        return [(action["name"], action["args"]) for action in value["action_requests"]]
+    if _is_single(value):
+        return [(value["name"], value["args"])]
+    return [(asking_tool(run, interrupt.id) or node, value)]
+
+
+def _asked_at(stop: Breakpoint) -> list[tuple[str, Any]]:
+    """The rest of the state may be private, so only `request.item` has it."""
+    if stop.tool_tasks:
+        return [(call["name"], call["args"]) for call in stop.calls]
+    return [(stop.node, [{"name": call["name"], "args": call["args"]} for call in stop.calls] or {})]
+
+
+def _requests(run: Run, question: str, item: Any, calls: list[tuple[str, Any]]) -> list[ApprovalRequest]:
+    requests = []
     for number, (tool, arguments) in enumerate(calls):
-        place = digest(f"{run.journal.name} {interrupt.id} {number}".encode()).hex()[:16]
+        place = digest(f"{run.journal.name} {question} {number}".encode()).hex()[:16]
         text = json.dumps(arguments, ensure_ascii=False, default=str)
-        yield ApprovalRequest(tool=tool, arguments=text, signal=f"approval-{place}", item=interrupt)
+        requests.append(ApprovalRequest(tool=tool, arguments=text, signal=f"approval-{place}", item=item))
+    return requests
 
 
 def _resume_value(interrupt: Interrupt[Any], answers: list[Any]) -> Any:
@@ -101,10 +141,18 @@ def _resume_value(interrupt: Interrupt[Any], answers: list[Any]) -> Any:
         return {"decisions": [_decision(answer) for answer in answers]}
     if _is_single(interrupt.value) and interrupt.response_schema is not None:
         return _decision(answers[0])
-    return answers[0] is True
+    return _given(answers[0]) if isinstance(answers[0], Command) else answers[0] is True
 
 
-def _decision(answer: Any) -> dict[str, str]:
+def _given(command: Command[Any]) -> Any:
+    if command.update is not None or command.goto or command.graph:
+        raise ConfigError("an approver may return Command(resume=...) with nothing else: let the node update the state")
+    return command.resume
+
+
+def _decision(answer: Any) -> Any:
+    if isinstance(answer, Command):
+        return _given(answer)
     if answer is True:
         return {"type": "approve"}
     return {"type": "reject", "message": answer} if isinstance(answer, str) and answer else {"type": "reject"}

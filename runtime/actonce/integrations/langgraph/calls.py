@@ -35,6 +35,8 @@ SCRATCHPAD = "__pregel_scratchpad"
 RUNTIME = "__pregel_runtime"
 _COUNTERS = ("interrupt_counter", "subgraph_counter", "call_counter")
 _ENVELOPE = "langgraph"
+REPEATED = ("the question of a finished call",)
+"""A skipped call passes this to `interrupt`, and takes its answers unchecked."""
 
 _enclosing: ContextVar[tuple[str, str]] = ContextVar("actonce_langgraph_call", default=("", ""))
 """The task and the key of the recorded call that runs here."""
@@ -64,7 +66,7 @@ class NodeCall:
             self._task = unstored or config["configurable"]["checkpoint_ns"]
             task, enclosing = _enclosing.get()
             place = f"{enclosing if task == self._task else self._task} {name}"
-            number = _number(run, None if unstored else config, place)
+            number = number_call(run, None if unstored else config, place)
             self.key = digest(f"{place} {number}".encode(errors="replace")).hex()
             self._record = run.thread.calls.get(self.key)
         self._original = config
@@ -95,7 +97,7 @@ class NodeCall:
     def repeat_interrupts(self, count: int) -> None:
         with _configured(self._original):
             for _ in range(count):
-                interrupt(None)
+                interrupt(REPEATED)
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -186,7 +188,7 @@ def unstored_graph(run: Run, config: RunnableConfig, *, keeps_old_keys: bool = T
     return min(unstored, key=len, default=None)
 
 
-def _number(run: Run, config: RunnableConfig | None, place: str) -> int:
+def number_call(run: Run, config: RunnableConfig | None, place: str) -> int:
     """Counts the calls at one place from 1: anew in each execution of the node with this config, or else in the run."""
     execution = None
     attempt = 1
@@ -223,7 +225,7 @@ def answer_key(run: Run, config: RunnableConfig, request: bytes) -> str:
         enclosing_task, enclosing = _enclosing.get()
         failures = run.thread.failures(options["checkpoint_map"][""], root_task)
         place = f"{enclosing if enclosing_task == task else task} {request.hex()} {failures}"
-        return digest(f"{place} {_number(run, None, place)}".encode(errors="replace")).hex()
+        return digest(f"{place} {number_call(run, None, place)}".encode(errors="replace")).hex()
 
 
 # Effects

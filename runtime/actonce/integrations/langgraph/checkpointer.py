@@ -218,6 +218,7 @@ class Checkpointer(BaseCheckpointSaver[int]):
                 run.is_flush_due |= run.has_unwritten_answer
                 return
             run.add(record)
+            run.act_on_answers()
             if RETURN in channels and not record.namespace:
                 run.add_returned(task, dict(writes)[RETURN])
             run.journal.release([task, record.checkpoint, *options.get("checkpoint_map", {}).values()])

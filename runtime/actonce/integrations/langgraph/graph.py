@@ -21,12 +21,13 @@ from actonce.integrations.langgraph.approving import is_question
 from actonce.integrations.langgraph.checkpointer import Checkpointer
 from actonce.integrations.langgraph.compatibility import allow_subgraphs_without_checkpoints
 from actonce.integrations.langgraph.importing import Import
+from actonce.integrations.langgraph.interrupts import check_interrupts
 from actonce.integrations.langgraph.invocation import Invocation, named_thread, with_thread
 from actonce.integrations.langgraph.models import record_model_calls
 from actonce.integrations.langgraph.owners import Owner
 from actonce.integrations.langgraph.run import RUN_KEY, current_run
 from actonce.integrations.langgraph.session import current_session, require_context
-from actonce.integrations.langgraph.store import Store
+from actonce.integrations.langgraph.store import store_for
 from actonce.integrations.langgraph.streams import record_streams
 from actonce.integrations.langgraph.tools import mark_as_node, record_tool_calls
 
@@ -42,7 +43,8 @@ def durable(graph: _Graph, *, quota: str | None = None, thread: str | None = Non
     Its threads live in the task's conversation, and `thread_id` defaults to the conversation's key. When the handler
     runs again, as after a takeover, each call of `invoke` or `stream` continues where it stopped: finished nodes,
     tasks, model calls and tool calls do not repeat. Those methods also take `approve=`, a function that is given an
-    `ApprovalRequest` for each interrupt. The graph then goes on with its answer, of which only True approves.
+    `ApprovalRequest` for each interrupt and breakpoint. The graph then goes on with its answer: True approves,
+    `Command(resume=value)` gives an interrupt that value, and anything else denies.
 
     Args:
         graph: from `StateGraph.compile`, `@entrypoint` or a prebuilt agent. Its checkpointer is replaced, but for its
@@ -65,7 +67,7 @@ def durable(graph: _Graph, *, quota: str | None = None, thread: str | None = Non
         owner = Owner(graph, thread=thread, previous=previous, caller=sys._getframe(1))
     checkpointer = Checkpointer(serde=None if saver is None else saver.serde)
     checkpointer._owner = owner
-    store = Store() if original.store is None else original.store
+    store = store_for(original.store)
     bases = (type(graph),) if isinstance(graph, _Durable) else (_Durable, type(graph))
     cls: Any = type(type(graph).__name__, bases, {"_quota": quota, "_owner": owner})  # `with_config` keeps the class
     copy = cls.__new__(cls)
@@ -75,6 +77,7 @@ def durable(graph: _Graph, *, quota: str | None = None, thread: str | None = Non
     record_model_calls()
     record_tool_calls()
     record_streams()
+    check_interrupts()
     for part in (copy, *(subgraph for _, subgraph in copy.get_subgraphs(recurse=True))):
         for node in getattr(part, "nodes", {}).values():
             if isinstance(node.bound, ToolNode):
@@ -114,18 +117,25 @@ class _Durable:
             yield from self._plain.stream(input, merge_configs(config, {"configurable": {RUN_KEY: outer}}), **options)
             return
         require_context()
+        call = None
         while True:
             call = Invocation(
-                self, input, config, options, needs_only_state=only_state, has_approver=approve is not None
+                self,
+                input,
+                config,
+                options,
+                needs_only_state=only_state,
+                has_approver=approve is not None,
+                previous=call,
             )
             if approve is None:
                 yield from call.stream()
                 return
             with closing(call.stream()) as chunks:
                 yield from (chunk for chunk in chunks if not is_question(chunk))
-            input = call.questions().answer_blocking(approve)
-            if input is None:
+            if not call.questions:
                 return
+            input = call.questions.answer_blocking(approve)
             config = _for_next_run(config)
 
     async def astream(
@@ -140,17 +150,24 @@ class _Durable:
                     yield chunk
             return
         require_context()
+        call = None
         while True:
             call = Invocation(
-                self, input, config, options, needs_only_state=only_state, has_approver=approve is not None
+                self,
+                input,
+                config,
+                options,
+                needs_only_state=only_state,
+                has_approver=approve is not None,
+                previous=call,
             )
             async with aclosing(call.astream()) as chunks:
                 async for chunk in chunks:
                     if approve is None or not is_question(chunk):
                         yield chunk
-            input = None if approve is None else await call.questions().answer(approve)
-            if input is None:
+            if approve is None or not call.questions:
                 return
+            input = await call.questions.answer(approve)
             config = _for_next_run(config)
 
     def batch(self, inputs: Any, config: Any = None, **options: Any) -> Any:

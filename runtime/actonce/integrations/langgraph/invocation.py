@@ -7,6 +7,7 @@ import copy
 import dataclasses
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator
 from contextlib import aclosing, closing, contextmanager
+from functools import cached_property
 from typing import Any
 
 from langchain_core.runnables import RunnableConfig
@@ -24,7 +25,7 @@ from actonce.integrations.langgraph.checkpointer import INTERRUPT
 from actonce.integrations.langgraph.importing import Import
 from actonce.integrations.langgraph.quota import Charges
 from actonce.integrations.langgraph.records import Checkpoint, Record
-from actonce.integrations.langgraph.run import RUN_KEY, Run
+from actonce.integrations.langgraph.run import RUN_KEY, Run, Verdicts
 from actonce.integrations.langgraph.session import current_session
 from actonce.integrations.langgraph.streams import EventTap, TaskNames, check_log_stream, event_handler
 
@@ -53,6 +54,7 @@ class Invocation:
 
     Args:
         needs_only_state: the reader is `invoke`, which keeps only the last state and the interrupts.
+        previous: the one whose questions the approver has answered.
     """
 
     def __init__(
@@ -64,6 +66,7 @@ class Invocation:
         *,
         needs_only_state: bool,
         has_approver: bool,
+        previous: Invocation | None,
     ) -> None:
         self._input = input
         self._config = with_thread(graph, config)
@@ -73,6 +76,7 @@ class Invocation:
         self._is_explicit = named_thread(graph, config) is not None
         self._needs_only_state = needs_only_state
         self._has_approver = has_approver
+        self._verdicts: Verdicts = {} if previous is None else previous._verdicts
         self._is_resumed = False
         self._outer_config = var_child_runnable_config.get() or {}
         self._event_handler = event_handler(self._config) or event_handler(self._outer_config)
@@ -100,6 +104,7 @@ class Invocation:
         finally:
             if self._charges is not None:
                 run.context.from_thread(self._charges.close)
+        run.is_interrupted |= bool(self.questions)
         run.context.from_thread(run.finish)
 
     async def astream(self) -> AsyncGenerator[Any, None]:
@@ -121,12 +126,13 @@ class Invocation:
         finally:
             if self._charges is not None:
                 await self._charges.close()
+        run.is_interrupted |= bool(self.questions)
         await run.on_loop(run.finish)
 
-    def questions(self) -> Questions:
-        """What the run has left open."""
-        state = self._graph._plain.get_state({"configurable": {"thread_id": self._run.thread.id}})
-        return Questions(self._run, state)
+    @cached_property
+    def questions(self) -> Questions | None:
+        """What the run has left open for its approver, once it has ended."""
+        return Questions(self._run, self._graph) if self._has_approver else None
 
     def _recovered_chunks(self) -> Iterator[Any]:
         yield from self._run.recovered_chunks(None if self._events is None else self._events.replay)
@@ -157,6 +163,7 @@ class Invocation:
             has_free_start=builder is not None and not builder.branches.get(START),
         )
         run.has_approver = self._has_approver
+        run.verdicts = self._verdicts
         try:
             await Import(session, run.thread, graph._owner).perform(context)
             records = await run.read()
@@ -189,7 +196,7 @@ class Invocation:
         return run
 
     def _check_thread(self, recorded: list[Record]) -> None:
-        """Refuse a thread that is another graph's, or that is empty though the call continues it."""
+        """Refuse a thread that the graph may not share, or that is empty though the call continues it."""
         run = self._run
         session = run.session
         owner = self._graph._owner
@@ -203,7 +210,9 @@ class Invocation:
         elif latest is not None:
             owner.check_label(latest.graph, is_explicit=self._is_explicit)
         if labels:
-            owner.check_label(labels[-1], is_explicit=self._is_explicit)
+            owner.check_replay(labels[-1])
+        elif latest is not None and owner.other_with(latest.graph) and self._continues_thread():
+            self._check_next_nodes()
         session.owners[run.thread.id] = owner
         if session.conversation is not None:
             owner.note_kind(session.conversation.kind)
@@ -212,6 +221,9 @@ class Invocation:
                 f"the thread {run.thread.id!r} is empty, so there is nothing to resume. Two kinds of task never share "
                 "a thread: submit the answer with the kind and the conversation of the turn that asked"
             )
+
+    def _continues_thread(self) -> bool:
+        return self._input is None or (isinstance(self._input, Command) and self._input.resume is not None)
 
     def _check_next_nodes(self) -> None:
         """LangGraph would end a run whose next node a deploy has removed, as if it were complete."""
@@ -222,7 +234,7 @@ class Invocation:
             if channel.startswith(_TRIGGER) and channel not in self._graph.channels:
                 raise ConfigError(
                     f"this turn continues at the node {channel.removeprefix(_TRIGGER)!r}, which the graph no longer "
-                    "has: keep a node of that name until the open turns have ended"
+                    "has: resume with the graph that asked, and keep its nodes until the open turns have ended"
                 )
 
     async def _address_answer(self) -> None:

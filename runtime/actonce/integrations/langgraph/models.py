@@ -82,8 +82,7 @@ class _ModelCall:
     def finish(self, result: LLMResult) -> None:
         """Record the answer, unless the graph's serializer refuses it: the node may need only a part of it."""
         run = self._run
-        if run.context.records_inputs:
-            self._observation.used(**_usage(result))
+        self._observation.used(**_usage(result))
         with run.session.lock, suppress(TypeError):
             ref = run.session.values.add(_pack(result), run.serde)
             record = Call(thread=run.thread.id, checkpoint=self._checkpoints[""], key=self._key, result=ref)

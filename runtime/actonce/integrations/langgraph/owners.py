@@ -1,7 +1,7 @@
-"""Keeps the graphs of a conversation off each other's threads.
+"""Notices when the graphs of a conversation use each other's threads.
 
 A thread's id never depends on the graph's code, which a deploy may change. A graph only writes a *label* into its
-checkpoints, by which a mistake is refused: the global variable that holds it, or else a digest of its nodes. A label
+checkpoints, by which a mistake is noticed: the global variable that holds it, or else a digest of its nodes. A label
 that no graph of this process has is that of an earlier version.
 """
 
@@ -42,6 +42,7 @@ class Owner:
         self._place = f"{caller.f_code.co_filename}:{caller.f_lineno}"
         self._is_temporary = current_context() is not None
         self._kinds: set[str] = set()
+        self._has_warned = False
         while caller.f_code.co_name != "<module>" and caller.f_back is not None and not self._is_temporary:
             caller = caller.f_back
         self._globals = caller.f_globals
@@ -63,23 +64,56 @@ class Owner:
         """Tells it from the other graphs of the app."""
         return self._variable or self._nodes
 
+    def other_with(self, label: str) -> Owner | None:
+        """The graph that has written a checkpoint with this label, if that is another one of this process."""
+        if not label or label == self.label:
+            return None
+        owners = [owner for ref in list(_owners) if (owner := ref()) and owner.label == label]
+        is_version = any(owner._place == self._place and not owner._variable for owner in owners)
+        return owners[0] if owners and not is_version else None
+
     def check_label(self, label: str, *, is_explicit: bool) -> None:
-        """Raise `ConfigError` if a checkpoint with this label is another graph's."""
-        if label and label != self.label:
-            owners = [owner for ref in list(_owners) if (owner := ref()) and owner.label == label]
-            if owners and not any(owner._place == self._place and not owner._variable for owner in owners):
-                self.check_sharing(owners[0], is_explicit=is_explicit)
+        """As `check_sharing`, with the graph that has written a checkpoint."""
+        if other := self.other_with(label):
+            self.check_sharing(other, is_explicit=is_explicit)
+
+    def check_replay(self, label: str) -> None:
+        """Raise `ConfigError` if another graph has begun the run that this one would continue."""
+        if (other := self.other_with(label)) and not self._is_same(other):
+            raise ConfigError(
+                f"the durable graph {self._name} would continue a run that {other._name} began in an earlier attempt: "
+                "choose the graph in a step"
+            )
 
     def check_sharing(self, other: Owner, *, is_explicit: bool) -> None:
-        """Raise `ConfigError` unless the two may use one thread. `is_explicit` says that the call names it."""
-        is_same = other is self or (self._nodes == other._nodes and (self._is_temporary or other._is_temporary))
-        is_meant = bool(self.suffix or other.suffix) or (is_explicit and self.previous is other.previous)
-        if not (is_same or is_meant or self._keys.isdisjoint(other._keys)):
+        """Warn once if the two share a thread by default. `is_explicit` says that the call names it.
+
+        Raises:
+            ConfigError: the app had kept them apart, with different checkpointers.
+        """
+        if self._is_same(other) or self.suffix or other.suffix or self._keys.isdisjoint(other._keys):
+            return
+        cure = "give one of them a new thread with durable(graph, thread=NAME)"
+        if self.previous is not other.previous:
             raise ConfigError(
-                f"the durable graph {self._variable or self._place} would get the thread of "
-                f"{other._variable or other._place}: give one of them a new thread with durable(graph, thread=NAME). "
-                "To share it, compile both with the same checkpointer or none, and pass the same thread_id"
+                f"the durable graph {self._name} would get the thread of {other._name}, which has another "
+                f"checkpointer: {cure}. To share it, compile both with the same checkpointer or none"
             )
+        if not is_explicit and not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "the durable graphs %s and %s share a thread. If that is meant, pass its thread_id; otherwise %s",
+                self._name,
+                other._name,
+                cure,
+            )
+
+    @property
+    def _name(self) -> str:
+        return self._variable or self._place
+
+    def _is_same(self, other: Owner) -> bool:
+        return other is self or (self._nodes == other._nodes and (self._is_temporary or other._is_temporary))
 
     def note_kind(self, kind: str) -> None:
         """Warn once when a further kind of task uses the graph."""

@@ -21,6 +21,9 @@ from actonce.integrations.langgraph.session import Session
 
 _Result = TypeVar("_Result")
 
+Verdicts = dict[str, list[tuple[Any, Any]]]
+"""By the id of a task at a breakpoint: each tool call that the approver was asked about, with its answer."""
+
 RUN_KEY = "__pregel_actonce_run"
 """Holds the `Run` in a config, for the threads in which LangGraph has lost the context variables. The prefix hides
 it from streams."""
@@ -75,6 +78,8 @@ class Run:
         """For each execution of a node: an object that keeps its id taken, and the calls that it has made."""
         self.modes = modes
         self.has_approver = False
+        self.verdicts: Verdicts = {}
+        self._used_answers: list[Call] = []
         self.early: list[Ref] = []
         """What the finished tasks and calls of the superstep that it resumes have streamed."""
         self.resumed: set[str] = set()
@@ -203,6 +208,20 @@ class Run:
         if self.has_unwritten_answer and not self.journal.is_ended:
             self._begin_flush()
 
+    def use_answer(self, task: str, number: int, *, root: str) -> None:
+        """An `interrupt` returns this answer of a task."""
+        self._used_answers.append(Call(thread=self.thread.id, checkpoint=root, key=f"{task} {number}", result=None))
+
+    def act_on_answers(self) -> None:
+        """Work that a rerun skips follows the answers that were used, so their questions cannot be asked again."""
+        with self.session.lock:
+            while self._used_answers:
+                self.add(self._used_answers.pop())
+
+    def has_acted_on(self, task: str, number: int) -> bool:
+        """See `act_on_answers`."""
+        return f"{task} {number}" in self.thread.calls
+
     def add_returned(self, task: str, value: Any) -> None:
         """Record the update that a `@task` of the graph streams."""
         if task in self.task_names:
@@ -234,6 +253,7 @@ class Run:
         while not all(self.thread.has(*place) for place in stored):  # LangGraph stores the first in the background
             self._checkpoint_added.clear()
             await self._checkpoint_added.wait()
+        self.act_on_answers()
         self.journal.release(checkpoints.values())
         await self.flush()
 

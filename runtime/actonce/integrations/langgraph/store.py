@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import operator
 from collections.abc import Iterable
 from datetime import UTC, datetime
@@ -30,6 +31,8 @@ from actonce.integrations.langgraph.session import require_context
 
 _ORDERINGS = {"$gt": operator.gt, "$gte": operator.ge, "$lt": operator.lt, "$lte": operator.le}
 
+_LOCAL_STORES = ("langgraph.store.memory", "langgraph.store.sqlite")
+
 _serde = JsonPlusSerializer()
 
 
@@ -52,6 +55,17 @@ class Store(BaseStore):
     async def abatch(self, ops: Iterable[Op]) -> list[Result]:
         """As `batch`, which waits for nothing."""
         return self.batch(ops)
+
+
+def store_for(given: BaseStore | None) -> BaseStore:
+    """The store of a durable graph. A local one stays, since the app may fill it, read it or search it by vector."""
+    if any(cls.__module__.startswith(_LOCAL_STORES) for cls in type(given).__mro__):
+        logging.getLogger("actonce.langgraph").warning(
+            "the graph's store, %s, is not replicated, so other replicas lack what a turn puts there: "
+            "compile the graph without a store, or with one on a database server",
+            type(given).__name__,
+        )
+    return Store() if given is None else given
 
 
 def _perform(op: Op) -> Result:

@@ -127,9 +127,13 @@ class Thread:
         order = sorted(found, key=lambda key: writes_sort_key(found[key][0], *key))
         return [(task, *found[task, index][1:]) for task, index in order]
 
+    def task_writes(self, namespace: str, checkpoint: str, task: str) -> list[Writes]:
+        """What each execution of a task has written, oldest first."""
+        return [record for record in self._writes.get((namespace, checkpoint), ()) if record.task == task]
+
     def failures(self, root_checkpoint: str, task: str) -> int:
         """The number of runs in which this task of the root graph has ended with an error."""
-        records = [record for record in self._writes.get(("", root_checkpoint), ()) if record.task == task]
+        records = self.task_writes("", root_checkpoint, task)
         return sum(channel == ERROR for record in records for _, channel, _ in record.writes)
 
     def records(self) -> Iterator[ThreadRecord]:

@@ -2,8 +2,8 @@
 
 Its public `wrap_tool_call` would not do: that is fixed when the node is built, and cannot give a call its own config.
 
-The parallel calls of a node share one list of answers, and the first to call `interrupt` takes the first. So with an
-approver, the earliest call that asks is the one that is reported, and once there are answers the calls run in order.
+The parallel calls of a node share one list of answers, and the first to call `interrupt` takes the first. So the
+earliest call that asks is the one that is reported, and once there are answers the calls run in order.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from typing import Any
 from langgraph.errors import GraphInterrupt
 from langgraph.prebuilt import ToolNode
 
-from actonce.integrations.langgraph.calls import SCRATCHPAD, NodeCall, is_in, unstored_graph
+from actonce import NonRetryable
+from actonce.integrations.langgraph.breakpoints import denial
+from actonce.integrations.langgraph.calls import SCRATCHPAD, NodeCall, is_in, tasks_in, unstored_graph
+from actonce.integrations.langgraph.interrupts import has_asked
 from actonce.integrations.langgraph.journal import SEALED
 from actonce.integrations.langgraph.records import Call
 from actonce.integrations.langgraph.run import Run, current_run
@@ -37,7 +40,7 @@ def mark_as_node(node: ToolNode) -> None:
 
 
 def asking_tool(run: Run, interrupt_id: str) -> Any:
-    """The name of the tool that has raised this interrupt in a run with an approver, or None."""
+    """The name of the tool that has raised this interrupt, or None."""
     record = run.thread.calls.get(interrupt_id)
     return None if record is None or record.result is None else run.session.values.load(record.result, run.serde)
 
@@ -59,6 +62,8 @@ def _recording(run_one: Callable[..., Any]) -> Callable[..., Any]:
         run = current_run()
         if run is None or not is_in(run, runtime.config) or unstored_graph(run, runtime.config):
             return run_one(node, tool_call, input_type, runtime)
+        if (answer := _verdict(run, tool_call, runtime)) is not True:
+            return denial(tool_call, answer)
         call = NodeCall(run, runtime.config, _name_of(tool_call))
         if call.is_finished:
             return call.recorded_result()
@@ -77,6 +82,8 @@ def _recording_async(run_one: Callable[..., Any]) -> Callable[..., Any]:
         run = current_run()
         if run is None or not is_in(run, runtime.config) or unstored_graph(run, runtime.config):
             return await run_one(node, tool_call, input_type, runtime)
+        if (answer := _verdict(run, tool_call, runtime)) is not True:
+            return denial(tool_call, answer)
         call = NodeCall(run, runtime.config, _name_of(tool_call))
         if call.is_finished:
             return call.recorded_result()
@@ -88,6 +95,20 @@ def _recording_async(run_one: Callable[..., Any]) -> Callable[..., Any]:
         return result
 
     return recording
+
+
+def _verdict(run: Run, tool_call: Any, runtime: Any) -> Any:
+    """True if the call may run. After a breakpoint, that takes the approval of these very arguments."""
+    asked = run.verdicts.get(tasks_in(runtime.config["configurable"]["checkpoint_ns"])[-1])
+    if asked is None:
+        return True
+    for call, answer in asked:
+        if _name_of(call) == _name_of(tool_call):
+            return answer
+    raise NonRetryable(
+        f"the call of {tool_call['name']!r} differs from those in the state's last message, which the approver was "
+        "shown at the breakpoint: call interrupt() in the tool instead"
+    )
 
 
 def _name_of(tool_call: dict[str, Any]) -> str:
@@ -105,7 +126,7 @@ def _is_only_call(node: ToolNode, state: Any) -> bool:
 
 
 class _Sibling:
-    """One of the parallel calls of a node, in a run with an approver."""
+    """One of the parallel calls of a node."""
 
     def __init__(self, run: Run, tool_call: Any, runtime: Any) -> None:
         siblings = _siblings.get()
@@ -114,7 +135,7 @@ class _Sibling:
         self._options = runtime.config["configurable"]
         self._end = siblings[id(tool_call)]
         self._earlier = list(siblings.values())[: list(siblings).index(id(tool_call))]
-        self.has_answers = bool(self._options[SCRATCHPAD].resume)
+        self.has_answers = bool(self._options[SCRATCHPAD].resume) or has_asked(run, runtime.config)
 
     def wait_blocking(self) -> None:
         """Wait for the earlier calls, and raise the first of their errors."""
@@ -151,7 +172,7 @@ class _Sibling:
 def _listing(parse_input: Callable[..., Any]) -> Callable[..., Any]:
     def listing(node: ToolNode, input: Any) -> Any:
         tool_calls, input_type = parse_input(node, input)
-        if (run := current_run()) and run.has_approver:
+        if current_run():
             tool_calls = [dict(tool_call) for tool_call in tool_calls]
             _siblings.set({id(tool_call): Future() for tool_call in tool_calls})
         return tool_calls, input_type
@@ -162,7 +183,7 @@ def _listing(parse_input: Callable[..., Any]) -> Callable[..., Any]:
 def _ordering(run_one: Callable[..., Any]) -> Callable[..., Any]:
     def ordering(node: ToolNode, tool_call: Any, input_type: str, runtime: Any) -> Any:
         run = current_run()
-        if run is None or not run.has_approver or not is_in(run, runtime.config):
+        if run is None or not is_in(run, runtime.config):
             return run_one(node, tool_call, input_type, runtime)
         sibling = _Sibling(run, tool_call, runtime)
         with sibling.running():
@@ -181,7 +202,7 @@ def _ordering(run_one: Callable[..., Any]) -> Callable[..., Any]:
 def _ordering_async(run_one: Callable[..., Any]) -> Callable[..., Any]:
     async def ordering(node: ToolNode, tool_call: Any, input_type: str, runtime: Any) -> Any:
         run = current_run()
-        if run is None or not run.has_approver or not is_in(run, runtime.config):
+        if run is None or not is_in(run, runtime.config):
             return await run_one(node, tool_call, input_type, runtime)
         sibling = _Sibling(run, tool_call, runtime)
         with sibling.running():

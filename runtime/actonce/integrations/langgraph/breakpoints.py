@@ -1,0 +1,67 @@
+"""The nodes before which `interrupt_before` or `interrupt_after` has stopped a run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from langchain_core.messages import AIMessage, ToolMessage
+from langchain_core.runnables import RunnableBinding, RunnableWithFallbacks
+from langgraph.prebuilt import ToolNode
+from langgraph.types import StateSnapshot
+
+DENIED = "The user denied this call."
+
+
+@dataclass(frozen=True, slots=True)
+class Breakpoint:
+    """One node that is due, or all `ToolNode`s of a graph that are."""
+
+    node: str
+    state: StateSnapshot
+    calls: list[Any]
+    """The tool calls that have no result yet."""
+    tool_tasks: list[str]
+    """The ids of the tasks of the `ToolNode`s, which can leave out single calls."""
+
+
+def breakpoints_in(graph: Any, state: StateSnapshot) -> Iterator[Breakpoint]:
+    """Of a graph and its subgraphs. A task that has neither finished nor asked stands at one."""
+    due: dict[str, list[str]] = {}
+    for task in state.tasks:
+        if task.name not in state.next or task.result is not None:
+            continue
+        if isinstance(task.state, StateSnapshot) and task.state.next:
+            yield from breakpoints_in(dict(graph.get_subgraphs())[task.name], task.state)
+        elif not task.interrupts:
+            due.setdefault(task.name, []).append(task.id)
+    calls = open_calls(state)
+    tools = [name for name in due if calls and _is_tool_node(graph.nodes[name].bound)]
+    if tools:
+        yield Breakpoint(tools[0], state, calls, [task for name in tools for task in due.pop(name)])
+    yield from (Breakpoint(name, state, calls, []) for name in due)
+
+
+def open_calls(state: StateSnapshot) -> list[Any]:
+    """The calls of the model's last message that no tool has answered."""
+    messages = state.values.get("messages") if isinstance(state.values, dict) else None
+    answered = set()
+    for message in reversed(messages if isinstance(messages, list) else []):
+        if not isinstance(message, ToolMessage):
+            calls = message.tool_calls if isinstance(message, AIMessage) else []
+            return [call for call in calls if call["id"] not in answered]
+        answered.add(message.tool_call_id)
+    return []
+
+
+def denial(call: Any, answer: Any) -> ToolMessage:
+    """The result of a call that was not approved."""
+    reason = f" {answer}" if isinstance(answer, str) and answer else ""
+    return ToolMessage(DENIED + reason, name=call["name"], tool_call_id=call["id"], status="error")
+
+
+def _is_tool_node(node: Any) -> bool:
+    if isinstance(node, RunnableWithFallbacks):
+        return _is_tool_node(node.runnable)
+    return _is_tool_node(node.bound) if isinstance(node, RunnableBinding) else isinstance(node, ToolNode)

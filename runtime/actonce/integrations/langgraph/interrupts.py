@@ -1,0 +1,112 @@
+"""Makes an answer count only for the value that was shown.
+
+LangGraph resumes a node from its start, and gives each `interrupt` the next answer without looking at its value. Here an
+answer to another value is passed over, so that the node asks again. The thread's own writes tell what was shown.
+
+A trial run before the resume would not do: the value could change once more, and the node's first part would repeat.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterable
+from types import FunctionType
+from typing import Any
+
+from langchain_core.runnables import RunnableConfig
+from langgraph.types import Interrupt, interrupt
+
+from actonce import ConfigError, NonRetryable
+from actonce.integrations.langgraph.calls import REPEATED, current_node, number_call, tasks_in, unstored_graph
+from actonce.integrations.langgraph.checkpointer import COMMAND_TASK, INTERRUPT
+from actonce.integrations.langgraph.records import Writes
+from actonce.integrations.langgraph.run import Run, graphs_in
+from actonce.integrations.langgraph.shown import is_as_shown
+
+ASKS_MAX = 3
+_RESUME = "__resume__"
+_CURE = "Take the value from the state or a tool's arguments, or compute it in a @task"
+
+
+@functools.cache
+def check_interrupts() -> None:
+    """Wrap `interrupt` in place, since apps and middleware have imported it. Outside a durable run it is as before."""
+    function: Any = interrupt
+    original = FunctionType(function.__code__, function.__globals__, argdefs=function.__defaults__)
+    original.__kwdefaults__ = function.__kwdefaults__
+    function.__kwdefaults__ = {**(function.__kwdefaults__ or {}), "wrapper": functools.partial(_ask, original)}
+    function.__code__ = _forward.__code__
+
+
+def _forward(*args: Any, wrapper: Callable[..., Any], **options: Any) -> Any:
+    return wrapper(*args, **options)
+
+
+def _ask(original: Callable[..., Any], value: Any, **options: Any) -> Any:
+    node = current_node()
+    if node is None:
+        return original(value, **options)
+    run, config = node
+    task = config["configurable"]["checkpoint_ns"]
+    name = config.get("metadata", {}).get("langgraph_node")
+    if run.has_approver and unstored_graph(run, config, keeps_old_keys=False):
+        raise ConfigError(f"approve= cannot answer the node {name!r}: compile its graph without checkpointer=False")
+    with run.session.lock:  # parallel calls must get their numbers in the order of their answers
+        for _ in range(ASKS_MAX):
+            number = number_call(run, config, "interrupt")
+            answer = original(value, **options)
+            if value is REPEATED or _was_shown(run, config, value, number):
+                run.use_answer(task, number, root=config["configurable"]["checkpoint_map"][""])
+                return answer
+            if run.has_acted_on(task, number):
+                raise NonRetryable(
+                    f"the node {name!r} has acted on an answer, and now passes another value to that interrupt. {_CURE}"
+                )
+    raise NonRetryable(f"none of {ASKS_MAX} answers is for what the node {name!r} now passes to interrupt. {_CURE}")
+
+
+def _was_shown(run: Run, config: RunnableConfig, value: Any, number: int) -> bool:
+    """True also without a record of the question: an imported thread has only its last, and an updated state none."""
+    asked = _questions_of(run, config)
+    if not asked or number < min(asked):
+        return True
+    root = config["configurable"]["checkpoint_map"][""]
+    edits = [
+        run.session.values.load(ref, run.serde)
+        for record in run.thread.task_writes("", root, COMMAND_TASK)
+        for _, channel, ref in record.writes
+        if channel != _RESUME
+    ]
+    stored = run.serde.loads_typed(run.serde.dumps_typed(Interrupt(value))).value
+    return any(is_as_shown(stored, one.value, edits=edits) for one in asked.get(number, ()))
+
+
+def has_asked(run: Run, config: RunnableConfig) -> bool:
+    """Whether the task with this config has called `interrupt` in an earlier run, as opposed to a subgraph of it."""
+    own = Interrupt.from_ns(None, config["configurable"]["checkpoint_ns"])
+    return any(one.id == own.id for one in _questions_of(run, config).get(1, ()))
+
+
+def _questions_of(run: Run, config: RunnableConfig) -> dict[int, list[Interrupt[Any]]]:
+    """What the task with this config has asked last, by the number of the answer that it waited for."""
+    options = config["configurable"]
+    graphs = graphs_in(options["checkpoint_map"])
+    with run.session.lock:
+        for task in reversed(tasks_in(options["checkpoint_ns"])):
+            for namespace, checkpoint in graphs.items():
+                if asked := _questions_in(run, run.thread.task_writes(namespace, checkpoint, task)):
+                    return asked
+            if run.namespaces.issuperset(graphs):  # else its graph has no checkpoints, and its caller has asked
+                break
+    return {}
+
+
+def _questions_in(run: Run, records: Iterable[Writes]) -> dict[int, list[Interrupt[Any]]]:
+    load = functools.partial(run.session.values.load, serde=run.serde)
+    asked = {}
+    for record in records:
+        refs = {channel: ref for _, channel, ref in record.writes}
+        if INTERRUPT in refs:
+            answers = load(refs[_RESUME]) if _RESUME in refs else []
+            asked[len(answers) + 1] = list(load(refs[INTERRUPT]))
+    return asked
