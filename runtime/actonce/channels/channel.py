@@ -17,7 +17,7 @@ from actonce.channels.files import FILE_BYTES_MAX, File, download
 from actonce.channels.flows import on_loop, result_of, run_flow
 from actonce.channels.indicators import Indicators, Typing
 from actonce.channels.markdown import markdown_parts
-from actonce.channels.merging import as_predicate, merging
+from actonce.channels.merging import as_predicate, taking
 from actonce.channels.messages import Message, as_message, well_formed
 from actonce.channels.reception import Reception
 from actonce.channels.sink import ChatSink
@@ -85,22 +85,26 @@ class Channel(ABC):
         Args:
             merge: wait until the chat has been quiet this long ("0.5s" for True), and handle what one sender has
                 written in a row as one message. That is the last of them, with the texts of all on separate lines,
-                and the `raw` of each in `raw["merged"]`.
-            interrupt: the texts that cancel the running turn, such as `["stop", "/stop"]`, whatever their case or a
-                final "." or "!"; or a predicate of the `Message`.
+                and the `raw` of each in `raw["merged"]`. A command, such as "/reset", is joined with no other text.
+            interrupt: the texts that cancel the running turn, such as `["stop", "/stop"]`, whatever their case, a final
+                "." or "!", or a mention of the bot. The sender's earlier messages that are still queued do not run
+                either, and their texts are in `raw["stopped"]`. A predicate of the `Message` cancels only the running
+                turn.
             typing: show a typing indicator while a turn works. True by default.
         """
         if "allow" in options:
             raise ConfigError(f"give allow= to the channel itself: {type(self).__name__}(agent, ..., allow=...)")
         shows_typing = options.pop("typing", True)
         merge = options.pop("merge", None)
-        if options.get("interrupt") is not None:
-            options["interrupt"] = as_predicate(options["interrupt"])
+        if (interrupt := options.get("interrupt")) is not None:
+            options["interrupt"] = as_predicate(interrupt)
+        if options.get("conversation", _conversation) is None:
+            interrupt = None  # there is no queue
         defaults: dict[str, Any] = {"conversation": _conversation, "example": EXAMPLE}
         declare_task = self._agent.task(self.name, **(defaults | options))
 
         def register(handler: Handler) -> Handler:
-            declare_task(handler if merge is None or merge is False else merging(handler, merge))
+            declare_task(taking(handler, merge=merge, interrupt=interrupt))
             self._declare_source(guard=options.get("guard", "available"))
             if self._typing is not None:
                 self._declare_presence(self._typing if shows_typing else None)
@@ -174,8 +178,8 @@ class Channel(ABC):
         bodies: list[dict[str, Any]] = [{"chat": chat, "text": part, "thread": thread, **form} for part in parts]
         given = [files] if isinstance(files, File) else files
         bodies += [{"chat": chat, "file": self._checked_file(file), "thread": thread} for file in given]
-        if bodies:
-            bodies[0]["reply_to"] = reply_to
+        for body in bodies if self._needs_reply_in_each_part(reply_to) else bodies[:1]:
+            body["reply_to"] = reply_to
         return run_flow(ctx, self._post_in_order(ctx, bodies, None if key is None else key_text(key)))
 
     def download(self, ctx: Any, attachment: Attachment, *, bytes_max: int = FILE_BYTES_MAX) -> Any:
@@ -288,6 +292,9 @@ class Channel(ABC):
             limit=limit,
             key=key,
         )
+
+    def _needs_reply_in_each_part(self, reply_to: str | int | None) -> bool:
+        return False
 
     def _split(self, text: str, *, markup: bool) -> list[str]:
         return split_text(text, limit=self.sink.size_max, size=partial(self.sink.size, markup=markup))

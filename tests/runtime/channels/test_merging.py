@@ -1,5 +1,7 @@
 """`merge=` and `interrupt=` of a channel's handler."""
 
+from functools import partial
+
 import pytest
 
 from actonce import Agent, CallableSink, ConfigError
@@ -65,6 +67,53 @@ def test_a_text_or_a_predicate_interrupts(run_agent, interrupt):
     stopped = say(harness, "order")
     say(harness, " Stop!")
     assert [answered.result(), stopped.state] == ["do not stop", "interrupted"]
+
+
+async def work(ctx, message: Message):
+    if message.text == "work":
+        await ctx.sleep("1h")
+    await ctx.post("chat", [message.text, *message.raw.get("stopped", ())])
+
+
+def work_in_thread(ctx, message):
+    if message["text"] == "work":
+        ctx.sleep("1h")
+    ctx.post("chat", [message["text"], *message["raw"].get("stopped", ())])
+
+
+@pytest.mark.parametrize(
+    ("handler", "merge", "stop"),
+    [
+        (work, True, "stop"),
+        (work, False, "@bot stop"),
+        (work_in_thread, True, "/stop@bot"),
+        (partial(work), None, "stop"),
+    ],
+)
+def test_a_stop_word_also_stops_what_its_sender_has_queued(run_agent, handler, merge, stop):
+    harness = run_agent(bot(handler, merge=merge, interrupt=["stop", "/stop"]))
+    for text, sender in [("work", "ada"), ("delete", "ada"), ("hello", "bo"), ("/wipe", "ada")]:
+        say(harness, text, sender)
+        harness.skip("5s")
+    say(harness, stop, run=False)
+    say(harness, "list").result()
+    assert harness.posts() == [[stop, "delete", "/wipe"], ["hello"], ["list"]]
+
+
+def test_a_predicate_goes_ahead_alone_and_leaves_the_queue(run_agent):
+    harness = run_agent(bot(work, merge=True, interrupt=lambda message: message.text == "urgent"))
+    for text in ("work", "later", "urgent"):
+        say(harness, text)
+        harness.skip("5s")
+    assert harness.posts() == [["urgent"], ["later"]]
+
+
+def test_a_command_is_merged_with_files_but_with_no_text(run_agent):
+    harness = run_agent(bot(work, merge=True))
+    for text in ("read", "/etc/hosts", "/reset", "<@U1> !ban eve", "/describe@bot", "", "a"):
+        say(harness, text, run=False)
+    say(harness, "b").result()
+    assert harness.posts() == [["read\n/etc/hosts"], ["/reset"], ["<@U1> !ban eve"], ["/describe@bot"], ["a\nb"]]
 
 
 @pytest.mark.parametrize("options", [{"merge": "5m"}, {"interrupt": True}, {"interrupt": [""]}])

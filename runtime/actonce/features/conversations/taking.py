@@ -102,6 +102,12 @@ class Taking:
         self.reserve(run, label, [task for task, _ in offered])
         return offered
 
+    def overtaken(self, run: Run, tasks: Iterable[str]) -> set[str]:
+        """Those of these messages that were submitted before the turn."""
+        assert run.turn is not None
+        turns = (self._ledger.task(task).turn for task in tasks)
+        return {turn.key for turn in turns if turn is not None and turn.position < run.turn.position}
+
     def _waiting(self, run: Run, limit: int, *, takes_new: bool) -> list[str]:
         """First come those of the turn's voided steps, which a failure may have taken out of the queue."""
         assert run.turn is not None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -31,8 +31,24 @@ QUIET_WINDOWS_MAX = 5
 """Messages that never stop coming are taken after this many windows."""
 
 
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """A channel's rule for what to take, in place of the field name `same`. A worker process pickles it."""
+
+    belong_together: Callable[[list[Any]], bool]
+    """Gets the payloads of the turn, of the messages so far, and of the next one."""
+    is_overtaken: bool = False
+    """Look at all messages that the turn has gone ahead of, and at no others."""
+
+
 def take_messages(
-    services: MessageServices, steps: StepRunner, *, quiet: Duration, limit: int, same: str | None, key: object
+    services: MessageServices,
+    steps: StepRunner,
+    *,
+    quiet: Duration,
+    limit: int,
+    same: str | Selection | None,
+    key: object,
 ) -> Coroutine[Any, Any, list[Any]]:
     """See `Context.take_messages`."""
     run = steps.run
@@ -42,7 +58,8 @@ def take_messages(
         raise ConfigError(f"{TAKE} is called inside step {enclosing!r}: take messages between steps")
     if type(limit) is not int or not 1 <= limit <= LIMIT_MAX:
         raise ConfigError(f"limit={limit!r}: use a whole number from 1 to {LIMIT_MAX}")
-    batch = _Batch(services, steps, quiet_s=read_quiet_s("quiet", quiet), limit=limit, same=same)
+    selection = same if same is None or isinstance(same, Selection) else Selection(partial(_have_same, same))
+    batch = _Batch(services, steps, quiet_s=read_quiet_s("quiet", quiet), limit=limit, selection=selection)
 
     async def collect() -> Any:
         return await batch.collect(step)
@@ -66,7 +83,7 @@ class _Batch:
     steps: StepRunner
     quiet_s: float
     limit: int
-    same: str | None
+    selection: Selection | None
 
     async def collect(self, step: Call) -> list[list[str | bytes]]:
         """The id and the packed payload of each message."""
@@ -77,7 +94,11 @@ class _Batch:
         is_behind = self.steps.replay.is_behind()
         takes_new = not is_behind and not any(name.startswith(MESSAGES) for name in list(run.doing))
         offer = partial(services.taking.offer, run, step.label, self.limit, takes_new=takes_new)
-        taken = await self._accept(await services.ask(lambda reply: reply(offer())))
+        offered: list[tuple[str, bytes]] = await services.ask(lambda reply: reply(offer()))
+        if self.selection is not None and self.selection.is_overtaken:
+            earlier: set[str] = await services.ask(lambda reply: reply(services.taking.overtaken(run, dict(offered))))
+            offered = [(task, stored) for task, stored in offered if task in earlier]
+        taken = await self._accept(offered)
         services.tell(partial(services.taking.reserve, run, step.label, list(taken)))
         return [[task, packed] for task, packed in taken.items()]
 
@@ -96,9 +117,10 @@ class _Batch:
     async def _accept(self, offered: list[tuple[str, bytes]]) -> dict[str, bytes]:
         """The first of these, up to one that has to run as a turn of its own."""
         load = partial(self.services.values.load, run=self.steps.run, deadline=self.steps.deadline)
-        ours = [] if self.same is None else self._field(await load(self.steps.run.payload))
-        if self.same is not None and not ours:
-            raise ConfigError(f"same={self.same!r}: the payload has no field of that name")
+        selection = self.selection
+        payloads = [] if selection is None else [self.restore(await load(self.steps.run.payload))]
+        if selection is not None and not selection.belong_together(payloads):
+            return {}
         taken: dict[str, bytes] = {}
         size = 0
         for task, stored in offered:
@@ -106,25 +128,30 @@ class _Batch:
             if size > BATCH_BYTES_MAX:
                 break
             packed = await load(stored)
-            if not self._fits(packed) or (ours and self._field(packed) != ours):
+            try:
+                payload = self.restore(packed)
+            except PayloadInvalid:
                 break
-            taken[task] = packed
+            if selection is None or selection.belong_together([*payloads, payload]):
+                payloads.append(payload)
+                taken[task] = packed
+            elif not selection.is_overtaken:
+                break
         return taken
-
-    def _field(self, packed: bytes) -> list[Any]:
-        """The value of the field `same`, if there is one."""
-        payload = self.restore(packed)
-        name = str(self.same)
-        if isinstance(payload, dict):
-            return [payload[name]] if name in payload else []
-        return [getattr(payload, name)] if hasattr(payload, name) else []
-
-    def _fits(self, packed: bytes) -> bool:
-        try:
-            self.restore(packed)
-        except PayloadInvalid:
-            return False
-        return True
 
     def restore(self, packed: bytes) -> Any:
         return unpack_typed(packed, self.steps.run.spec.payload_type, what="the payload")
+
+
+def _have_same(name: str, payloads: list[Any]) -> bool:
+    ours = _field(payloads[0], str(name))
+    if not ours:
+        raise ConfigError(f"same={name!r}: the payload has no field of that name")
+    return _field(payloads[-1], str(name)) == ours
+
+
+def _field(payload: object, name: str) -> list[Any]:
+    """Its value, if there is one."""
+    if isinstance(payload, dict):
+        return [payload[name]] if name in payload else []
+    return [getattr(payload, name)] if hasattr(payload, name) else []
