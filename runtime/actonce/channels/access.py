@@ -66,9 +66,9 @@ class Access:
         if self._is_open:
             log.warning("%s: anyone who can write to this bot may use it; limit that with allow=", self._name)
 
-    def allows(self, message: object, *, sender: str, chat: str, former_chat: str | None = None) -> bool:
+    def allows(self, message: object, *, sender: str, chat: str, parents: Iterable[str | None] = ()) -> bool:
         """Whether the message may become a task. A predicate that fails refuses it."""
-        if self._is_open or not self._ids.isdisjoint((sender, chat, former_chat)) or self._ask_predicate(message):
+        if self._is_open or not self._ids.isdisjoint((sender, chat, *parents)) or self._ask_predicate(message):
             return True
         if self._logged.add((sender, chat)):
             log.warning(

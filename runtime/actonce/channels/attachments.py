@@ -27,6 +27,8 @@ TELEGRAM_MEDIA = {
     "document": ("document", UNKNOWN_TYPE),
 }
 """Each field, with the name and media type of a file that states none."""
+FORWARDED_FILES = "forwarded_files"
+"""Set by Slack's source. A message that release 0.3.0 stored lacks it, so its open turn finds no new files."""
 TELEGRAM_CONTAINERS = ("rich_message", "blocks", "items", "paid_media")
 
 
@@ -101,7 +103,7 @@ def _of_telegram(raw: Mapping[str, Any]) -> Iterator[Attachment]:
 
 
 def _of_slack(raw: Mapping[str, Any]) -> Iterator[Attachment]:
-    for file in _objects(raw.get("files")):
+    for file in (*_objects(raw.get("files")), *_objects(raw.get(FORWARDED_FILES))):
         yield make_attachment(
             file.get("id"),
             name=file.get("name"),

@@ -74,6 +74,9 @@ class LiveService(Protocol):
     async def history(self, place: Place, *, after_s: float, until_s: float) -> list[Message]:
         """The messages for the handler that were sent in this period, in any order. Raises SinkError."""
 
+    async def complete(self, messages: list[Message]) -> list[Message]:
+        """These messages, with what their events leave out."""
+
 
 @dataclass(frozen=True, slots=True)
 class _Delivery:
@@ -100,8 +103,9 @@ def declare_follower(
             return Polled([], cursor)
         follower = followers[ctx.replica]
         polled = await follower.poll(cursor, replica=ctx.replica, retention_s=ctx.retention_s)
+        items = [_item(one) for one in await follower.service.complete([item[1] for item in polled.items])]
         follower.service.reception.store_malformed(ctx)
-        return polled
+        return polled._replace(items=items)
 
     agent.source(name=f"{name}-connection")(listen)
     agent.poll(POLL_PERIOD_S, kind=name, name=name, guard=guard)(poll)
@@ -237,7 +241,7 @@ class Follower:
         self._handed = len(messages)
         places = _latest_first([*([one.chat, one.thread] for one in reversed(messages)), *cursor["places"]])
         self._cursor = cursor | {"through_s": through_s, "places": places, "batch": [replica, cursor["batch"][1] + 1]}
-        return Polled([Item(f"{one.chat}:{one.id}", one) for one in messages], self._cursor, more=True)
+        return Polled([_item(one) for one in messages], self._cursor, more=True)
 
     def _is_complete_after(self, handed: int) -> bool:
         """Whether every message until now is stored once this batch is."""
@@ -361,6 +365,10 @@ class Follower:
     def _notify(self) -> None:
         self._changed.set()
         self._changed = anyio.Event()
+
+
+def _item(message: Message) -> Item:
+    return Item(f"{message.chat}:{message.id}", message)
 
 
 def _order(delivery: _Delivery) -> tuple[float, int, str]:

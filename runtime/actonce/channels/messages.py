@@ -14,7 +14,10 @@ from actonce.core.errors import PayloadInvalid, SinkRefused
 from actonce.core.times import LATEST_S
 
 FORMER_CHAT = "former_chat"
-"""In `Message.raw`: the id that a Telegram supergroup had as a group."""
+"""In `Message.raw`: the id that a Telegram supergroup had as a group, or an upgraded Matrix room had at first."""
+PARENT_CHATS = "parent_chats"
+"""In `Message.raw`: the channel of a Discord thread, or all earlier ids of a Matrix room. They count in `allow=`."""
+THREAD_START = "thread_start"
 
 
 class Place(NamedTuple):
@@ -32,8 +35,8 @@ class Message:
     """Unique within its chat."""
     chat: str
     thread: str | None = None
-    """The Slack or Matrix thread, the Telegram topic, or `direct:USER` in a Telegram channel's direct messages. A
-    Discord thread is a chat of its own."""
+    """The Slack or Matrix thread, the Telegram topic, or `direct:USER` in a Telegram channel's direct messages. It
+    begins with `private:USER` for an ephemeral Telegram message. A Discord thread is a chat of its own."""
     sender: str = ""
     """The sender's user id."""
     text: str = ""
@@ -45,7 +48,7 @@ class Message:
 
     @property
     def conversation(self) -> str:
-        """The key of its conversation: `CHAT`, or `CHAT:THREAD`. A Telegram group keeps its first id here."""
+        """The key of its conversation: `CHAT`, or `CHAT:THREAD`. An upgraded chat keeps its first id here."""
         chat: str = self.raw.get(FORMER_CHAT, self.chat)
         return chat if self.thread is None else f"{chat}:{self.thread}"
 
@@ -53,6 +56,12 @@ class Message:
     def attachments(self) -> list[Attachment]:
         """Its images, voice messages and other files, including those of merged messages."""
         return attachments_in(self.raw)
+
+    @property
+    def thread_start(self) -> Message | None:
+        """The message that began its Slack thread, if the bot may read the history. Anyone may have written it."""
+        start = self.raw.get(THREAD_START)
+        return None if start is None else Message(**start)
 
 
 def checked_message(message: Message) -> Message:

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from hashlib import blake2b
 
 from actonce.channels.access import Access, Recent
-from actonce.channels.messages import FORMER_CHAT, Message, checked_message
+from actonce.channels.messages import FORMER_CHAT, PARENT_CHATS, Message, checked_message
 from actonce.core.errors import told
 from actonce.features.sources.listeners import SourceContext, add_dead_letter, count_ignored, submit_dead_letter
 
@@ -34,8 +34,8 @@ class Reception:
         """The message that `convert` makes of an update, if it is for the handler."""
         with self.reading(raw, key=key):
             message = checked_message(convert())
-            former = message.raw.get(FORMER_CHAT)
-            if not self._access.allows(message, sender=message.sender, chat=message.chat, former_chat=former):
+            parents = [message.raw.get(FORMER_CHAT), *message.raw.get(PARENT_CHATS, ())]
+            if not self._access.allows(message, sender=message.sender, chat=message.chat, parents=parents):
                 raise Ignored("not allowed")
             return message
         return None

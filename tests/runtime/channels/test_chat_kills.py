@@ -17,6 +17,10 @@ from actonce import Agent
 from actonce.channels import File, Message
 from actonce.channels.{name} import {title}
 
+if "{name}" == "discord":  # on a busy machine a refusal would come as a follow-up
+    import actonce.channels.discord.source
+    actonce.channels.discord.source.CONFIRM_S = 600.0
+
 agent = Agent("bot")
 channel = {title}(agent, timeout="3s", **{options!r})
 
@@ -82,7 +86,8 @@ class Story:
             server.files[request.match_info["file"]] = PHOTO
             await asyncio.Event().wait()
 
-        message = server.attach(chat, hang_once if point == "downloading" else PHOTO, text=point)
+        place = {"thread_ts": "1.1"} if server.name == "slack" else {}  # only a thread has an indicator
+        message = server.attach(chat, hang_once if point == "downloading" else PHOTO, text=point, **place)
         task = f"{server.name}/{server.key(chat, message)}"
 
         def say_again_until(condition):

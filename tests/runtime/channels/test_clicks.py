@@ -9,6 +9,7 @@ from tests.runtime.channels.bots import ask, only, running
 
 from actonce import Agent, TaskFailed, WaitTimeout
 from actonce.channels import Message
+from actonce.channels.clicks import Clicks
 from actonce.core.settings import EAGER_ARCHIVE
 from actonce.storage.dormant import DormantTasks
 
@@ -16,6 +17,13 @@ pytestmark = pytest.mark.slow
 
 CLOSED = "This question is no longer open."
 STRANGER = "This question is for someone else."
+
+
+@pytest.fixture(autouse=True)
+def patient_discord(server, monkeypatch):
+    """On a busy machine a refusal would come as a follow-up."""
+    if server.name == "discord":
+        monkeypatch.setattr("actonce.channels.discord.source.CONFIRM_S", 600.0)
 
 
 def desk(server, **options):
@@ -142,3 +150,29 @@ def test_a_retry_opens_an_expired_question_again(server, tmp_path):
         assert server.click(question, "Yes") is None
         task.result()
     assert server.texts() == ["Quick?", "fail"]
+
+
+@only("telegram")
+def test_an_ephemeral_question_takes_a_click(server, tmp_path):
+    with running(desk(server), tmp_path / "a"):
+        server.say("-1005", "ask", message_id=0, ephemeral_message_id=1)
+        question = server.question()
+        assert server.click(question, "Yes") is None
+        server.until(lambda: server.edits)
+    assert server.edits == {(8, int(question.id)): "Sure?\n\n→ Yes"}
+
+
+@only("discord")
+def test_discord_confirms_a_slow_click_and_refuses_it_later(server, tmp_path, monkeypatch):
+    async def slowly(clicks, click, handle=Clicks.handle):
+        await asyncio.to_thread(server.until, lambda: server.responses)
+        await handle(clicks, click)
+
+    monkeypatch.setattr(Clicks, "handle", slowly)
+    monkeypatch.setattr("actonce.channels.discord.source.CONFIRM_S", 0.0)
+    with running(desk(server), tmp_path / "a"):
+        server.until(server.is_listening)
+        server.say("101", "ask")
+        assert server.click(server.question(), "Yes", user=server.stranger) is None
+        server.until(lambda: server.follow_ups)
+    assert server.follow_ups == [{"content": STRANGER, "flags": 64}]

@@ -32,17 +32,18 @@ def agent(server, monkeypatch):
 
 
 def test_an_indicator_is_kept_up_only_while_its_turn_works(server, agent, tmp_path):
+    place = {"thread_ts": "1.1"} if server.name == "slack" else {}
     with running(agent, tmp_path / "a") as client:
         server.until(server.is_listening)
-        server.say(server.chat(1), "wait")
-        first = ask(server, server.chat(2), "3")
+        server.say(server.chat(1), "wait", **place)
+        ask(server, server.chat(2), "3", **place)
         server.poll(lambda: client.tasks(waiting_for="signal") and client.tasks(state="done"))
-        ask(server, server.chat(3), "5")
+        ask(server, server.chat(3), "5", **place)
         before = len(server.typing)
-        ask(server, server.chat(3), "15")
+        ask(server, server.chat(3), "15", **place)
         assert set(server.typing[before:]) == {server.chat(3)}
         if server.name == "slack":
-            server.until(lambda: first in server.cleared)
+            server.until(lambda: "1.1" in server.cleared)
 
 
 @only("telegram")
@@ -66,5 +67,16 @@ def test_slack_shows_a_status_once_its_older_method_is_gone(server, agent, tmp_p
     server.status_method = "agents.sessions.setStatus"
     with running(agent, tmp_path / "a"):
         server.until(server.is_listening)
-        message = ask(server, "D101", "1")
-        server.until(lambda: message in server.cleared)
+        ask(server, "D101", "1", thread_ts="1.1")
+        server.until(lambda: "1.1" in server.cleared)
+
+
+@only("slack")
+def test_slack_opens_no_thread_for_a_status(server, agent, tmp_path):
+    with running(agent, tmp_path / "a"):
+        server.until(server.is_listening)
+        server.say("D101", "3")
+        ask(server, "D102", "5", thread_ts="1.1")
+        shown = set(server.typing)
+        ask(server, "D101", "3", thread_ts="1.1")
+    assert shown == {"D102"}

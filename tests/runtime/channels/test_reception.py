@@ -5,6 +5,7 @@ from tests.docs.pages import DOCS
 from tests.runtime.channels.bots import ask, echo, only, running, said
 
 from actonce import Agent, ConfigError
+from actonce.channels import Message
 from actonce.cli.show import status_lines
 
 pytestmark = pytest.mark.slow
@@ -138,6 +139,90 @@ def test_discord_takes_its_own_role_as_a_mention_and_reads_forwards(server, tmp_
         assert ignored(client, server) == {"no mention": 1, "role mention without content": 1}
     assert said(server, None) == ["yes", "forwarded", "last"]
     assert "message_content=True" in caplog.text
+
+
+def recorder(server, heard):
+    agent = Agent("bot")
+
+    @server.declare(agent).on_message(interrupt=["stop", "/stop"])
+    async def record(ctx, message: Message):
+        heard.append(message)
+
+    return agent
+
+
+def hear(server, heard, chat, text, **fields):
+    server.say(chat, text, **fields)
+    return server.poll(lambda: heard).pop()
+
+
+MENTIONS = {
+    "telegram": (["/stop@Our_Bot", "@our_bot, stop"], ["/stop@our_bot2", "@ann stop"]),
+    "slack": (["<@UBOT> stop", "Stop <@UBOT|bot>!"], ["<@UANN> stop"]),
+    "discord": (["<@4242> stop", "<@!4242> /stop"], ["<@8> stop"]),
+}
+
+
+def test_a_stop_word_may_mention_the_bot_and_nobody_else(server, tmp_path):
+    ours, others = MENTIONS[server.name]
+    heard = []
+    with running(recorder(server, heard), tmp_path / "a"):
+        server.until(server.is_listening)
+        messages = [hear(server, heard, server.chat(1), text) for text in (*ours, *others)]
+    assert [message.text for message in messages if "stopped" in message.raw] == ours
+
+
+@only("telegram")
+def test_a_labelled_link_keeps_its_url(server, tmp_path):
+    links = [{"type": "text_link", "offset": at, "length": 1, "url": f"http://{at}"} for at in (3, 6)]
+    heard = []
+    with running(recorder(server, heard), tmp_path / "a"):
+        text = hear(server, heard, "101", "😀 a, b.", entities=links)
+        caption = hear(server, heard, "101", None, caption="😀 a, b.", caption_entities=links)
+    assert text.text == caption.text == "😀 a (http://3), b (http://6)."
+
+
+@only("telegram")
+def test_all_of_the_answer_to_an_ephemeral_command_is_private(server, tmp_path):
+    command = {"message_id": 0, "ephemeral_message_id": 1}
+    with running(echo(server), tmp_path / "a"):
+        ask(server, "-1005", "long " * 1000 + "one", **command)
+        server.faults.append(server.blocked())  # as for a reply that is too late
+        ask(server, "-1005", "two", user="9", is_topic_message=True, message_thread_id=4, **command)
+    sent = [post.arguments for post in server.posts]
+    assert [one["ephemeral_message_parameters"]["receiver_user_id"] for one in sent] == [8, 8, 9]
+    assert [one.get("reply_parameters") for one in sent] == [{"ephemeral_message_id": 1}] * 2 + [None]
+    assert (sent[2]["text"], sent[2]["message_thread_id"]) == ("-1005:private:9:4 two", 4)
+
+
+@only("slack")
+@pytest.mark.parametrize("starts_max", [1, 1000])
+def test_slack_gives_forwards_and_the_start_of_a_thread(server, tmp_path, monkeypatch, starts_max):
+    monkeypatch.setattr("actonce.channels.slack.source.STARTS_MAX", starts_max)
+    shared = {"is_share": True, "text": "a &amp; <http://b|c>", "fallback": "Ann: a", "files": [{"id": "F1"}]}
+    alert = {"title": "Down", "fields": [{"title": "Host", "value": "db"}]}
+    heard = []
+    with running(recorder(server, heard), tmp_path / "a"):
+        server.until(server.is_listening)
+        forward = hear(server, heard, "C1", "<@UBOT> look", attachments=[shared, {"text": "a preview"}])
+        threads = [forward.id, server.say("C1", "", bot=True, attachments=[alert]), forward.id]
+        starts = [hear(server, heard, "C1", "<@UBOT> why?", thread_ts=one).thread_start for one in threads]
+    assert (forward.text, forward.thread_start) == ("<@UBOT> look\na & <http://b|c>", None)
+    assert [start.text for start in starts] == [forward.text, "Down\nHost\ndb", forward.text]
+    assert [one.id for one in (*forward.attachments, *starts[0].attachments)] == ["F1", "F1"]
+
+
+@only("discord")
+def test_allowing_a_discord_channel_allows_its_threads(server, tmp_path):
+    server.start_thread("70", "51")
+    with running(echo(server, allow="51"), tmp_path / "a") as client:
+        server.until(server.is_listening)
+        server.start_thread("71", "51")
+        server.start_thread("72", "52")
+        server.say("72", "<@4242> no")
+        ask(server, "70", "<@4242> old")
+        ask(server, "71", "<@4242> new")
+        assert ignored(client, server) == {"not allowed": 1}
 
 
 def test_the_guide_names_the_settings_that_are_off_by_default():

@@ -5,18 +5,21 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any
-from urllib.parse import quote
 
 import anyio
 
 from actonce.channels.api import Api
 from actonce.channels.clicks import Click, Clicks
 from actonce.channels.discord.client import Gateway, HttpClient
+from actonce.channels.discord.interactions import Interaction
 from actonce.channels.follower import Follower
-from actonce.channels.messages import Message, Place
+from actonce.channels.messages import PARENT_CHATS, Message, Place
 from actonce.channels.reception import Ignored, Reception
+from actonce.channels.words import with_own_words
+from actonce.core.errors import SinkError
 
 log = logging.getLogger("actonce.sources")
 
@@ -24,13 +27,14 @@ EPOCH_MS = 1_420_070_400_000
 """Ids count milliseconds from here, above their lowest 22 bits."""
 PAGE = 100
 DIRECT_CHAT = 1
+THREADS = (10, 11, 12)
+"""Types of chats. The parent of any other is a category."""
 NOTICES = frozenset({*range(1, 19), *range(20, 33), *range(36, 40), 44, 46})
 """Types of messages. Any other goes to the handler, so that a new one is not lost."""
-RESPOND_WITH_MESSAGE = 4
-RESPOND_SILENTLY = 6
-EPHEMERAL = 1 << 6
 STANDBY_DELAY_S = 1.0
-"""A standby handles a click this much later, in case the following replica is gone. Discord waits 3 s."""
+"""A standby handles a click this much later, in case the following replica is gone."""
+CONFIRM_S = 1.5
+"""A click is confirmed this late even if it is not judged yet, because Discord shows it as failed after 3 s."""
 
 
 class DiscordSource:
@@ -48,6 +52,8 @@ class DiscordSource:
         self._user = ""
         self._roles: dict[str, str] = {}
         """The role that each guild has made for the bot. It has the bot's name, so people mention it by mistake."""
+        self._parents: dict[str, str] = {}
+        """The channel of each thread. A message does not name it."""
 
     async def listen(self, follower: Follower) -> None:
         """As `LiveService.listen`."""
@@ -80,11 +86,16 @@ class DiscordSource:
         if not found:
             return []
         chat = await client.get_channel(place.chat)  # a history has no guild ids
+        self._note_threads([chat])
         guild = chat.get("guild_id")
         if guild is not None and guild not in self._roles and any(raw.get("mention_roles") for raw in found):
             self._note_roles(guild, await client.get_roles(guild))
         is_direct = chat["type"] == DIRECT_CHAT
         return [message for raw in found if (message := self._read(raw, is_direct=is_direct)) is not None]
+
+    async def complete(self, messages: list[Message]) -> list[Message]:
+        """As `LiveService.complete`."""
+        return messages
 
     def _on_event(self, follower: Follower, name: str | None, data: Any) -> None:
         match name, data:
@@ -95,12 +106,19 @@ class DiscordSource:
                 follower.connected(is_resumed=True)
             case "GUILD_CREATE", dict():
                 self._note_roles(str(data.get("id")), data.get("roles"))
+                self._note_threads(data.get("threads"))
                 for place, at_s in _activity(data):
                     follower.note_activity(place, at_s)
             case "MESSAGE_CREATE", dict():
                 message = self._read(data, is_direct="guild_id" not in data)
                 if message is not None:
                     follower.heard(message)
+            case "THREAD_CREATE" | "THREAD_UPDATE", _:
+                self._note_threads([data])
+            case "THREAD_LIST_SYNC", {"threads": threads}:
+                self._note_threads(threads)
+            case "THREAD_DELETE", {"id": str(thread)}:
+                self._parents.pop(thread, None)
             case "GUILD_ROLE_CREATE", {"guild_id": str(guild), "role": role}:
                 self._note_roles(guild, [role])
             case "INTERACTION_CREATE", dict() if click := self._read_click(data):
@@ -114,6 +132,12 @@ class DiscordSource:
                 case {"id": str(key), "tags": {"bot_id": self._user}}:
                     self._roles[guild] = key
 
+    def _note_threads(self, chats: object) -> None:
+        for chat in chats if isinstance(chats, list) else ():
+            match chat:
+                case {"id": str(thread), "parent_id": str(parent), "type": int(kind)} if kind in THREADS:
+                    self._parents[thread] = parent
+
     def _read_click(self, interaction: dict[str, Any]) -> Click | None:
         match interaction, interaction.get("member") or interaction:
             case (
@@ -125,19 +149,23 @@ class DiscordSource:
                 },
                 {"user": {"id": str(user)}},
             ):
-                respond = partial(self._respond, f"/interactions/{quote(f'{key}/{token}', errors='replace')}/callback")
+                client = HttpClient(self.api, self._token)
+                application = str(interaction.get("application_id"))
+                respond = Interaction(client, key=key, token=token, application=application).respond
                 return Click(chat=chat, message=message, sender=user, data=data, respond=respond)
         return None
 
     async def _handle_click(self, click: Click, delay_s: float) -> None:
-        await anyio.sleep(delay_s)
-        await self._clicks.handle(click)
+        async def confirm_in_time() -> None:
+            await anyio.sleep(CONFIRM_S)
+            with suppress(SinkError):
+                await click.respond(None)
 
-    async def _respond(self, path: str, refusal: str | None) -> None:
-        response: dict[str, Any] = {"type": RESPOND_SILENTLY}
-        if refusal is not None:
-            response = {"type": RESPOND_WITH_MESSAGE, "data": {"content": refusal, "flags": EPHEMERAL}}
-        await HttpClient(self.api, self._token).call("POST", path, json=response, is_json=False)
+        async with anyio.create_task_group() as group:
+            group.start_soon(confirm_in_time)
+            await anyio.sleep(delay_s)
+            await self._clicks.handle(click)
+            group.cancel_scope.cancel()
 
     def _read(self, raw: dict[str, Any], *, is_direct: bool) -> Message | None:
         return self.reception.admit(raw, partial(self._convert, raw, is_direct=is_direct), key=str(raw.get("id")))
@@ -150,14 +178,18 @@ class DiscordSource:
         if self._mentions_only and not is_direct:
             self._check_mention(raw)
         forwarded = [snapshot["message"] for snapshot in raw.get("message_snapshots") or ()]
-        return Message(
+        parent = self._parents.get(raw["channel_id"])
+        message = Message(
             id=raw["id"],
             chat=raw["channel_id"],
             sender=raw["author"]["id"],
             text="\n".join(one["content"] for one in (raw, *forwarded) if one.get("content")),
             sent_s=_time_s(raw["id"]),
-            raw=raw,
+            raw=raw if parent is None else raw | {PARENT_CHATS: [parent]},
         )
+        roles = [f"&{role}" for role in raw.get("mention_roles", ()) if role in self._roles.values()]
+        names = "|".join(map(re.escape, [self._user, *roles]))
+        return with_own_words(message, raw.get("content") or "", mention=f"<@!?({names})>")
 
     def _check_mention(self, raw: dict[str, Any]) -> None:
         if any(user["id"] == self._user for user in raw.get("mentions", ())):

@@ -93,12 +93,14 @@ class Slack(Channel):
         return await download(WebClient(self.sink.api, self._tokens[0]), attachment.id, bytes_max)
 
     async def _set_status(self, status: str, api: Api, message: Message) -> None:
-        """The only indicator that an app can show is the status of a thread.
+        """The only indicator that an app can show is the status of a thread. Elsewhere it would open an empty one.
 
         The deprecated method comes first, because its status expires if this replica dies. Its successor's stays for an
         hour. The library would print a warning for it.
         """
-        thread = {"channel_id": message.chat, "thread_ts": message.thread or message.id}
+        if message.thread is None:
+            return
+        thread = {"channel_id": message.chat, "thread_ts": message.thread}
         headers = {"Authorization": f"Bearer {self._tokens[0]}"}
         try:
             await api.request(

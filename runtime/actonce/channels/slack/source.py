@@ -6,6 +6,8 @@ import json
 import logging
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
 
@@ -14,9 +16,12 @@ import anyio
 from actonce.channels.api import Api, RateLimited
 from actonce.channels.clicks import Click, Clicks
 from actonce.channels.follower import Acknowledge, Follower
-from actonce.channels.messages import Message, Place
+from actonce.channels.messages import THREAD_START, Message, Place, checked_message
 from actonce.channels.reception import Ignored, Reception
 from actonce.channels.slack.client import WebClient, read_history
+from actonce.channels.slack.content import read_message, typed_text
+from actonce.channels.words import with_own_words
+from actonce.core.errors import SinkError
 from actonce.core.extras import needs_extra
 
 with needs_extra("slack"):
@@ -29,6 +34,9 @@ SHARED_S = 60.0
 """How long Slack may keep sending events to the connection of a frozen replica."""
 RECONNECT_S = 1.0
 """The least time between two connections."""
+STARTS_MAX = 1_000
+STARTS_S = 3.0
+"""How long a batch waits for the starts of threads that were forgotten."""
 NOTICE = re.compile(
     r"""
     (channel|group|sh_room|tabbed_canvas|app_conversation)_\w+ | message_(changed|deleted|replied) | (un)?pinned_item
@@ -53,6 +61,8 @@ class SlackSource:
         self._app_token = app_token
         self._mentions_only = mentions_only
         self._user = ""
+        self._starts: dict[Place, Message] = {}
+        """The first message of each thread whose history was read lately."""
 
     async def listen(self, follower: Follower) -> None:
         """As `LiveService.listen`."""
@@ -73,9 +83,33 @@ class SlackSource:
         """As `LiveService.history`."""
         client = WebClient(self.api, self._token)
         pages = read_history(client, place, after_s=after_s, until_s=until_s, is_patient=True)
-        found = [self._read(raw, place.chat) async for raw in pages]
+        history = [raw async for raw in pages]
+        self._note_start(place, history)
+        found = [self._read(raw, place.chat) for raw in history]
         # A thread's history always has its parent, and a chat's has the replies that were also sent to the chat.
         return [one for one in found if one is not None and one.thread == place.thread]
+
+    async def complete(self, messages: list[Message]) -> list[Message]:
+        """As `LiveService.complete`. The follower has read each thread's history, so few starts need a request."""
+        places = [Place(one.chat, one.thread) for one in messages]
+        with anyio.move_on_after(STARTS_S):
+            for place in {place for place in places if place.thread is not None} - self._starts.keys():
+                with suppress(SinkError):
+                    client = WebClient(self.api, self._token)
+                    page = await client.conversations_replies(channel=place.chat, ts=place.thread, oldest="0", limit=1)
+                    self._note_start(place, page["messages"])
+        return [
+            one if start is None else replace(one, raw=one.raw | {THREAD_START: asdict(start)})
+            for one, start in zip(messages, map(self._starts.get, places), strict=True)
+        ]
+
+    def _note_start(self, place: Place, history: list[dict[str, Any]]) -> None:
+        for raw in history:
+            if place.thread is not None and raw.get("ts") == place.thread:
+                with self.reception.reading(raw):
+                    self._starts[place] = checked_message(read_message(raw, place.chat))
+        if len(self._starts) > STARTS_MAX:
+            del self._starts[next(iter(self._starts))]
 
     async def _receive(self, follower: Follower, client: WebClient, url: str) -> None:
         """Keep one connection until it ends or this replica stops following."""
@@ -157,16 +191,7 @@ class SlackSource:
         text = raw.get("text", "")
         if self._mentions_only and not chat.startswith("D") and not re.search(rf"<@{self._user}[>|]", text):
             raise Ignored("no mention")
-        thread = raw.get("thread_ts")
-        return Message(
-            id=raw["ts"],
-            chat=chat,
-            thread=None if thread == raw["ts"] else thread,
-            sender=raw.get("user", ""),
-            text=text.replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&"),
-            sent_s=float(raw["ts"]),
-            raw=raw,
-        )
+        return with_own_words(read_message(raw, chat), typed_text(raw), mention=rf"<@{self._user}(\|[^<>]*)?>")
 
 
 class _Socket(SocketModeClient):  # type: ignore[misc]

@@ -13,7 +13,7 @@ from actonce.channels.messages import Message
 from actonce.channels.telegram.client import BotApi
 from actonce.channels.telegram.sink import TelegramSink
 from actonce.channels.telegram.source import LONG_POLL_S, TelegramSource
-from actonce.channels.telegram.updates import DIRECT
+from actonce.channels.telegram.updates import DIRECT, EPHEMERAL_ID, PRIVATE
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, PayloadTooLarge
 from actonce.core.naming import parse_duration_s
@@ -65,6 +65,9 @@ class Telegram(Channel):
         """Quote text inside a message that is sent with `markup=True`, which is Telegram's HTML."""
         return TELEGRAM.escape(text)
 
+    def _needs_reply_in_each_part(self, reply_to: str | int | None) -> bool:
+        return EPHEMERAL_ID.fullmatch(str(reply_to)) is not None
+
     def _split(self, text: str, *, markup: bool) -> list[str]:
         if not markup:
             return super()._split(text, markup=markup)
@@ -89,6 +92,6 @@ class Telegram(Channel):
         return await self._bot.download(attachment.id, bytes_max)
 
     async def _show_typing(self, api: Api, message: Message) -> None:
-        if not (message.thread or "").startswith(DIRECT):  # Telegram has none there
+        if not (message.thread or "").startswith((DIRECT, PRIVATE)):  # Telegram has none for one person there
             arguments = {"chat_id": message.chat, "message_thread_id": message.thread, "action": "typing"}
             await BotApi(api, self._token).call("sendChatAction", arguments)

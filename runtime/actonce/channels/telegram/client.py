@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
@@ -25,6 +26,16 @@ class BotApi:
         self.api = api
         self.id = token.partition(":")[0]
         self._token = token
+        self._username: str | None = None
+
+    async def username(self) -> str | None:
+        """None while Telegram does not tell, which must not hold messages back."""
+        if self._username is None:
+            with suppress(SinkError):
+                match await self.call("getMe", {}):
+                    case {"username": str(username)}:
+                        self._username = username
+        return self._username
 
     async def call(
         self, method: str, arguments: dict[str, Any], *, gate: Gate = no_gate, timeout_s: float | None = None

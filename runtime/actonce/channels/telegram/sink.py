@@ -11,7 +11,7 @@ from actonce.channels.markdown import TELEGRAM
 from actonce.channels.messages import Post
 from actonce.channels.sink import ChatSink
 from actonce.channels.telegram.client import BotApi
-from actonce.channels.telegram.updates import DIRECT
+from actonce.channels.telegram.updates import DIRECT, EPHEMERAL_ID, PRIVATE
 from actonce.core.errors import SinkRefused
 from actonce.core.extras import needs_extra
 from actonce.core.sink import Gate
@@ -54,16 +54,24 @@ class TelegramSink(ChatSink):
 
     async def edit(self, message: str, post: Post) -> None:
         """As `ChatSink.edit`."""
-        await self._bot.call("editMessageText", {"chat_id": post.chat, "message_id": int(message), **_content(post)})
+        arguments = {"chat_id": post.chat, **_content(post)}
+        if found := EPHEMERAL_ID.fullmatch(message):
+            target = {"receiver_user_id": int(found["user"]), "ephemeral_message_id": int(found["id"])}
+            await self._bot.call("editEphemeralMessageText", arguments | target)
+        else:
+            await self._bot.call("editMessageText", arguments | {"message_id": int(message)})
 
     async def _send(self, post: Post, key: str, gate: Gate) -> Json:
         try:
             sent = await self._send_to_chat(post, gate)
         except Rejected as rejected:
-            if (supergroup := _supergroup(rejected)) is None:
+            # A supergroup numbers its messages anew, so the answered id would be another message's. An ephemeral
+            # message takes replies for 15 s, and an admin can write to its sender later too.
+            supergroup = _supergroup(rejected)
+            if supergroup is None and not str(post.thread).startswith(PRIVATE):
                 raise
-            # It numbers its messages anew, so the answered id would be another message's.
-            sent = await self._send_to_chat(msgspec.structs.replace(post, chat=supergroup, reply_to=None), gate)
+            again = msgspec.structs.replace(post, chat=supergroup or post.chat, reply_to=None)
+            sent = await self._send_to_chat(again, gate)
         return {"chat": str(sent["chat"]["id"]), "id": str(sent["message_id"])}
 
     async def _send_to_chat(self, post: Post, gate: Gate) -> Any:
@@ -94,11 +102,21 @@ def _supergroup(rejected: Rejected) -> int | None:
 
 def _place(post: Post) -> dict[str, Any]:
     arguments: dict[str, Any] = {"chat_id": post.chat}
+    thread = "" if post.thread is None else str(post.thread)
+    ephemeral = EPHEMERAL_ID.fullmatch(str(post.reply_to))
+    user = ephemeral["user"] if ephemeral else None
+    if thread.startswith(PRIVATE):
+        user, _, thread = thread.removeprefix(PRIVATE).partition(":")
     try:
-        if post.thread is not None:
-            name = "direct_messages_topic_id" if str(post.thread).startswith(DIRECT) else "message_thread_id"
-            arguments[name] = int(str(post.thread).removeprefix(DIRECT))
-        if post.reply_to is not None:
+        if user is not None:  # also in the form of Bot API 10.2, which would ignore the newer one and post in public
+            receiver = {"receiver_user_id": int(user)}
+            arguments |= {**receiver, "ephemeral_message_parameters": receiver}
+        if thread:
+            name = "direct_messages_topic_id" if thread.startswith(DIRECT) else "message_thread_id"
+            arguments[name] = int(thread.removeprefix(DIRECT))
+        if ephemeral:
+            arguments["reply_parameters"] = {"ephemeral_message_id": int(ephemeral["id"])}
+        elif post.reply_to is not None:
             arguments["reply_parameters"] = {"message_id": int(post.reply_to), "allow_sending_without_reply": True}
     except ValueError:
         raise SinkRefused("`thread` and `reply_to` are numbers on Telegram", permanent=True) from None

@@ -12,7 +12,7 @@ from actonce.channels.clicks import Click, Clicks
 from actonce.channels.messages import Message
 from actonce.channels.reception import Ignored, Reception
 from actonce.channels.telegram.client import BotApi
-from actonce.channels.telegram.updates import read_message
+from actonce.channels.telegram.updates import message_id, read_message
 from actonce.features.sources.state import read_field, write_field
 from actonce.model.sources import Item, Polled
 
@@ -35,6 +35,7 @@ class TelegramSource:
         updates = await self._get_updates((cursor or {}).get(self._bot.id))
         if not updates:  # the offset is confirmed; drop it, since ids restart at random after an idle week
             return Polled([], {})
+        username = await self._bot.username() if "@" in str(updates) else None
         messages: list[Message] = []
         clicks: list[Click] = []
         for update in updates:
@@ -44,7 +45,7 @@ class TelegramSource:
             offset = update["update_id"] + 1
             if click is not None:
                 clicks.append(click)
-            elif "callback_query" not in update and (message := await self._read_message(update)) is not None:
+            elif "callback_query" not in update and (message := await self._read_message(update, username)):
                 messages.append(message)
         async with anyio.create_task_group() as group:
             for click in clicks:
@@ -61,12 +62,13 @@ class TelegramSource:
             await anyio.sleep(min(limited.wait_s, LONG_POLL_S))
             raise
 
-    async def _read_message(self, update: dict[str, Any]) -> Message | None:
+    async def _read_message(self, update: dict[str, Any], username: str | None) -> Message | None:
         if "message" not in update:  # an earlier program has asked for this type
             self._reception.ignore(f"event {min(update.keys() - {'update_id'}, default='')}")
             return None
         raw = update["message"]
-        return self._reception.admit(update, partial(read_message, raw, former_chat=await self._former_chat(raw)))
+        read = partial(read_message, raw, former_chat=await self._former_chat(raw), username=username)
+        return self._reception.admit(update, read)
 
     async def _former_chat(self, raw: object) -> str | None:
         """Both chats get a notice of an upgrade, in either order."""
@@ -87,7 +89,7 @@ class TelegramSource:
                 raise Ignored("event callback_query")
             return Click(
                 chat=str(query["message"]["chat"]["id"]),
-                message=str(int(query["message"]["message_id"])),
+                message=message_id(query["message"] | {"from": query["from"]}),
                 sender=str(query["from"]["id"]),
                 data=str(query.get("data")),
                 respond=partial(self._respond, query["id"]),

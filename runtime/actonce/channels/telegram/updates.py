@@ -7,9 +7,13 @@ from typing import Any
 
 from actonce.channels.messages import FORMER_CHAT, Message
 from actonce.channels.reception import Ignored
+from actonce.channels.words import with_own_words
 
 DIRECT = "direct:"
 """Begins the thread of a person who writes to a channel."""
+PRIVATE = "private:"
+"""Begins the thread of a person's ephemeral messages in a group: `private:USER`, or `private:USER:TOPIC`."""
+EPHEMERAL_ID = re.compile(r"ephemeral:(?P<id>-?\d+):(?P<user>\d+):\d+")
 NOTICE = re.compile(
     r"""
     (new|left|delete)_chat_\w+ | \w+_chat_created | migrate_(to|from)_chat_id | chat_owner_\w+ | community_chat_\w+
@@ -26,20 +30,24 @@ WORDS = ("text", "title", "summary", "expression", "alternative_text", "caption"
 """The fields of rich messages, checklists and polls that hold words. Any other string is a type, an id or a style."""
 
 
-def read_message(raw: dict[str, Any], *, former_chat: str | None) -> Message:
+def read_message(raw: dict[str, Any], *, former_chat: str | None, username: str | None = None) -> Message:
     """
+    Args:
+        username: the bot's, if it is known.
+
     Raises:
         Ignored: it is a notice, or from a bot.
     """
     structured = [raw.get(name) for name in ("rich_message", "checklist", "poll", "game")]
-    text = raw.get("text") or raw.get("caption") or _lines(structured) or raw.get("web_app_data", {}).get("data", "")
+    text = _linked(raw.get("text") or raw.get("caption") or "", raw.get("entities") or raw.get("caption_entities"))
+    text = text or _lines(structured) or raw.get("web_app_data", {}).get("data", "")
     if not text and (notices := sorted(filter(NOTICE.fullmatch, raw))):
         raise Ignored(f"notice {notices[0]}")
     sender = raw.get("sender_chat") or raw.get("from", {})  # an anonymous admin has a stand-in bot in "from"
     if sender.get("is_bot"):
         raise Ignored("from a bot")
-    return Message(
-        id=str(raw["message_id"]),
+    message = Message(
+        id=message_id(raw),
         chat=str(raw["chat"]["id"]),
         thread=_thread(raw),
         sender=str(sender.get("id", "")),
@@ -47,12 +55,36 @@ def read_message(raw: dict[str, Any], *, former_chat: str | None) -> Message:
         sent_s=float(raw["date"]),
         raw=raw if former_chat is None else raw | {FORMER_CHAT: former_chat},
     )
+    if "forward_origin" in raw:
+        return with_own_words(message, "", mention="")
+    return message if username is None else with_own_words(message, text, mention=rf"@{re.escape(username)}\b")
+
+
+def message_id(raw: dict[str, Any]) -> str:
+    """Ephemeral messages all have the `message_id` 0, and their own ids are used again."""
+    if "ephemeral_message_id" in raw:
+        return f"ephemeral:{int(raw['ephemeral_message_id'])}:{int(raw['from']['id'])}:{int(raw['date'])}"
+    return str(int(raw["message_id"]))
 
 
 def _thread(raw: dict[str, Any]) -> str | None:
     if "direct_messages_topic" in raw:
         return f"{DIRECT}{raw['direct_messages_topic']['topic_id']}"
-    return str(raw["message_thread_id"]) if raw.get("is_topic_message") else None
+    topic = str(raw["message_thread_id"]) if raw.get("is_topic_message") else None
+    if "ephemeral_message_id" in raw:
+        return f"{PRIVATE}{raw['from']['id']}" + (f":{topic}" if topic else "")
+    return topic
+
+
+def _linked(text: str, entities: list[dict[str, Any]] | None) -> str:
+    """The text with the URL of each link after its label. Offsets count UTF-16 units."""
+    links = [one for one in entities or () if one.get("type") == "text_link"]
+    units = text.encode("utf-16-le", "surrogatepass")
+    for link in sorted(links, key=lambda one: -one["offset"]):
+        end = 2 * (link["offset"] + link["length"])
+        if not units[:end].endswith(link["url"].encode("utf-16-le")):
+            units = units[:end] + f" ({link['url']})".encode("utf-16-le") + units[end:]
+    return units.decode("utf-16-le", "surrogatepass")
 
 
 def _lines(block: object) -> str:

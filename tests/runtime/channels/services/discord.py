@@ -51,6 +51,8 @@ class Server(Service):
         self.limit_checks = 0
         self.limit_headers = {}
         self._nonces = {}
+        self.threads = {}
+        self.follow_ups = []
         self.may_read_history = True
         self._last_id = 0
         super().__init__()
@@ -88,6 +90,13 @@ class Server(Service):
             return self._add(chat, text, BOT | {"id": user or self.user, "username": "ann", "bot": bot}, **fields)["id"]
 
         return self.call(add())
+
+    def start_thread(self, thread, parent):
+        times = {"archived": False, "auto_archive_duration": 60, "archive_timestamp": "2026-01-01T00:00:00+00:00"}
+        details = {"name": "a", "owner_id": "8", "message_count": 0, "member_count": 1, "thread_metadata": times}
+        self.threads[thread] = {"id": thread, "type": 11, "guild_id": GUILD, "parent_id": parent, **details}
+        for session in self.sessions:
+            self._loop.call_soon_threadsafe(session.add, "THREAD_CREATE", self.threads[thread])
 
     def blocked(self):
         return web.json_response({"message": "Cannot send messages to this user", "code": 50007}, status=403)
@@ -153,7 +162,9 @@ class Server(Service):
         }
         self.messages.append(message)
         for session in self.sessions:
-            session.add("MESSAGE_CREATE", message | ({"guild_id": GUILD} if chat == GUILD_CHAT else {}))
+            session.add(
+                "MESSAGE_CREATE", message | ({"guild_id": GUILD} if chat in (GUILD_CHAT, *self.threads) else {})
+            )
         return message
 
     async def _gateway(self, request):
@@ -192,7 +203,8 @@ class Server(Service):
         last = max((one["id"] for one in self.messages if one["channel_id"] == GUILD_CHAT), default=None)
         channel = {"id": GUILD_CHAT, "type": 0, "name": "general", "position": 0, "last_message_id": last}
         session.add(
-            "GUILD_CREATE", {"id": GUILD, "name": "Guild", "channels": [channel], "threads": [], "roles": ROLES}
+            "GUILD_CREATE",
+            {"id": GUILD, "name": "Guild", "channels": [channel], "threads": [*self.threads.values()], "roles": ROLES},
         )
         self.sessions.append(session)
         return session
@@ -215,6 +227,11 @@ class Server(Service):
                 self.limit_checks += 1
                 limit = {"total": 1000, "remaining": self.starts_remaining, "reset_after": 3_600_000}
                 return web.json_response({"url": self._gateway_url, "shards": 1, "session_start_limit": limit})
+            case "POST", ["webhooks", "4242", "t"]:
+                self.follow_ups.append(await request.json())
+                return web.json_response({})
+            case "GET", ["channels", chat] if chat in self.threads:
+                return web.json_response(self.threads[chat])
             case "GET", ["channels", chat]:
                 return web.json_response(
                     {"id": chat} | ({"type": 0, "guild_id": GUILD} if chat == GUILD_CHAT else {"type": 1})

@@ -77,11 +77,11 @@ class Server(Service):
     def blocked(self):
         return answer(error="is_archived")
 
-    def attach(self, chat, content, *, text="look", size=None):
+    def attach(self, chat, content, *, text="look", size=None, **fields):
         file = self.store(content)
         known = {"id": file, "name": "photo.jpg", "mimetype": "image/jpeg", "size": size or 1}
         self.file_objects[file] = known | {"url_private_download": f"{self.url}/files/{file}"}
-        return self.say(chat, text, subtype="file_share", files=[self.file_objects[file]])
+        return self.say(chat, text, subtype="file_share", files=[self.file_objects[file]], **fields)
 
     def press(self, post, label, *, user=None):
         """A click is not delivered again. Slack marks it as failed unless it is acknowledged."""

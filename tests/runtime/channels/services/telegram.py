@@ -10,7 +10,7 @@ from collections import Counter
 from aiohttp import web
 from tests.runtime.channels.services.base import Posted, Service, length, uploaded
 
-BOT = {"id": 4242, "is_bot": True, "first_name": "Bot"}
+BOT = {"id": 4242, "is_bot": True, "first_name": "Bot", "username": "our_bot"}
 
 
 def error(status, description, **more):
@@ -80,6 +80,8 @@ class Server(Service):
         assert "callback_query" in self.allowed_updates
         click = str(next(self.clicks))
         message = {"message_id": int(post.id), "chat": {"id": int(post.chat)}, "date": 0}
+        if "ephemeral_message_parameters" in post.arguments:
+            message |= {"message_id": 0, "ephemeral_message_id": int(post.id)}
         query = {"id": click, "from": {"id": int(user or self.user)}, "message": message, "data": post.buttons[label]}
         self.call(self.update(callback_query=query))
         return click
@@ -114,6 +116,10 @@ class Server(Service):
         match method := request.match_info["method"].lower():  # methods are case-insensitive
             case "getupdates":
                 return await self._get_updates(arguments)
+            case "getme":
+                return web.json_response({"ok": True, "result": BOT})
+            case "editephemeralmessagetext":
+                self.edits[arguments["receiver_user_id"], arguments["ephemeral_message_id"]] = arguments["text"]
             case "sendchataction":
                 return await self.show_typing(arguments["chat_id"], done)
             case "getfile":
@@ -164,6 +170,8 @@ class Server(Service):
             return error(400, "Bad Request: PHOTO_INVALID_DIMENSIONS")
         sent = self._message(chat, text, BOT)
         self.posts.append(Posted(chat, text, arguments, str(sent["message_id"]), buttons, file))
+        if "ephemeral_message_parameters" in arguments:
+            sent |= {"message_id": 0, "ephemeral_message_id": sent["message_id"]}
         answered = (str(arguments["chat_id"]), arguments.get("reply_parameters", {}).get("message_id"))
         if answered in self._said:
             sent["reply_to_message"] = self._said[answered]
