@@ -51,6 +51,7 @@ class Server:
         self.typing = asyncio.Queue()
         self.joined = []
         self.uploads = []
+        self.state = {}
 
     def __call__(self, asked):
         if asked.headers.get("authorization") != f"Bearer {TOKEN}":
@@ -61,6 +62,10 @@ class Server:
             case ["sync"]:
                 batch = self.syncs.get(asked.query.get("since"))
                 return batch and http(200, batch, DATE)
+            case ["rooms", room, "state", kind] if (room, kind) in self.state:
+                return http(200, self.state[room, kind])
+            case ["rooms", room, "send", *_] if (room, "m.room.tombstone") in self.state:
+                return http(403, {"errcode": "M_FORBIDDEN"})
             case ["rooms", _, "send", *_]:
                 self.sent.put_nowait(asked.body)
                 return http(200, {"event_id": "$sent"})
@@ -69,7 +74,7 @@ class Server:
                 return http(200, {"content_uri": "mxc://here/new"})
             case ["rooms", _, "typing", user] if user == ME:
                 self.typing.put_nowait(asked.body["typing"])
-            case ["rooms", room, "join"]:
+            case ["rooms", room, "join"] | ["join", room]:
                 self.joined.append(room)
             case _:
                 return http(200, b"pixels") if asked.path == PHOTO else http(404, {})
@@ -89,7 +94,7 @@ async def running(server, handle=echo, **options):
         agent = Agent("bot")
         matrix = Matrix(agent, at.url, TOKEN, **options)
 
-        @matrix.on_message(retention="2h")
+        @matrix.on_message(retention="2h", interrupt="stop")
         async def answer(ctx, message: Message):
             await handle(matrix, ctx, message)
 
@@ -100,8 +105,8 @@ async def running(server, handle=echo, **options):
 
 
 @asynccontextmanager
-async def sink_at(answer):
-    async with scripted(answer) as at, aclosing(Matrix(Agent("bot"), at.url, TOKEN).sink) as sink:
+async def sink_at(answer, **options):
+    async with scripted(answer) as at, aclosing(Matrix(Agent("bot"), at.url, TOKEN, **options).sink) as sink:
         yield sink
 
 
@@ -113,6 +118,7 @@ async def test_an_event_is_a_task_a_dead_letter_or_counted(caplog):
         "encrypted": said("secret", type="m.room.encrypted"),
         "redacted": said("gone") | {"content": {}},
         "too old": said("forgotten", origin_server_ts=NOW_MS - 3 * 3_600_000),
+        "notice m.key.verification.request": said("verify", {"msgtype": "m.key.verification.request"}),
         "notice m.reaction": said("like", type="m.reaction"),
         "notice m.room.topic": said("topic", type="m.room.topic", state_key=""),
     }
@@ -195,6 +201,74 @@ async def test_a_turn_types_and_answers_with_markdown_in_its_thread():
     for part in parts:
         assert part["m.relates_to"]["event_id"] == "$root"
         assert len(json.dumps(part, ensure_ascii=False).encode()) < 60_000
+
+
+@pytest.mark.slow
+async def test_a_link_keeps_its_url_and_a_mention_of_the_bot_stops():
+    def linked(label, url, rest):
+        return said(label + rest, {"formatted_body": f'<a href="{url}">{label}</a>{rest}'})
+
+    async def tell(matrix, ctx, message):
+        await matrix.reply(ctx, message, "stopped" if "stopped" in message.raw else message.text)
+
+    server = Server(
+        linked("Our Bot", f"https://matrix.to/#/{ME}", ": stop"),
+        linked("Alice", f"https://matrix.to/#/{ALICE}", ": stop"),
+        linked("this", "https://a.example/?b&amp;c", " one"),
+        linked("https://a.example", "https://a.example", ""),
+    )
+    async with running(server, tell):
+        assert await server.texts(4) == [
+            "stopped",
+            "Alice: stop",
+            "this (https://a.example/?b&c) one",
+            "https://a.example",
+        ]
+
+
+REPLACES = {"predecessor": {"room_id": ROOM}}
+REPLACED = {"replacement_room": "!new"}
+
+
+@pytest.mark.slow
+async def test_an_upgraded_room_keeps_its_conversation_and_its_access():
+    async def tell(matrix, ctx, message):
+        await matrix.reply(ctx, message, f"{ctx.conversation.key} {message.text}")
+
+    server = Server(said("moved", REPLACED, type="m.room.tombstone", state_key=""))
+    server.state = {(room, "m.room.create"): REPLACES for room in ("!claims", "!new")}
+    rooms = {room: {"timeline": {"events": [said(room)]}} for room in ("!claims", "!new")}
+    server.syncs["s1"] = {"next_batch": "s2", "rooms": {"join": rooms}}
+    async with running(server, tell, allow=ROOM):
+        assert await server.texts(1) == [f"{ROOM} !new"]
+    assert server.joined == ["!new"]
+
+
+async def test_a_post_follows_an_upgrade_that_both_rooms_confirm():
+    server = Server()
+    server.state[ROOM, "m.room.tombstone"] = REPLACED
+    async with sink_at(server) as sink:
+        with pytest.raises(SinkRefused):
+            await sink.publish(FILE_POST, "key", 1, no_gate)
+        server.state["!new", "m.room.create"] = REPLACES
+        receipt = await sink.publish(FILE_POST, "key", 1, no_gate)
+    event = {"event_id": "$sent", "content": server.sent.get_nowait()}
+    pages = {  # a read of the other room would fail
+        "/joined_rooms": {"joined_rooms": ["!other", ROOM, "!new"]},
+        f"/rooms/{ROOM}/messages": {"chunk": []},
+        "/rooms/!new/messages": {"chunk": [event]},
+    }
+    async with sink_at(lambda asked: http(200, pages[asked.path]) if asked.path in pages else server(asked)) as sink:
+        assert await sink.locate("key", FILE_POST) == receipt == {"chat": "!new", "id": "$sent"}
+
+
+@pytest.mark.parametrize(("options", "kind"), [({}, "m.text"), ({"notify": False}, "m.notice")])
+async def test_a_text_notifies(options, kind):
+    server = Server()
+    async with sink_at(server, **options) as sink:
+        for markup in (False, True):
+            await sink.publish({"chat": ROOM, "text": "a", "markup": markup}, "key", 1, no_gate)
+            assert server.sent.get_nowait()["msgtype"] == kind
 
 
 async def test_a_file_in_doubt_is_found():

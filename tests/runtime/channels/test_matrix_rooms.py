@@ -210,7 +210,7 @@ async def test_what_was_said_before_we_joined_is_left_out() -> None:
     renamed = joining(prev_content={"membership": "join"})
     timeline = batch(1, said(1), joining(), said(2), renamed, said(3), limited=True, prev_batch="p1")
     assert (await ids(Server(HERE, timeline), 2))[0] == ["$m2", "$m3"]
-    page = http(200, {"chunk": [said(3), joining(prev_content={"membership": "invite"}), said(2)], "end": "p2"})
+    page = http(200, {"chunk": [said(3), joining(prev_content={"membership": "leave"}), said(2)], "end": "p2"})
     server = Server(HERE, batch(1, said(4), limited=True, prev_batch="p1"), messages=[page])
     assert (await ids(server, 2))[0] == ["$m3", "$m4"]
 
@@ -222,6 +222,24 @@ async def test_an_encrypted_room_is_named_once(caplog: pytest.LogCaptureFixture)
     assert [record.getMessage() for record in caplog.records] == [
         f"room {ROOM} is encrypted: its messages cannot be read"
     ]
+
+
+ACCEPTED = joining(prev_content={"membership": "invite"})
+STAY = [said(1), joining() | {"content": {"membership": "invite"}}, said(2), said(3), ACCEPTED, said(4)]
+
+
+@pytest.mark.parametrize("cut", range(len(STAY)))
+async def test_what_was_said_since_our_invitation_is_heard(cut):
+    page = http(200, {"chunk": STAY[:cut][::-1]})
+    server = Server(HERE, batch(1, *STAY[cut:], limited=True, prev_batch="p1"), messages=[page, page])
+    found, asked = await ids(server, 3, ordered=True)
+    assert found == ["$m2", "$m3", "$m4"]
+    assert "to" not in asked[-1].query
+
+
+async def test_a_history_without_our_invitation_is_left_out(caplog):
+    assert (await ids(Server(HERE, batch(1, *STAY[2:])), 1))[0] == ["$m4"]
+    assert "all before the join is skipped" in caplog.text
 
 
 def invited(number: int, *rooms: str) -> bytes:

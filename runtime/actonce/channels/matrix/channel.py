@@ -39,6 +39,7 @@ class Matrix(Channel):
         allow: the ids of the users and rooms that may use the bot, or a predicate of the `Message`. Anyone by default.
         accept_invites: join a room if `allow` admits the invitation, as a message without text from the inviter.
         shared_device: True only if all replicas use one token. An in-doubt post is then resent, and not looked up.
+        notify: False sends texts as notices, which notify nobody and which other bots do not answer.
         name: of the sink, the source and the kind of task.
         timeout: limit for one request.
         proxy: as for `HttpSink`.
@@ -55,6 +56,7 @@ class Matrix(Channel):
         allow: Allow = None,
         accept_invites: bool = True,
         shared_device: bool = False,
+        notify: bool = True,
         name: str = "matrix",
         timeout: Duration = "10s",
         proxy: str | None = None,
@@ -72,7 +74,8 @@ class Matrix(Channel):
             clear=partial(self._set_typing, {"typing": False}),
             refresh_s=TYPING_REFRESH_S,
         )
-        super().__init__(agent, name=name, sink=MatrixPosts(api, token, shared_device=shared_device), allow=allow)
+        sink = MatrixPosts(api, token, shared_device=shared_device, notify=notify)
+        super().__init__(agent, name=name, sink=sink, allow=allow)
 
     def escape(self, text: str) -> str:
         """Quote text inside a message that is sent with `markup=True`, which is Matrix's HTML."""

@@ -140,7 +140,7 @@ class Homeserver:
                 if len(answer) > limit:
                     raise TooLong(f"{what}: an answer of more than {limit} bytes")
             date = http_date(response.headers.get("Date", ""))
-            self.answered_ms = None if date is None else date.timestamp() * 1000
+            self.answered_ms = self.answered_ms if date is None else date.timestamp() * 1000
             if response.status_code != httpx.codes.OK:  # a proxy's error page may quote the request
                 answer = answer.replace(self._token.encode(), b"[token]")
             return parse_response(what, response.status_code, response.headers, bytes(answer))

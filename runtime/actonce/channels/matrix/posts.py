@@ -5,18 +5,20 @@ from __future__ import annotations
 from typing import Any
 
 import httpx
+import msgspec
 
 from actonce.channels.api import Api, Rejected
 from actonce.channels.attachments import KINDS
 from actonce.channels.markdown import MATRIX
-from actonce.channels.matrix.homeserver import is_id
+from actonce.channels.matrix.homeserver import Homeserver, MatrixError, is_id
 from actonce.channels.matrix.media import upload
 from actonce.channels.matrix.plain_text import plain_text
 from actonce.channels.matrix.rooms import NOTICE
 from actonce.channels.matrix.sink import MatrixSink
+from actonce.channels.matrix.upgrades import successors
 from actonce.channels.messages import Post, read_post
 from actonce.channels.sink import ChatSink
-from actonce.core.errors import SinkRefused
+from actonce.core.errors import SinkRefused, SinkUnknown
 from actonce.core.sink import Gate
 from actonce_crdt import Json
 
@@ -28,8 +30,10 @@ class MatrixPosts(ChatSink):
     """An event has at most 65,536 bytes, and holds a formatted text twice."""
     dialect = MATRIX
 
-    def __init__(self, api: Api, token: str, *, shared_device: bool) -> None:
+    def __init__(self, api: Api, token: str, *, shared_device: bool, notify: bool) -> None:
         super().__init__(api)
+        self._text_type = "m.text" if notify else NOTICE
+        self._server = Homeserver(api.url, token, proxy=api.proxy_option)
         self._token = token
         self._events = MatrixSink(
             api.url, token, shared_device=shared_device, timeout_s=api.timeout_s, proxy=api.proxy_option
@@ -47,17 +51,43 @@ class MatrixPosts(ChatSink):
 
     async def locate(self, key: str, body: Json) -> Json | None:
         """As `Locating.locate`."""
-        found: Any = await self._events.lookup(key)
-        return None if found is None else {"chat": read_post(body).chat, "id": found["event_id"]}
+        try:
+            chat = str(read_post(body).chat)
+            rooms = [chat, *await self._successors(chat)] if is_id(chat, "!") else []
+        except SinkRefused as refused:
+            if refused.permanent:
+                return None  # `publish` refuses it too
+            raise SinkUnknown(refused.reason) from None
+        for room in rooms:
+            found: Any = await self._events.lookup(key, room=room)
+            if found is not None:
+                return {"chat": room, "id": found["event_id"]}
+        return None
 
     async def aclose(self) -> None:
         """As `Sink.aclose`."""
         await self._events.aclose()
+        await self._server.aclose()
         await super().aclose()
 
     async def _send(self, post: Post, key: str, gate: Gate) -> Json:
         if not is_id(post.chat, "!"):
             raise SinkRefused(f"{post.chat!r} is not the id of a room, which begins with '!'", permanent=True)
+        try:
+            return await self._send_to_room(post, key, gate)
+        except Rejected as rejected:  # an upgrade closes the old room, which a reminder may still name
+            if not self._is_of_recipient(rejected) or not (rooms := await self._successors(str(post.chat))):
+                raise
+        moved = msgspec.structs.replace(post, chat=rooms[-1], thread=None, reply_to=None)
+        return await self._send_to_room(moved, key, gate)
+
+    async def _successors(self, room: str) -> list[str]:
+        try:
+            return await successors(self._server, room, self.api.timeout_s)
+        except MatrixError as error:
+            raise SinkRefused(error.reason, error.retry_after_s) from None
+
+    async def _send_to_room(self, post: Post, key: str, gate: Gate) -> Json:
         content = await self._content(post, gate)
         content["m.mentions"] = {}  # without it, "@room" or a name in the text notifies
         if relation := _relation(post):
@@ -74,9 +104,9 @@ class MatrixPosts(ChatSink):
                 "info": {"mimetype": file.media_type, "size": len(file.content)},
             }
         if not post.markup:
-            return {"msgtype": NOTICE, "body": post.text}
+            return {"msgtype": self._text_type, "body": post.text}
         return {
-            "msgtype": NOTICE,
+            "msgtype": self._text_type,
             "body": plain_text(post.text),
             "format": "org.matrix.custom.html",
             "formatted_body": post.text,

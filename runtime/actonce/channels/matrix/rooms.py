@@ -14,7 +14,7 @@ import hashlib
 import json
 import logging
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any
@@ -48,8 +48,11 @@ PAGE = 100
 POSITION_BYTES_MAX = 4096
 MESSAGE = "m.room.message"
 NOTICE = "m.notice"
+VERIFICATION = "m.key.verification.request"
 ENCRYPTED = "m.room.encrypted"
 MEMBER = "m.room.member"
+CREATE = "m.room.create"
+TOMBSTONE = "m.room.tombstone"
 WANTED = [MESSAGE, ENCRYPTED, MEMBER]
 
 
@@ -69,8 +72,9 @@ class MatrixRooms:
     """Reads other users' messages from the rooms of an account.
 
     It skips the account's own messages; notices (`m.notice`), which bots answer with, so that bots never answer each
-    other; edits; messages from before the account joined; messages whose id is too long for a task key; and encrypted
-    messages, which cannot be read (a warning is logged for the first one in each room).
+    other; edits; requests for key verification; messages from before the account was invited, or else joined; messages
+    whose id is too long for a task key; and encrypted messages, which cannot be read (a warning is logged for the first
+    one in each room).
 
     Args:
         homeserver: its URL, such as `https://matrix.example`.
@@ -143,7 +147,7 @@ class MatrixRooms:
                 batch = await self._sync()
                 rooms = part_of(batch, "rooms")
                 if self._since is not None:
-                    for room, news in sorted(part_of(rooms, "join").items()):
+                    for room, news in sorted(part_of(rooms, "join").items(), key=_replaced_first):
                         async for event in self._events(room, part_of(news, "timeline"), self._since, me):
                             yield room, event, me
                 await self._join(part_of(rooms, "invite"))
@@ -179,13 +183,48 @@ class MatrixRooms:
         return await self._sync(1)  # what that leaves out is fetched room by room
 
     async def _events(self, room: str, timeline: Mapping[str, Any], since: str, me: str) -> AsyncIterator[Any]:
-        """Those of the timeline; before them, what the server left out. Nothing from before we joined."""
+        """Those of the timeline; before them, what the server left out. Nothing from before we were invited."""
         missed: list[Any] = []
         events = list_of(timeline, "events")
         joined = [number for number, event in enumerate(events) if is_joining(event, me)]
-        start = timeline.get("prev_batch") if timeline.get("limited") is True and not joined else None
-        wanted = json.dumps(self._event_filter)
-        params: dict[str, str | int] = {"dir": "b", "limit": PAGE, "to": since, "filter": wanted}
+        joining = events[joined[-1]] if joined else None
+        if timeline.get("limited") is True and not joined:
+            async with aclosing(self._backwards(room, timeline.get("prev_batch"), to=since)) as earlier:
+                async for event in earlier:
+                    if is_joining(event, me):
+                        joining = event
+                        break
+                    if self._ordered:
+                        missed.append(event)
+                    else:
+                        yield event
+        if _past_membership(joining) == "invite":
+            missed += await self._while_invited(room, timeline, me)
+        for event in (*reversed(missed), *events[joined[-1] if joined else 0 :]):
+            yield event
+
+    async def _while_invited(self, room: str, timeline: Mapping[str, Any], me: str) -> list[Any]:
+        """The events between our invitation and our join, newest first. A client makes a room for the first message."""
+        found: list[Any] | None = None
+        known = reversed(list_of(timeline, "events"))
+        async with aclosing(self._backwards(room, timeline.get("prev_batch"), first=known)) as earlier:
+            async for event in earlier:
+                if found is None:
+                    found = [] if is_joining(event, me) else None
+                elif _membership(event, me) is not None and _past_membership(event) != "invite":
+                    return found
+                else:
+                    found.append(event)
+        log.warning("room %s: the invitation is not in its recent history, so all before the join is skipped", room)
+        return []
+
+    async def _backwards(
+        self, room: str, start: object, *, first: Iterable[Any] = (), **bounds: str
+    ) -> AsyncGenerator[Any, None]:
+        """After `first`, the events before a position, newest first."""
+        for event in first:
+            yield event
+        params: dict[str, str | int] = {"dir": "b", "limit": PAGE, "filter": json.dumps(self._event_filter), **bounds}
         while isinstance(start, str):
             page = await self._get(f"/rooms/{part(room)}/messages", {**params, "from": start})
             start = page.get("end") if page.get("end") != start else None
@@ -193,15 +232,7 @@ class MatrixRooms:
             if chunk and all(map(self._is_old, chunk)):
                 break  # some servers go on to the beginning of the room, whatever `to` says
             for event in chunk:
-                if is_joining(event, me):
-                    start = None
-                    break
-                if self._ordered:
-                    missed.append(event)
-                else:
-                    yield event
-        for event in (*reversed(missed), *events[joined[-1] if joined else 0 :]):
-            yield event
+                yield event
 
     def _message(self, room: str, event: Any, me: str) -> Message | None:
         """Convert an event to a message, or None if it is not one. The event is untrusted input."""
@@ -214,7 +245,7 @@ class MatrixRooms:
         kind = content.get("msgtype")
         text = content.get("body")
         self._warn_if_encrypted(room, event)
-        if event.get("type") != MESSAGE or sender == me or kind == NOTICE:
+        if event.get("type") != MESSAGE or sender == me or kind in (NOTICE, VERIFICATION):
             return None
         if part_of(content, "m.relates_to").get("rel_type") == "m.replace":  # an edit
             return None
@@ -250,7 +281,7 @@ class MatrixRooms:
             self._invited = dict.fromkeys(rooms, 0) | self._invited
         for failures, room in sorted((failures, room) for room, failures in self._invited.items()):
             try:
-                await self._server.post(f"/rooms/{part(room)}/join", {}, JOIN_S)
+                await self._server.post(self._join_path(room), {}, JOIN_S)
             except MatrixError as error:
                 # A server that is busy or restarts is asked after the next sync: to wait here would be to hear nothing.
                 if error.is_limit:
@@ -261,6 +292,9 @@ class MatrixRooms:
                 # Somebody may invite us to a room that nobody can join.
                 log.warning("the invitation to %s cannot be accepted: %s", room, error.reason)
             del self._invited[room]
+
+    def _join_path(self, room: str) -> str:
+        return f"/rooms/{part(room)}/join"
 
     async def _get(self, path: str, params: Mapping[str, str | int]) -> Mapping[str, Any]:
         """Waits as long as the server asks for."""
@@ -296,10 +330,24 @@ def answer(message: Message, text: str) -> Json:
 
 def is_joining(event: object, me: str) -> bool:
     """Whether the account came into the room then. A member with a new name looks the same, but for the past."""
+    return _membership(event, me) == "join" and _past_membership(event) != "join"
+
+
+def _membership(event: object, me: str) -> object:
     if not isinstance(event, Mapping) or event.get("type") != MEMBER or event.get("state_key") != me:
-        return False
-    past = part_of(part_of(event, "unsigned"), "prev_content")
-    return part_of(event, "content").get("membership") == "join" and past.get("membership") != "join"
+        return None
+    return part_of(event, "content").get("membership")
+
+
+def _past_membership(event: object) -> object:
+    return part_of(part_of(event, "unsigned"), "prev_content").get("membership")
+
+
+def _replaced_first(joined: tuple[str, Any]) -> tuple[bool, str]:
+    """Sorts the rooms of a sync, so that an upgraded one comes before its successor."""
+    room, news = joined
+    events = list_of(part_of(news, "timeline"), "events")
+    return not any(isinstance(event, Mapping) and event.get("type") == TOMBSTONE for event in events), room
 
 
 def part_of(whole: object, name: str) -> Mapping[str, Any]:

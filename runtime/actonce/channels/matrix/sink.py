@@ -118,8 +118,10 @@ class MatrixSink:
         except MatrixError as error:
             raise to_sink_error(error) from None
 
-    async def lookup(self, key: str) -> Json | None:
+    async def lookup(self, key: str, *, room: str | None = None) -> Json | None:
         """Return the receipt of the event with this key, from any device of the account, or None if there is none.
+
+        With `room`, it reads only that one.
 
         Raises SinkUnknown if the server cannot be queried, or a room has too many of the account's events to read.
         """
@@ -130,8 +132,8 @@ class MatrixSink:
             self._lookup_lock = anyio.Lock()
         try:
             async with self._lookup_lock, self._limiter():  # one reads, and the next ones find little that is new
-                for room in await self._rooms():
-                    found = await self._find(room, transaction)
+                for joined in await self._rooms():
+                    found = await self._find(joined, transaction) if room in (None, joined) else None
                     if found is not None:
                         return {"event_id": found}
         except MatrixError as error:
