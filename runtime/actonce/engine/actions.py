@@ -22,7 +22,7 @@ from actonce.features.steps.records import WAIT, Group, Record, input_digest
 from actonce.tasks.children import check_run, child_key
 from actonce.tasks.inbox import task_id
 from actonce.tasks.readiness import Terms
-from actonce.tasks.values import Hold
+from actonce.tasks.values import Hold, reserve
 from actonce_crdt import same_value, unpack_value
 
 CHILD_GAP_MAX = 16
@@ -204,6 +204,7 @@ class Actions:
         """See `Context.spawn`. Returns the child's id."""
         services = self._services
         replay = self._replay
+        reserve(self._run, self._run.footprint.used)
         operation.describe_body(packed)
         operation.id = "" if key is None else self._child_id(kind, f"{key}")
         with replay.order.busy():

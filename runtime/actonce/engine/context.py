@@ -215,6 +215,10 @@ class Context:
         """
         return self._backend.call(Calls.patched, name)
 
+    def _legacy_posts(self, sink: str) -> list[bytes]:
+        """The stored bodies of this task's posts that an earlier release has begun. Channels read them."""
+        return self._backend.call(Calls.legacy_posts, sink)
+
     def effect(
         self, name: str | Effect, fn: Callable[..., Any], /, *args: Any, **kwargs: Any
     ) -> Coroutine[Any, Any, Any]:
@@ -456,7 +460,7 @@ class Context:
         Args:
             payload: at most 16 KiB as msgpack.
             cron, every, at: exactly one of a cron line, a period that is counted from now, and a single time.
-            tz: the zone of `cron`, by default UTC, and of an `at` that states none.
+            tz: the zone of `cron`, by default UTC, of an `at` that states none, and of an `every` of whole days.
             missed, overlap: as in `Agent.cron`. `missed` defaults to "skip" with `every`, and otherwise to "once".
             key: names the call where a rerun may skip it, as in a node of a graph.
 
@@ -640,6 +644,9 @@ class SyncContext:
     def patched(self, name: str) -> bool:
         """As `Context.patched`."""
         return self._context.patched(name)
+
+    def _legacy_posts(self, sink: str) -> list[bytes]:
+        return self._context._legacy_posts(sink)
 
     def effect(self, name: str | Effect, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """As `Context.effect`; blocks this thread. A sync `fn` runs in another one."""

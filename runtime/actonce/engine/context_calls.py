@@ -104,12 +104,21 @@ class Calls:
     async def has_step(self, label: str) -> bool:
         return await self.steps.is_recorded(label)
 
+    def mesh_version(self) -> int:
+        return self.steps.services.values.blobs.mesh_version
+
     def observe(self, call: object, event: Began | Ended) -> None:
         if self.steps.call_log is not None:
             self.steps.call_log.report(call, event)
 
     def skippable(self) -> None:
         self.steps.replay.may_skip_steps = True
+
+    def legacy_posts(self, sink: str) -> list[bytes]:
+        history = self.steps.replay.history
+        records = history.records
+        intents = (one for key, one in history.intents.items() if key not in records or records[key].is_legacy)
+        return [intent.body for intent in intents if intent.sink == sink]
 
     def patched(self, name: str) -> bool:
         check_step_name(name, what="a patch")

@@ -198,6 +198,7 @@ class Engine(Parts):
         self.stream_readers.tick()
         self.dormancy.tick()
         self.waits.tick()
+        self.passing.tick()
         self.throughput.tick()
         self.census.tick()
         self._pump()

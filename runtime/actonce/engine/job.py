@@ -28,6 +28,7 @@ from actonce.engine.conclusion import conclude
 from actonce.engine.context_calls import Calls
 from actonce.engine.resending import resend
 from actonce.engine.services import HandlerServices
+from actonce.features.conversations.outdated_steps import check_resumption, check_writes
 from actonce.features.effects.resends import is_resend
 from actonce.features.memory.merge_runner import resolve
 from actonce.features.sources.poll_runner import poll_forever
@@ -92,6 +93,9 @@ def _finish(services: HandlerServices, run: Run, how: Finished, until: float) ->
     if how is not CANCELLED and waits and not (run.revoked or services.gate.is_open(run)):
         # It closed on the way from over there, where other handlers may block the loop for long, or while we slept.
         services.barrier.when_open(run, lambda: _finish(services, run, how, until))
+        return
+    if not run.revoked and (run.gives_way or (how.result is not None and services.passing.must_give_way(run))):
+        services.passing.give_way(run, how.result, lambda: _finish(services, run, how, until))
         return
     if how.holds and not run.revoked:
         services.for_waits.waits.holds.hold(run, how.error, lambda: _finish(services, run, how, until))
@@ -169,7 +173,7 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
     except ReplayAttempt:
         return READ_AGAIN
     except BaseException as error:  # sys.exit() must not end one replica after the other; and Rust code may panic
-        if run.missing_blob is not None:
+        if run.missing_blob is not None or run.gives_way:
             return READ_AGAIN
         return Finished(None, _describe(run, error), final=is_non_retryable(error), traceback=traceback_of(error))
 
@@ -209,12 +213,15 @@ async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio
         return await resend(services, run, calls, unpack_value(packed))
     if (refusal := refusal_in(packed)) is not None:
         raise PayloadInvalid(refusal)
+    check_resumption(run, calls.steps.replay)
     try:
         value = await _call_declared(services, run, calls, packed)
     except Exception:
         with calls.steps.replay.checking():  # whatever the handler has made of a divergence, or of a wrong result
             calls.steps.replay.matcher.check_confirmed()
         raise
+    check_reads(run)
+    check_writes(run, calls.steps.replay)
     await conclude(services, calls.steps, calls.actions)
     return value
 

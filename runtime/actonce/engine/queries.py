@@ -34,7 +34,7 @@ from actonce.engine.status import (
     timeline,
     versions,
 )
-from actonce.engine.status.chats import ChatTurn, current_turn, find_turn, list_turns
+from actonce.engine.status.chats import ChatTurn, current_turn, find_reminder, find_turn, list_turns
 from actonce.engine.status.paging import Page
 from actonce.engine.status.results import (
     ArchiveStatus,
@@ -469,6 +469,10 @@ class Queries:
         """None if the task is unknown here, or no turn of a chat."""
         return find_turn(self._engine, task)
 
+    def chat_reminder(self, task: str) -> ChatTurn | None:
+        """None unless the task is a reminder in the transcript of a chat."""
+        return find_reminder(self._engine, task)
+
     def chat_activity(self, task: str, *, after: int = 0) -> Activity:
         """The actions of a turn, and its usage since the question with the number `after`."""
         return read_activity(self._engine.ledger.view_of(task), task, after)
@@ -477,9 +481,11 @@ class Queries:
         """The turn that runs, waits or runs next."""
         return current_turn(self._engine, conversation)
 
-    def chat_turns(self, conversation: str, *, limit: int, cursor: Cursor | None = None) -> Steps[Page[ChatTurn]]:
-        """A page of the turns of a chat's conversation, newest first."""
-        return list_turns(self._engine, conversation, limit=limit, cursor=cursor)
+    def chat_turns(
+        self, conversation: str, *, limit: int, cursor: Cursor | None = None, with_foreign: bool = False
+    ) -> Steps[Page[ChatTurn]]:
+        """A page of the turns of a chat's conversation, newest first. `with_foreign` adds reminders of other kinds."""
+        return list_turns(self._engine, conversation, limit=limit, cursor=cursor, with_foreign=with_foreign)
 
     def _wall_ms(self) -> int:
         return int(self.wall() * 1000)

@@ -11,6 +11,7 @@ from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.world import nothing
 from actonce.features.chats.questions import Question
 from actonce.features.conversations.api import MessageServices
+from actonce.features.conversations.passing import Passing
 from actonce.features.effects.api import EffectServices
 from actonce.features.effects.endpoints import EndpointPools
 from actonce.features.endings.api import EndingServices
@@ -84,6 +85,7 @@ class HandlerServices(ThreadBridge):
     inbox: Submissions
     children: Children
     conversations: Turns
+    passing: Passing
     quotas: Quotas
     memory: Memory
     streams: StreamWriter

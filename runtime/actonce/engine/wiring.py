@@ -28,6 +28,7 @@ from actonce.features.conversations.api import MessageServices
 from actonce.features.conversations.deletion import Deletions
 from actonce.features.conversations.erasure import Erasures
 from actonce.features.conversations.messages import MESSAGE, Messages
+from actonce.features.conversations.passing import Passing
 from actonce.features.conversations.purge import Purge
 from actonce.features.conversations.service import Conversations
 from actonce.features.conversations.taking import Taking
@@ -547,7 +548,6 @@ class Parts:
         self._build_streams()
         self.steps = Steps(ledger=self.ledger, membership=self.membership, barrier=self.barrier, note=self.note)
         self._build_schedules()
-        self._build_conversations()
         self.waits = Waits(
             world=self.world,
             settings=self.settings,
@@ -567,6 +567,10 @@ class Parts:
                 sleepers=self.claims.sleepers,
             ),
         )
+        self.passing = Passing(
+            ledger=self.ledger, store=self.memory.store, queues=self.turns, steps=self.steps, waits=self.waits
+        )
+        self._build_conversations()
         self.taking = Taking(ledger=self.ledger, queues=self.turns, steps=self.steps)
         self.messages = Messages(ledger=self.ledger, queues=self.turns, waits=self.waits, taking=self.taking)
         self.signals = Signals(
@@ -651,7 +655,13 @@ class Parts:
     def _build_conversations(self) -> None:
         wall = partial(mesh_wall, self.world, self.membership)
         self.conversations = Conversations(
-            ledger=self.ledger, memory=self.memory, queues=self.turns, barrier=self.barrier, inbox=self.inbox, wall=wall
+            ledger=self.ledger,
+            memory=self.memory,
+            queues=self.turns,
+            barrier=self.barrier,
+            inbox=self.inbox,
+            passing=self.passing,
+            wall=wall,
         )
         self.endings = Endings(
             agent=self.agent,
@@ -729,6 +739,7 @@ class Parts:
             inbox=self.inbox,
             children=self.children,
             conversations=self.conversations,
+            passing=self.passing,
             quotas=self.quotas,
             memory=self.memory,
             polls=polls,
@@ -779,6 +790,8 @@ class Parts:
                 define=partial(define, self.agent, self.settings),
             ),
             for_sources=SourceServices(
+                inbox=self.inbox,
+                turns=self.turns,
                 world=self.world,
                 ledger=self.ledger,
                 settings=self.settings,
@@ -913,6 +926,10 @@ class Parts:
         self.stream_router.answered.subscribe(self.stream_readers.answered)
         self.steps.recorded.subscribe(self.waits.step_recorded)
         self.steps.recorded.subscribe(self.taking.step_recorded)
+        self.steps.recorded.subscribe(self.passing.step_recorded)
+        self.executor.starting.subscribe(self.passing.run_starting)
+        self.waits.unloading.subscribe(self.passing.unloading)
+        self.ledger.version_raised.subscribe(lambda version: self.world.call_soon(self._rescan_reminders))
         self.executor.ended.subscribe(self.taking.task_ended)
         self.executor.ended.subscribe(self.endings.task_ended)
         self.ledger.written.subscribe(self.telemetry.entry_written)
@@ -935,6 +952,9 @@ class Parts:
 
     # Subscribers that span several parts
 
+    def _rescan_reminders(self) -> None:
+        self.claims.changed(self.turns.reminders())
+
     def _distribute_changes(self, keys: list[str]) -> None:
         if not self.ledger.state.controls.keys().isdisjoint(keys):
             self.control.changed()
@@ -956,6 +976,7 @@ class Parts:
         self.streams.changed(keys)
         self.stream_readers.changed(keys)
         self.chats.changed(keys)
+        self.chats.changed(self.occurrences.topics(keys))
         self.doubts.changed()
 
     @property

@@ -8,15 +8,23 @@ older than the previous instruction.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 
 from actonce.core.errors import GateClosed
 from actonce.core.trace_context import TraceContext, Tracer
 from actonce.core.world import Cancel
 from actonce.model.agent import TaskSpec
+from actonce.model.footprint import Footprint, Part
+from actonce.model.schedule import STORED_MARK
 from actonce.model.writes import Write
-from actonce_crdt import BlobRef, EffectState, Policy, State, Step, Turn, is_diagnostic
+from actonce_crdt import BlobRef, EffectState, Policy, State, Step, TaskState, Turn, is_diagnostic
+
+
+def is_reminder(state: TaskState) -> bool:
+    """Whether a turn is the occurrence of a schedule. A message has no start time, whatever its key."""
+    task = state.task
+    return task is not None and bool(task.not_before_ms) and task.key.startswith(task.kind + STORED_MARK)
 
 
 @dataclass(slots=True, eq=False)
@@ -74,6 +82,13 @@ class Run:
     """On our clock, while it waits for a worker process. Written by the handler loop."""
     writes: list[Write] = field(default_factory=list)
     """Its handler's memory writes, applied if the attempt succeeds. Until then only the handler loop touches them."""
+    footprint: Footprint = field(default_factory=Footprint, kw_only=True)
+    is_reminder: bool = field(default=False, kw_only=True)
+    """It is a turn, and the occurrence of a schedule."""
+    reserved: Collection[Part] = field(default=(), kw_only=True)
+    """What the unfinished turns have used that this reminder has passed."""
+    gives_way: bool = field(default=False, kw_only=True)
+    """Its handler must stop until those have ended. Written by any of its threads."""
     missing_blob: BlobRef | None = None
     """A blob that a memory read did not find. The attempt must then start again. Written by the reading thread."""
     trace: TraceContext | None = None
@@ -109,6 +124,9 @@ class Run:
         self.conversation = task.conversation if task is not None else ""
         self.steps = [step for step in state.steps_of(self.task) if not is_diagnostic(step)]
         self.effects = [state.effects[key] for key in state.effects_of(self.task)]
+        if task is not None and task.turn is not None:
+            self.is_reminder = is_reminder(task)
+            self.footprint = Footprint.read(self.steps, reopened_epoch=task.reopen.epoch if task.reopen else -1)
 
     @property
     def is_working(self) -> bool:

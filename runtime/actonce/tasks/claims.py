@@ -173,6 +173,8 @@ class Claims:
             self.open[task] = None
             self.awaited.put(task, state.task.after)
             is_asleep = self.sleepers.holds(task, state)
+            if state.turn is not None and self._turns.place(task) is not None:
+                self.changed(self._turns.set_asleep(task, is_asleep))
             is_behind = state.turn is not None and self._is_behind(task, state, state.task.kind)
             is_limited = self.groups.update(task, state, is_asleep=is_asleep, is_behind=is_behind)
             if is_asleep:

@@ -1,7 +1,8 @@
 """The order of each conversation's unfinished turns. `runtime/docs/internals/conversations.md` has the argument.
 
 Every replica keeps the same queues, from the entries alone. Only the *head* of a queue may run. A turn that has been
-claimed stands ahead of all that have not, so it keeps the head through takeovers and retries.
+claimed stands ahead of all that have not, so it keeps the head through takeovers and retries. While it waits for
+a person, reminders may pass it: see `turn_passing`.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import heapq
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from enum import IntEnum
-from itertools import islice
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from actonce.core.events import Event
@@ -18,9 +19,11 @@ from actonce.core.ownership import CLAIMS_OF_A_VIEW, Member
 from actonce.mesh.membership import Membership
 from actonce.model.conversations import split_conversation
 from actonce.model.failures import is_hook
+from actonce.model.run import is_reminder
 from actonce.storage.ledger import Ledger
 from actonce.storage.retention import to_stamp
 from actonce.tasks.readiness import Terms, failed_before, waits
+from actonce.tasks.turn_passing import AWAITS_MESSAGE, PASSING_VERSION, asked_at, choose_head, has_given_way
 from actonce_crdt import TaskState, Turn
 from actonce_crdt.stamps import STAMP_MAX
 
@@ -91,6 +94,15 @@ class TurnHeap:
             self.highest = max(self.highest, place.position, place.order)
 
 
+@dataclass(slots=True)
+class _Queue(TurnHeap):
+    begun: set[str] = field(default_factory=set)
+    """The turns that are claimed or ending."""
+    asleep: set[str] = field(default_factory=set)
+    current: str | None = None
+    """The head. It differs from that of the heap only while reminders pass."""
+
+
 def placement_key(task: str, state: TaskState) -> str:
     """What replicas are ranked by for this task: its conversation, so that one replica owns all of its turns."""
     return task if state.turn is None else state.turn.conversation
@@ -116,7 +128,9 @@ class TurnQueues:
         self._ledger = ledger
         self._membership = membership
         self._wall = wall
-        self._queues: dict[str, TurnHeap] = {}
+        self._queues: dict[str, _Queue] = {}
+        self._reminders: dict[str, set[str]] = {}
+        """Conversation -> its unfinished reminders."""
         self._resident_turns: dict[str, set[str]] = {}
         self.resident: dict[str, str] = {}
         """Each turn in the state, finished or not -> its conversation."""
@@ -162,8 +176,39 @@ class TurnQueues:
     def head(self, conversation: str) -> str | None:
         """The turn that runs, or runs next."""
         queue = self._queues.get(conversation)
-        head = queue.head if queue is not None else None
-        return head.task if head is not None else None
+        return queue.current if queue is not None else None
+
+    def party(self, conversation: str) -> dict[str, TaskState]:
+        """The turn that reminders pass, and then those of them that have begun. Empty while none can pass."""
+        reminders = self._reminders.get(conversation)
+        if not reminders or self._ledger.mesh_version < PASSING_VERSION:
+            return {}
+        queue = self._queues[conversation]
+        begun = sorted(queue.places[task] for task in queue.begun)
+        passing = sorted((one for one in begun if one.task in reminders), key=lambda one: (one.position, one.task))
+        # Any other claimed turn was displaced, as after a partition, and stays behind.
+        passed = [one for one in begun if one.task not in reminders and self._ledger.task(one.task).waiting][:1]
+        if not begun or begun[0] not in (*passed, *passing):
+            return {}
+        return {one.task: self._ledger.task(one.task) for one in (*passed, *passing)}
+
+    def begun_beside(self, task: str) -> list[str]:
+        """The others in the `party` of a turn's conversation."""
+        return [other for other in self.party(self.resident.get(task, "")) if other != task]
+
+    def passed_by(self, task: str) -> list[str]:
+        """Those of them that stand before it."""
+        return list(takewhile(lambda other: other != task, self.party(self.resident.get(task, ""))))
+
+    def heads_to_unload(self) -> Iterator[str]:
+        """The heads that wait in RAM, while another turn would run if they were unloaded."""
+        for conversation, reminders in list(self._reminders.items()):
+            head = self.head(conversation) or ""
+            state = self._ledger.task(head)
+            if state.current_wait is not None and state.suspended is None:
+                party = self.party(conversation)
+                if len(party) > 1 or (party and asked_at(state) and reminders - {head}):
+                    yield head
 
     def place(self, task: str) -> Place | None:
         """The place of an unfinished turn."""
@@ -180,11 +225,17 @@ class TurnQueues:
         return head if head != task else None
 
     def messages(self, conversation: str, limit: int) -> list[str]:
-        """The first queued messages; none while one of them interrupts."""
-        if conversation in self._interrupters or conversation not in self._queues:
+        """The first queued messages; none while one of them interrupts.
+
+        A reminder gets none while it passes a turn, and that turn none that may answer the reminder.
+        """
+        head = self.head(conversation)
+        if conversation in self._interrupters or head is None or self.passed_by(head):
             return []
+        others = self.begun_beside(head)
         queued = sorted(place for place in self._queues[conversation].places.values() if place.stage is Stage.QUEUED)
-        return list(islice((place.task for place in queued if is_message(self._ledger.task(place.task))), limit))
+        turns = (state.turn for place in queued if is_message(state := self._ledger.task(place.task)))
+        return list(islice((turn.key for turn in turns if turn is not None and turn.during not in others), limit))
 
     def quiet_s(self, conversation: str) -> float:
         """How long ago the latest turn arrived here."""
@@ -197,14 +248,16 @@ class TurnQueues:
         for place in self._interrupters.get(state.turn.conversation, {}).values():
             turn = self._ledger.task(place.task).turn
             was_running = turn is not None and turn.during == state.turn.key
+            if turn is not None and turn.during and is_reminder(state) and self._ledger.mesh_version >= PASSING_VERSION:
+                was_running = state.claim is not None and not has_given_way(state)  # `during` names only one
             if place.order > self._position(state) and (was_running or is_message(state)):
                 return place.task
         return None
 
     def interrupted_heads(self) -> list[str]:
-        """The heads that have an `interrupter_of`."""
-        heads = filter(None, map(self.head, self._interrupters))
-        return [head for head in heads if self.interrupter_of(self._ledger.task(head))]
+        """The heads, and the turns that have begun beside them, that have an `interrupter_of`."""
+        heads = (task for one in self._interrupters for task in self.party(one) or [self.head(one)])
+        return [head for head in heads if head and self.interrupter_of(self._ledger.task(head))]
 
     def jump_position(self, terms: Terms) -> int:
         """The `Policy.position` of a new turn; 0 for one that queues at the end."""
@@ -212,8 +265,9 @@ class TurnQueues:
             return FRONT
         self.load(terms.conversation)
         head = self._queues.get(terms.conversation, TurnHeap()).head if terms.interrupts else None
-        if head is None or head.task == terms.parent or terms.not_before_ms or terms.after:
+        if head is None or self.head(terms.conversation) == terms.parent or terms.not_before_ms or terms.after:
             return 0
+        head = self.place(next(iter(self.party(terms.conversation)), "")) or head
         return max(place.position for place in (head, *self._interrupters.get(terms.conversation, {}).values()))
 
     def needs_sync(self, state: TaskState) -> bool:
@@ -223,14 +277,13 @@ class TurnQueues:
         """
         assert state.turn is not None
         is_delegated = state.standing is not None and bool(state.standing.holder)
-        return is_delegated or state.turn.conversation in self._ran_elsewhere
+        return is_delegated or state.turn.conversation in self._ran_elsewhere or bool(self.begun_beside(state.turn.key))
 
     def new_turn(self, task: str, conversation: str, stamp: int) -> Turn:
         """The entry that puts a task behind all turns that are known here, whatever our clock shows."""
         self.load(conversation)
         queue = self._queues.get(conversation, TurnHeap())
-        head = queue.head
-        during = head.task if head is not None and head.stage is Stage.CLAIMED else ""
+        during = self._addressee(conversation)
         return Turn(
             key=task,
             stamp=stamp,
@@ -242,6 +295,14 @@ class TurnQueues:
             during=during,
             posts=len(self._ledger.state.effects_of(during)) if during else 0,
         )
+
+    def _addressee(self, conversation: str) -> str:
+        """The turn that a new message may answer: the one that has asked last, or else the one that runs."""
+        party = self.party(conversation)
+        asked = {task: asked_at(state, [AWAITS_MESSAGE]) for task, state in party.items()}
+        asking = sorted(filter(asked.get, asked), key=asked.__getitem__, reverse=True)
+        places = map(self.place, [*asking, self.head(conversation) or "", *party])
+        return next((place.task for place in places if place is not None and place.stage is Stage.CLAIMED), "")
 
     # Following the state. Each method returns the other turns that have gained or lost the head.
 
@@ -267,6 +328,20 @@ class TurnQueues:
             del self._ran_elsewhere[conversation]
         return self._move(task, conversation, None)
 
+    def set_asleep(self, task: str, is_asleep: bool) -> list[str]:
+        """Call it after `update` for an unfinished turn."""
+        conversation = self.resident[task]
+        asleep = self._queues[conversation].asleep
+        if is_asleep:
+            asleep.add(task)
+        else:
+            asleep.discard(task)
+        return self._choose_head(task, conversation)
+
+    def reminders(self) -> list[str]:
+        """Those that are unfinished, which may pass once the mesh version has risen."""
+        return [task for tasks in self._reminders.values() for task in sorted(tasks)]
+
     def repaired(self, conversation: str) -> list[str]:
         """A turn of this conversation is no longer damaged, so it blocks the others only if it is the head."""
         turns = list(self._queues.get(conversation, TurnHeap()).places)
@@ -279,21 +354,53 @@ class TurnQueues:
         if place == (queue.places.get(task) if queue is not None else None):
             return []
         if queue is None:
-            queue = self._queues[conversation] = TurnHeap()
-        before = self.head(conversation)
+            queue = self._queues[conversation] = _Queue()
         if task not in queue.places:
             queue.arrived_s = self._wall()
         if place is not None:
             queue.put(place)
         else:
             del queue.places[task]
-        after = self.head(conversation)
+            queue.asleep.discard(task)
+        self._note_stage(task, conversation, place)
+        concerned = self._note_interrupter(task, conversation, place)
+        self.moved.emit(task)
+        heads = self._choose_head(task, conversation)
         if not queue.places:
             del self._queues[conversation]
-        heads = [head for head in (before, after) if head is not None and head != task] if before != after else []
-        for moved in (task, *heads):
-            self.moved.emit(moved)
-        return heads + self._note_interrupter(task, conversation, place)
+        return heads + concerned
+
+    def _note_stage(self, task: str, conversation: str, place: Place | None) -> None:
+        if place is not None and place.stage < Stage.QUEUED:
+            self._queues[conversation].begun.add(task)
+        else:
+            self._queues[conversation].begun.discard(task)
+        if place is not None and is_reminder(self._ledger.task(task)):
+            self._reminders.setdefault(conversation, set()).add(task)
+        elif conversation in self._reminders:
+            self._reminders[conversation].discard(task)
+            if not self._reminders[conversation]:
+                del self._reminders[conversation]
+
+    def _choose_head(self, task: str, conversation: str) -> list[str]:
+        queue = self._queues[conversation]
+        before = queue.current
+        if party := self.party(conversation):
+            going = {one: state for one, state in party.items() if queue.places[one].stage is Stage.CLAIMED}
+            if any(state.suspended is None for state in going.values()):  # a cancelled turn displaces no claim
+                party = going
+            queue.current = choose_head(party, asleep=queue.asleep, reminder=self._next_reminder(conversation))
+        else:
+            queue.current = queue.head.task if queue.head is not None else None
+        heads = [head for head in (before, queue.current) if head is not None] if before != queue.current else []
+        for head in heads:
+            self.moved.emit(head)
+        return [head for head in heads if head != task]
+
+    def _next_reminder(self, conversation: str) -> str | None:
+        places = (self._queues[conversation].places[task] for task in self._reminders[conversation])
+        first = min((place for place in places if place.stage is Stage.QUEUED), default=None)
+        return first.task if first is not None and conversation not in self._interrupters else None
 
     def _note_interrupter(self, task: str, conversation: str, place: Place | None) -> list[str]:
         """Returns the turns whose stage may depend on it."""

@@ -6,7 +6,7 @@ a blob, its attempt deadline stands still.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import partial
 from types import TracebackType
@@ -21,6 +21,7 @@ from actonce.core.values.typed import Packed
 from actonce.core.world import nothing
 from actonce.mesh.blobs.service import Blobs, too_large_before_upgrade
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
+from actonce.model.footprint import Part, overlaps
 from actonce.model.run import Gate, Run
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.executor import Executor
@@ -44,12 +45,26 @@ class BlobNotHere(BaseException):
         super().__init__(f"a value of {ref.size:,} bytes must be fetched from another replica first")
 
 
+class GivesWay(BaseException):
+    """Ends the handler of a reminder until the turns that it has passed have ended. See `BlobNotHere`."""
+
+
+def reserve(run: Run, parts: Collection[Part]) -> None:
+    """Go on only if no earlier, unfinished turn has used any of these. Raises as `check_reads` does."""
+    if run.reserved and any(overlaps(part, run.reserved) for part in list(parts)):
+        run.gives_way = True
+        check_reads(run)
+
+
 def check_reads(run: Run) -> None:
     """Stop a handler that went on after a read failed: what it has computed since may be wrong. Any thread.
 
     Raises:
         BlobNotHere: a read of this run did not find its blob.
+        GivesWay: it could not `reserve` what it needs.
     """
+    if run.gives_way:
+        raise GivesWay(f"task {run.task!r} goes on when the earlier turns of its conversation have ended")
     if run.missing_blob is not None:
         raise BlobNotHere(run.missing_blob)
 

@@ -16,9 +16,11 @@ from actonce.features.conversations.messages import MESSAGE
 from actonce.features.conversations.taking import taker_of
 from actonce.features.waits.signals import SIGNAL
 from actonce.model.conversations import split_conversation
+from actonce.model.run import is_reminder
 from actonce.storage.archive_rows import conversation_link
+from actonce.tasks.turn_passing import asked_at
 from actonce.tasks.turn_queues import was_said
-from actonce_crdt import Condition, Done, State, TaskState, is_erased
+from actonce_crdt import Condition, Done, Note, State, TaskState, is_erased, parse_ref, read_note, unpack_value
 
 TurnState = Literal["queued", "running", "waiting", "done", "failed", "stopped"]
 _STOPPED = ("cancelled", "interrupted", "erased", "skipped")
@@ -44,6 +46,10 @@ class ChatTurn:
     replies: dict[str, Reply]
     """By the key of the message."""
     signal_keys: set[str]
+    said: bytes | None = None
+    """What a reminder has returned. It may still have to commit its writes, and then lacks `done`."""
+    is_foreign: bool = False
+    """It is a reminder of another kind, of which a user sees only `said`."""
 
     @property
     def approvals(self) -> list[Question]:
@@ -63,22 +69,37 @@ def find_turn(engine: Engine, task: str) -> ChatTurn | None:
     return _turn(engine, engine.ledger.view_of(task), task)
 
 
+def find_reminder(engine: Engine, task: str) -> ChatTurn | None:
+    """None unless the task is a reminder that the transcript of a chat lists."""
+    state = engine.ledger.task(task)
+    if not is_reminder(state) or state.turn is None or _chat_kind(state) not in engine.agent.chats:
+        return None
+    view = engine.ledger.view_of(task)
+    return _turn(engine, view, task) if _is_listed(view, state) else None
+
+
 def current_turn(engine: Engine, conversation: str) -> ChatTurn | None:
-    """The turn that runs, waits or runs next."""
+    """The turn that runs, waits or runs next. While reminders pass it, the one that has asked last."""
     engine.turns.load(conversation)
+    party = engine.turns.party(conversation)
+    begun = (find_turn(engine, task) for task, state in party.items() if not _is_foreign(state))
+    if turns := [turn for turn in begun if turn is not None and turn.said is None]:
+        return max(turns, key=lambda turn: asked_at(party[turn.task]) if turn.pending else 0)
     head = engine.turns.head(conversation)
     return find_turn(engine, head) if head is not None else None
 
 
-def list_turns(engine: Engine, conversation: str, *, limit: int, cursor: Cursor | None) -> Steps[Page[ChatTurn]]:
+def list_turns(
+    engine: Engine, conversation: str, *, limit: int, cursor: Cursor | None, with_foreign: bool = False
+) -> Steps[Page[ChatTurn]]:
     """Newest first, without erased turns, hooks, and reminders that have not begun."""
-    selection = Selection(limit=limit, cursor=cursor, kind=split_conversation(conversation)[0])
+    selection = Selection(
+        limit=limit, cursor=cursor, kind=None if with_foreign else split_conversation(conversation)[0]
+    )
 
     def matches(view: State, task: str) -> Iterator[Match[ChatTurn]]:
         state = view.tasks.get(task)
-        if state is None or state.task is None or state.turn is None or is_erased(state):
-            return
-        if state.turn.conversation == conversation and (was_said(state) or state.claim is not None):
+        if state is not None and state.conversation == conversation and _is_listed(view, state):
             yield Match(partial(_turn, engine, view, task))
 
     source = Source(
@@ -89,21 +110,58 @@ def list_turns(engine: Engine, conversation: str, *, limit: int, cursor: Cursor 
     return read_page(engine.ledger, selection, source, matches)
 
 
+def _chat_kind(state: TaskState) -> str:
+    return split_conversation(state.conversation)[0]
+
+
+def _is_foreign(state: TaskState) -> bool:
+    return state.task is not None and state.task.kind != _chat_kind(state)
+
+
+def _is_listed(view: State, state: TaskState) -> bool:
+    if state.task is None or state.turn is None or is_erased(state):
+        return False
+    return _has_text(_said(view, state)) if _is_foreign(state) else was_said(state) or state.claim is not None
+
+
+def _said(view: State, state: TaskState) -> bytes | None:
+    """The first result counts, since the user may have read it."""
+    if state.task is None or not is_reminder(state):
+        return None
+    if notes := [step for step in view.steps_of(state.task.key) if read_note(step)[0] is Note.SAID]:
+        return min(notes, key=lambda step: (step.base_epoch, step.stamp)).result
+    return state.done.result if state.done is not None and _state(state) == "done" else None
+
+
+def _has_text(stored: bytes | None) -> bool:
+    """A blob cannot be read here, and counts as text."""
+    if stored is None or parse_ref(stored) is not None:
+        return stored is not None
+    match unpack_value(stored):
+        case str(text) | {"text": str(text)}:
+            return bool(text)
+    return False
+
+
 def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
     state = view.tasks[task]
     assert state.task is not None
     asked = read_notes(view, task, Question)
     pending = list(_questions(task, _open_waits(engine, view, state), dict(asked)))
-    if not engine.agent.chats[state.task.kind].approvals:
+    said = _said(view, state)
+    if said is not None and _is_foreign(state):
+        pending = []
+    elif not engine.agent.chats[state.task.kind].approvals:
         pending = [question for question in pending if not question.signal]
     taker = taker_of(engine.ledger, task)
     host = taker or _asker_of(state)
     earlier = read_notes(engine.ledger.view_of(host), host, Question, before=state.task.stamp) if host else []
+    progress = _state(state if taker is None else engine.ledger.task(taker)) if said is None else "done"
     return ChatTurn(
         task=task,
         stamp=state.task.stamp,
         conversation=state.conversation,
-        state="waiting" if pending else _state(state if taker is None else engine.ledger.task(taker)),
+        state="waiting" if pending else progress,
         payload=state.task.payload if was_said(state) else None,
         done=state.done,
         merged_into=host,
@@ -112,6 +170,8 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
         asked=[question for _, question in asked],
         replies=dict(read_notes(view, task, Reply)),
         signal_keys={signal.id[1:] for signal in view.signals_of(task) if signal.keyed},
+        said=said,
+        is_foreign=_is_foreign(state),
     )
 
 

@@ -9,6 +9,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.status.results import WaitRow
 from actonce.features.waits.service import SLEEP
 from actonce.tasks.sleepers import DEPLOY
+from actonce.tasks.turn_passing import EARLIER_TURN
 from actonce_crdt import Condition, Signal, TaskState, Waiting
 
 
@@ -46,6 +47,8 @@ def story(record: Waiting | Signal) -> str:
         return f"accepted signal {record.name!r}{key}"
     if held := [one.name for one in record.waits if one.source == DEPLOY]:
         return f"held it for other code (epoch {record.epoch}), because {held[0]}"
+    if any(one.source == EARLIER_TURN for one in record.waits):
+        return f"gave way to an earlier turn that uses the same memory (epoch {record.epoch})"
     if record.unloaded:
         return f"unloaded it and gave up its claim (epoch {record.epoch})"
     waits = ", and ".join(map(_describe, record.waits)) or "waits no more"

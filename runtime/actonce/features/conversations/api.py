@@ -44,6 +44,14 @@ class Conversation(MemoryView):
         self.key = split_conversation(conversation)[1]
         """The conversation's key, as text."""
 
+    def reserve(self, name: str) -> None:
+        """Keep a name to one turn at a time. Call it before any step or post.
+
+        A reminder may run while an earlier turn waits for a person. If that turn has used or reserved the name, the
+        reminder stops here, and runs again when the turn has ended.
+        """
+        self._transaction.reserve(self._name(name))
+
     @property
     def was_erased(self) -> bool:
         """Whether it has ever been erased. Ask before you fill an empty conversation from another database."""

@@ -14,10 +14,11 @@ from actonce.features.conversations.taking import Taking, taken_by
 from actonce.features.waits.service import OpenWait, Waits, Wakeup
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
+from actonce.tasks.turn_passing import AWAITS_MESSAGE
 from actonce.tasks.turn_queues import Place, Stage, TurnHeap, TurnQueues, is_message
 from actonce_crdt import Condition, Done, Json, Turn, pack_value, stamp_wall_s
 
-MESSAGE = "message"
+MESSAGE = AWAITS_MESSAGE
 """The name of this source of wake-ups."""
 
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from actonce.core.errors import PayloadInvalid
 from actonce.features.conversations.failure_log import Failed, FailureLog
+from actonce.features.conversations.passing import Passing
 from actonce.features.memory.scopes import CONVERSATION_INDEX, is_scoped
 from actonce.features.memory.service import Memory
 from actonce.model.run import Run
@@ -30,6 +31,7 @@ class Conversations:
         queues: TurnQueues,
         barrier: ReplicationBarrier,
         inbox: Inbox,
+        passing: Passing,
         wall: Callable[[], float],
     ) -> None:
         """
@@ -41,6 +43,7 @@ class Conversations:
         self._queues = queues
         self._barrier = barrier
         self._inbox = inbox
+        self._passing = passing
         self._wall = wall
 
     def lacks_terms(self, run: Run) -> bool:
@@ -73,6 +76,7 @@ class Conversations:
         """Commit the writes of a successful run. A turn also records that its conversation was active."""
         turn = self._ledger.task(task).turn if task in self._queues.resident else None
         if turn is not None:
+            writes = self._passing.before_commit(writes, task)
             writes = [*(_positioned(write, turn) for write in writes), self._activity(turn.conversation)]
             is_answer = was_said(self._ledger.task(task))
             writes += FailureLog(self._memory, turn.conversation).succeed(task, is_answer=is_answer)

@@ -9,7 +9,7 @@ Outside a step, an effect is also a step. That gives it a label, and replicates 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -25,6 +25,7 @@ from actonce.features.effects.function_sink import SINK_PREFIX, Failure, Functio
 from actonce.features.effects.options import Effect
 from actonce.features.effects.outbox import Plan, Settle
 from actonce.features.steps.api import StepRunner
+from actonce.features.steps.arguments import Changes, effect_changes
 from actonce.features.steps.calls import Call, current_task, origin
 from actonce.features.steps.errors import pack_error, rebuild_error
 from actonce.features.steps.functions import call, inside, result_type, within
@@ -33,7 +34,8 @@ from actonce.features.steps.operations import Operation
 from actonce.features.steps.options import Step, keyed_name
 from actonce.features.steps.records import EFFECT
 from actonce.features.telemetry.meters import Outcome
-from actonce_crdt import Json
+from actonce.tasks.values import reserve
+from actonce_crdt import Json, Note
 
 UNLIMITED_CALL_S = 60.0
 """How long the lock of a fenced task allows for a function without a timeout."""
@@ -72,6 +74,7 @@ class FunctionEffects:
             args=args,
             kwargs=kwargs,
             returns=result_type(fn) if options.returns is None else options.returns,
+            watch=effect_changes.get(),
         )
         if made.enclosing:
             operation = self._steps.replay.declare(EFFECT, options.name, has_key=options.key is not None)
@@ -89,6 +92,7 @@ class FunctionEffects:
     async def _perform_as_step(self, made: _Made, step: Call) -> Any:
         steps = self._steps
         with steps.under_way(step):
+            reserve(steps.run, steps.run.footprint.used)
             try:
                 known = await steps.known(step)
             except Exception as error:  # an effect's error may be replayed as that of its step
@@ -120,15 +124,25 @@ class FunctionEffects:
         self._running.add(place)
         try:
             with replay.under_way(operation):
+                reserve(self._steps.run, self._steps.run.footprint.used)
                 operation.id = made.name if operation.has_key else ""
                 label = operation.id or replay.labels.peek(place, fits_key=True)
                 await replay.match(operation, is_known=replay.history.intent_of(label) is not None)
                 operation.id = operation.id or replay.labels.take(label, place)
                 replay.labels.saw(operation.id)
                 await self._steps.begin(operation)
-                return made.restore(await self._perform(made, operation.id))
+                try:
+                    return made.restore(await self._perform(made, operation.id))
+                finally:
+                    self._restore_changes(made, operation)
         finally:
             self._running.discard(place)
+
+    def _restore_changes(self, made: _Made, operation: Operation) -> None:
+        """Those of an effect in a step whose function an earlier run has called."""
+        changes = b"" if operation.id in self._called else self._steps.recorded_changes(operation)
+        if changes and (watched := made.watched()):
+            watched.restore(changes, has_moved=False)
 
     def _key(self, label: str) -> str:
         """Position 0 of its own step, where no post can be."""
@@ -147,12 +161,16 @@ class FunctionEffects:
             steps.services.watch("effect called", steps.run, key)
             if sink.can_lookup or sink.dedupe_window_s or send.resolution == "resend":
                 steps.services.watch("effect may repeat", steps.run, key)
+            watched = made.watched()
             try:
                 with within(label):
                     result = await call(self._services, made.fn, made.args, made.kwargs)
             except SinkRefused:
                 steps.services.watch("effect may repeat", steps.run, key)
                 raise
+            finally:
+                if watched and (changes := watched.changes()):
+                    steps.replay.note(Note.CHANGED, label, changes)
             if step is not None:  # before the receipt, after which the function is never called again
                 steps.function_ended(step)
             return result
@@ -205,6 +223,11 @@ class _Made:
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
     returns: Any
+    watch: Callable[[Iterable[object]], Changes] | None
+
+    def watched(self) -> Changes | None:
+        """See `effect_changes`."""
+        return None if self.watch is None else self.watch([*self.args, *self.kwargs.values()])
 
     def label(self, operation: Operation) -> str:
         """A key names one effect in the whole task, however often it is called."""

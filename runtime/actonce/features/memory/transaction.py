@@ -22,12 +22,14 @@ from actonce.features.steps.functions import skippable
 from actonce.features.steps.operations import Divergence
 from actonce.features.steps.reads import Reads
 from actonce.features.steps.replay import Replay
+from actonce.model.footprint import last_member_at, position_of
 from actonce.model.merges import Merge
 from actonce.model.run import Run
 from actonce.model.writes import Context, Count, Put, Revision, Wipe, Write, only_adds
+from actonce.tasks.values import reserve
 from actonce_crdt import Cell, CellState, Clear, ClearState, Version, clear_key, place, same_value
 from actonce_crdt.drafts import Draft
-from actonce_crdt.memory.clears import includes
+from actonce_crdt.memory.clears import includes, reaches
 
 _Read = TypeVar("_Read")
 Item = tuple[str | int, bytes]
@@ -77,9 +79,21 @@ class Transaction:
         """As `MemoryStore.was_erased`."""
         return self._store.was_erased(scope)
 
+    def reserve(self, name: str) -> None:
+        """See `Conversation.reserve`."""
+        self._use(name)
+        reserve(self._run, [(name, "")])
+
+    def _use(self, name: str, member: str = "", *, as_list: bool = False) -> None:
+        if is_scoped(name):
+            self._run.footprint.use(name, member, in_step=inside.get() != "" or bool(skippable.get()))
+            if as_list:
+                self._run.footprint.lists.add(name)
+
     def _reads_of(self, name: str) -> Reads | None:
-        """What records the reads of a name here. A step has its result, and a conversation no other writer."""
-        if self.replay is None or inside.get() or skippable.get() or is_scoped(name) or name in self._replaced:
+        """What records the reads of a name here. A step has its result, and only a reminder's conversation changes."""
+        is_fixed = is_scoped(name) and not self._run.is_reminder
+        if self.replay is None or inside.get() or skippable.get() or is_fixed or name in self._replaced:
             return None
         return self.replay.reads
 
@@ -126,6 +140,7 @@ class Transaction:
 
     def stored(self, shape: str, name: str, member: str = "") -> CellState:
         """The state of a place, without what this handler has deleted with the whole name."""
+        self._use(name, member)
         return without(self._store.cell(place(shape, name, member)), self._cleared(name))
 
     def read(self, shape: str, name: str, member: str = "") -> bytes:
@@ -176,6 +191,7 @@ class Transaction:
 
     def members(self, shape: str, name: str) -> Iterator[str]:
         """The members of a set or the fields of a map, in order."""
+        self._use(name)
         return self._replayed_each(name, shape, self._members(shape, name))
 
     def _members(self, shape: str, name: str) -> Iterator[str]:
@@ -198,6 +214,7 @@ class Transaction:
 
     def total(self, name: str) -> int:
         """The value of a counter."""
+        self._use(name)
         own = self._writes.get(place("c", name))
         is_wiped = any(not clear.upto for clear in self._cleared(name).clears)
         stored = 0 if is_wiped else self._replayed(name, "c", self._store.tally(name).value)
@@ -215,6 +232,7 @@ class Transaction:
 
     def items(self, name: str, *, reverse: bool = False) -> Iterator[Item]:
         """The items of a list: the stored ones, then those that this handler has appended so far."""
+        self._use(name, as_list=True)
         pending: list[Item] = [
             (number, write.value)
             for number, write in self._writes.items()
@@ -224,11 +242,31 @@ class Transaction:
         return chain(reversed(pending), stored) if reverse else chain(stored, pending)
 
     def _stored_items(self, name: str, *, reverse: bool) -> Iterator[Item]:
-        for member, state in self._scan("l", name, reverse=reverse):
-            values = state.values(self.now_ms)
-            if values and self.own("l", name, member) is None:
+        states = self._scan("l", name, reverse=reverse)
+        items = ((member, cell.value) for member, state in states for cell in state.values(self.now_ms)[:1])
+        for member, value in self._in_view(name, items, reverse=reverse):
+            if self.own("l", name, member) is None:
                 self._last_members[name] = max(member, self._last_members.get(name, ""))
-                yield member, values[0].value
+                yield member, value
+
+    def _in_view(self, name: str, items: Iterator[tuple[str, bytes]], *, reverse: bool) -> Iterator[tuple[str, bytes]]:
+        """A turn sees a list as it was before its wait, whatever has run meanwhile."""
+        footprint = self._run.footprint
+        if name not in footprint.ends:
+            return items
+        removed = (
+            (member, value)
+            for member, value in sorted(footprint.removed.get(name, {}).items(), reverse=reverse)
+            if not any(reaches(clear, place("l", name, member)) for clear in self._cleared(name).clears)
+        )
+        merged = (item for item, _ in groupby(heapq.merge(items, removed, reverse=reverse)))
+        return (item for item in merged if position_of(item[0]) <= footprint.ends[name])
+
+    def _view_ends_at(self, name: str) -> str:
+        """The last member of a list that this turn could see, if there are later ones; else ""."""
+        end = self._run.footprint.ends.get(name)
+        last = "" if end is None else last_member_at(end)
+        return last if last and any(self._store.scan("l", name, after=last)) else ""
 
     def append(self, name: str, value: bytes) -> None:
         """Append behind the stored items, whatever this replica's clock says."""
@@ -244,6 +282,7 @@ class Transaction:
                 self._change(drop=[item])
             else:
                 self.remove("l", name, item)
+                self._run.footprint.shortened.add(name)
 
     def trim(self, name: str, keep: int) -> None:
         """Remove all but the last `keep` items. One write covers the stored ones."""
@@ -260,6 +299,7 @@ class Transaction:
 
     def clear(self, shape: str, name: str) -> None:
         """Delete a counter or collection."""
+        self._use(name, as_list=shape == "l")
         with self.lock:
             current = self._shapes[name] if name in self._shapes else self.memory.shape(name, likely=shape)
             check_shape(name, current, shape)
@@ -267,6 +307,7 @@ class Transaction:
 
     def delete(self, name: str) -> bool:
         """Delete whatever a name holds. Returns whether it held anything."""
+        self._use(name)
         with self.lock:
             try:
                 shapes = self._current_shapes(name)
@@ -289,11 +330,14 @@ class Transaction:
             shapes = [shape] if shape is not None else []
         else:
             shapes = self.memory.shapes(name, unsure=True)
+            if name in self._run.footprint.ends and shapes in ([], ["l"]):
+                shapes = ["l"] if any(self._stored_items(name, reverse=True)) else []
         return [shape for shape in shapes if shape != "r" or self.read("r", name)]
 
     def _wipe_name(self, name: str) -> None:
         own = [key for key, write in self._writes.items() if write.name == name and not isinstance(write, Revision)]
-        self._wipe(self.memory.plan_wipe(name), drop=own)
+        self._wipe(self.memory.plan_wipe(name, upto=self._view_ends_at(name)), drop=own)
+        self._run.footprint.shortened.add(name)
         self._shapes[name] = None
 
     def _wipe(self, wipe: Wipe, *, drop: Sequence[Hashable]) -> None:
@@ -312,6 +356,7 @@ class Transaction:
 
     def draft(self, name: str) -> Draft:
         """The text as this handler first read it, with its own edits, so that positions hold still while it works."""
+        self._use(name)
         with self.lock:
             if name not in self._drafts:
                 base = self.memory.texts.read(name)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
 from typing import NamedTuple
@@ -59,6 +59,11 @@ def read_occurrence(task: str) -> Occurrence | None:
         return None
 
 
+def reminders_topic(conversation: str) -> str:
+    """What a reader watches, in place of a task, to hear of any occurrence in a conversation."""
+    return f"\0{conversation}"
+
+
 class Occurrences:
     """The unfinished occurrences, as one replica knows them."""
 
@@ -79,6 +84,10 @@ class Occurrences:
                 self._track(key)
             elif self._open and key.startswith(_HEAD):
                 self._stop_withdrawn(key.removeprefix(_HEAD))
+
+    def topics(self, keys: Iterable[str]) -> Iterator[str]:
+        """The `reminders_topic` of each occurrence among these keys."""
+        return (reminders_topic(self._ledger.task(key).conversation) for key in keys if read_occurrence(key))
 
     def is_withdrawn(self, task: str) -> bool:
         """Whether this task is an occurrence that must not run."""

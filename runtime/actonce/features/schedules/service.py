@@ -16,7 +16,7 @@ from actonce.features.schedules.listing import Scheduled, describe
 from actonce.features.schedules.occurrences import Occurrences, read_occurrence
 from actonce.features.schedules.store import Head, ScheduleStore, Stored, digest, generation_of
 from actonce.features.sources.scheduler import MISSED_AFTER_S
-from actonce.model.schedule import slot_text
+from actonce.model.schedule import LOCAL_TIME_VERSION, slot_text
 from actonce.storage.ledger import Ledger
 from actonce.tasks.admission import Admission
 from actonce.tasks.commands import TaskCommands
@@ -59,6 +59,9 @@ class Schedules:
         Raises:
             ScheduleInvalid, Overloaded: nothing was written.
         """
+        without_zone = structs.replace(definition, zone="")
+        if definition.every_s and self._ledger.mesh_version < LOCAL_TIME_VERSION:
+            definition = without_zone
         schedule = digest(conversation, definition.name)
         old = self.store.get(conversation, schedule)
         known = self.store.head(schedule)
@@ -73,8 +76,13 @@ class Schedules:
         cursor = definition.at - 1 if definition.is_once else now
         spared = [task for task in self._pending(schedule) if old is None or self._has_begun(task)]
         head = self._next_revision(conversation, schedule, spared)
-        due = next(definition.rhythm(now).slots(cursor))
-        head = structs.replace(head, generation=generation_of(head, definition), created=now, cursor=cursor, due=due)
+        start = now
+        if old is not None and old.definition == without_zone:  # as when an upgraded app repeats its call
+            start = old.head.due
+            cursor = max(now, start - 1)
+            head = structs.replace(head, switches=old.head.switches)
+        due = next(definition.rhythm(start).slots(cursor))
+        head = structs.replace(head, generation=generation_of(head, definition), created=start, cursor=cursor, due=due)
         new = Stored(schedule, conversation, head, definition)
         self.store.save(new, old)
         return describe(new)

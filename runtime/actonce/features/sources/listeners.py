@@ -51,10 +51,11 @@ from actonce.model.sources import Source
 from actonce.storage.ledger import Ledger
 from actonce.tasks.admission import RETRY_AFTER_S, Limit
 from actonce.tasks.executor import Executor
-from actonce.tasks.inbox import Submitted
+from actonce.tasks.inbox import Inbox, Submitted
 from actonce.tasks.intake import Intake
 from actonce.tasks.readiness import Terms, make_terms
 from actonce.tasks.sleepers import Sleepers
+from actonce.tasks.turn_queues import TurnQueues
 from actonce.tasks.turn_terms import with_source_conversation
 from actonce.tasks.values import Values
 
@@ -86,6 +87,8 @@ class SourceServices(ThreadBridge):
     sleepers: Sleepers
     signals: Signals
     memory: Memory
+    inbox: Inbox
+    turns: TurnQueues
     ignored: dict[str, Counter[str]] = field(default_factory=dict)
     """How many items each source has ignored in this process, by reason."""
 

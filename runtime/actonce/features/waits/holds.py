@@ -5,7 +5,7 @@ A deploy or a rollback restarts replicas, so no replica has to know which code t
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from hashlib import blake2b
 
 from actonce.core.world import World
@@ -15,7 +15,7 @@ from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.executor import Executor
 from actonce.tasks.sleepers import DEPLOY, Sleepers, is_held
-from actonce_crdt import Condition, Waiting
+from actonce_crdt import AFTER_MAX, Condition, Waiting
 
 WHY_BYTES_MAX = 500
 
@@ -42,21 +42,28 @@ class Holds:
         self._seen: dict[str, None] = {}
         self._seen_version = -1
 
-    def hold(self, run: Run, why: str, then: Callable[[], None]) -> None:
-        """Give up the claim of a run that has ended, once every member has read what it knows."""
+    def hold(
+        self, run: Run, why: str, then: Callable[[], None], *, source: str = DEPLOY, needs: Sequence[str] = ()
+    ) -> None:
+        """Give up the claim of a run that has ended, once every member has read what it knows.
+
+        Args:
+            source: what it waits for.
+            needs: tasks to retain, beside those of its earlier waits.
+        """
 
         def unload() -> None:
             if not run.revoked:
                 self._executor.unload(run)
-                self._write(run, why)
+                self._write(run, why, source, needs)
             then()
 
         self._barrier.when_all_read(run, lambda: self._barrier.when_open(run, unload))
 
-    def _write(self, run: Run, why: str) -> None:
+    def _write(self, run: Run, why: str, source: str, needs: Sequence[str]) -> None:
         earlier = self._ledger.task(run.task).waiting
         condition = Condition(
-            source=DEPLOY,
+            source=source,
             name=why.encode()[:WHY_BYTES_MAX].decode(errors="ignore"),
             mark=self._members_mark(),
             since_ms=int(self._world.wall() * 1000),
@@ -72,7 +79,7 @@ class Holds:
                 epoch=run.epoch,
                 conditions=(tuple(condition),),  # type: ignore[arg-type]
                 unloaded=True,
-                needs=() if earlier is None else earlier.needs,
+                needs=tuple(dict.fromkeys([*(earlier.needs if earlier else ()), *needs]))[:AFTER_MAX],
             )
         )
 

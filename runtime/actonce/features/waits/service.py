@@ -26,6 +26,7 @@ from actonce.tasks.barrier import Barrier
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.executor import Executor
 from actonce.tasks.sleepers import DEPLOY, Sleepers
+from actonce.tasks.turn_passing import EARLIER_TURN
 from actonce_crdt import AFTER_MAX, BlobRef, Condition, Json, Step, Waiting, pack_value
 
 WAITS_VERSION = 2
@@ -141,6 +142,8 @@ class Waits:
         self._steps = steps
         self.blocked: Event[[]] = Event()
         """A handler has begun to wait."""
+        self.unloading: Event[[Run]] = Event()
+        """What a subscriber writes goes into the update that gives up this run's claim."""
         self._sources: dict[str, WakeSource] = {}
         self._loaded: dict[str, _Loaded] = {}
         self._unloaded_at = deque([-math.inf], maxlen=LOADED_MAX)
@@ -241,6 +244,12 @@ class Waits:
             return False
         return self._executor.idle_waits(loaded.run) == len(loaded.blocked)
 
+    def unload_now(self, task: str) -> None:
+        """Unload a handler ahead of its time, if it certainly does nothing but wait."""
+        loaded = self._loaded.get(task)
+        if loaded is not None and not _has_branches(loaded) and not loaded.timed:
+            self._unload_if_idle(loaded)
+
     # Events
 
     def poke(self, task: str) -> None:
@@ -258,6 +267,8 @@ class Waits:
 
     def is_ready(self, task: str, condition: Condition) -> bool:
         """See `WakeSource.is_ready`."""
+        if condition.source == EARLIER_TURN:
+            return True  # its queue keeps it waiting
         source = self.holds if condition.source == DEPLOY else self._sources.get(condition.source)
         return source is not None and source.is_ready(task, condition)
 
@@ -355,7 +366,7 @@ class Waits:
                 epoch=run.epoch,
                 conditions=conditions,  # type: ignore[arg-type]
                 unloaded=unloaded,
-                needs=tuple(self._needs(run)[:AFTER_MAX]),
+                needs=tuple(self.needs(run)[:AFTER_MAX]),
             )
         )
 
@@ -364,7 +375,7 @@ class Waits:
         mark = source.mark(run, wait) if source is not None else 0
         return Condition(source=wait.source, name=wait.name, mark=mark, since_ms=wait.since_ms, until_ms=wait.until_ms)
 
-    def _needs(self, run: Run) -> list[str]:
+    def needs(self, run: Run) -> list[str]:
         """The tasks that a replay gathers again. Its children are retained anyway."""
         submissions = (self._ledger.task(task).task for task in run.gathered)
         return [one.key for one in submissions if one is not None and one.parent != run.task]
@@ -407,8 +418,9 @@ class Waits:
         run = loaded.run
         if not loaded.blocked or loaded.decided or not loaded.is_replicated or not self._gate.is_open(run):
             return
-        if self._executor.idle_waits(run) == len(loaded.blocked) and len(self._needs(run)) <= AFTER_MAX:
+        if self._executor.idle_waits(run) == len(loaded.blocked) and len(self.needs(run)) <= AFTER_MAX:
             self._steps.commit_errors_tentatively(run)
+            self.unloading.emit(run)
             self._executor.unload(run)
             self._publish(loaded, unloaded=True)
             self._unloaded_at.append(self._world.now())

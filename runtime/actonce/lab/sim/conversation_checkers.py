@@ -1,5 +1,6 @@
 """The order checker: the turns of a conversation run one at a time, in order, and each sees all earlier ones.
 
+A reminder may pass a turn that is unloaded, and that turn a reminder that is.
 A long partition excuses every rule but one: under a guard, the runs whose outcomes count still form one history.
 """
 
@@ -32,6 +33,8 @@ def turns_keep_the_head(cluster: Cluster) -> Iterator[str]:
         first: dict[str, Begun] = {}
         for begun in log.begun:
             for task, earlier in first.items():
+                if task in begun.unloaded and (_is_reminder(log, task) or _is_reminder(log, begun.task)):
+                    continue
                 if _lacks(cluster, begun, task) and not _was_split(cluster, earlier.at, begun.at):
                     yield f"{_began(begun)} without the outcome of {task}, which had begun at {earlier.at:.3f}"
             first.setdefault(begun.task, begun)
@@ -46,6 +49,8 @@ def turns_in_order(cluster: Cluster) -> Iterator[str]:
     for log in cluster.turns.conversations.values():
         for begun in log.begun:
             written = log.written.get(begun.task)
+            if _is_reminder(log, begun.task) and any(one.unloaded for one in log.begun if one.task == begun.task):
+                continue
             for task in begun.outcomes if written is not None and not written.jumps else ():
                 assert written is not None
                 at = acknowledged.get(task, written.at)
@@ -90,6 +95,10 @@ def lists_follow_the_turns(cluster: Cluster) -> Iterator[str]:
 
 def _began(begun: Begun) -> str:
     return f"{begun.task}: began on {begun.runner[0]} at {begun.at:.3f}"
+
+
+def _is_reminder(log: ConversationLog, task: str) -> bool:
+    return task in log.written and log.written[task].is_reminder
 
 
 def _lacks(cluster: Cluster, begun: Begun, task: str) -> bool:

@@ -8,7 +8,7 @@ from actonce.engine.engine import Engine
 from actonce.features.endings.service import holds_messages
 from actonce.lab.sim.history import Runner
 from actonce.lab.sim.world import SimWorld
-from actonce.model.run import Run
+from actonce.model.run import Run, is_reminder
 from actonce_crdt import Done, Step, parse_ref, unpack_value
 
 
@@ -21,6 +21,7 @@ class Written:
     is_delayed: bool
     jumps: bool
     """It goes ahead of queued turns, as an interrupt or a failure hook."""
+    is_reminder: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +37,8 @@ class Begun:
     """For each other turn of the conversation that was written by then, the outcome that this replica knew."""
     beside: tuple[tuple[str, Runner], ...]
     """Other turns of the conversation that were running, and not revoked, in a live process."""
+    unloaded: frozenset[str]
+    """The unfinished turns that this replica knew to be unloaded."""
 
 
 @dataclass(slots=True)
@@ -77,7 +80,8 @@ class TurnLog:
                 if task not in log.written:
                     is_delayed = bool(state.task.not_before_ms or state.task.after)
                     jumps = state.policy is not None and bool(state.policy.position)
-                    log.written[task] = Written(world.loop.time(), (world.name, world.process.pid), is_delayed, jumps)
+                    runner = (world.name, world.process.pid)
+                    log.written[task] = Written(world.loop.time(), runner, is_delayed, jumps, is_reminder(state))
                 if state.reopen is not None:
                     self.retried.add(task)
                 if state.done is not None:
@@ -110,6 +114,7 @@ class TurnLog:
                 guard=run.spec.guard,
                 outcomes={task: state.done for task, state in known.items() if task not in expired},
                 beside=tuple(other for other in beside if other[0] != run.task),
+                unloaded=frozenset(task for task, state in known.items() if state.suspended and not state.done),
             )
         )
         log.running.append((world, run))

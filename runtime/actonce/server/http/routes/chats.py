@@ -9,9 +9,12 @@ from msgspec import Meta, Struct
 
 from actonce.core.auth.tokens import Scope
 from actonce.engine.status.selection import Cursor
+from actonce.features.chats.events import ChatEvent
+from actonce.model.conversations import split_conversation
 from actonce.server.http.call import Call
 from actonce.server.http.chats.conversation import Conversation, Transcript, header_text, row_size, visible_chats
 from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower, data_line
+from actonce.server.http.chats.reminders import reminder_rows, said_events
 from actonce.server.http.pages import LIMIT, read_limit
 from actonce.server.http.reach import named_in_path, own_conversation, turn_in_path
 from actonce.server.http.responses import Refused, json_response
@@ -87,9 +90,35 @@ async def get_transcript(call: Call, kind: ChatKind, conversation: ConversationK
 
 
 @Route(
+    "GET /chat-reminders/{kind}/{conversation}",
+    scope=READS_CHATS,
+    reach=named_in_path,
+    answer={
+        200: Answer("Each event is a turn of the transcript. The recent ones come first.", str, ("text/event-stream",)),
+        429: ACCEPTED[429],
+    },
+    timed_out="this replica has not caught up",
+    on_timeout="ask another",
+)
+async def stream_reminders(call: Call, kind: ChatKind, conversation: ConversationKey) -> HttpResponse:
+    """Read the reminders of a chat as they arrive."""
+    if call.request.crowded:
+        raise Refused(503, CROWDED)
+    chat = Conversation(call, kind, conversation)
+    await chat.catch_up()
+    call.allowance.open_stream()
+    return HttpResponse(200, headers=HEADERS, stream=reminder_rows(chat))
+
+
+def _turn_or_reminder_in_path(call: Call, task: str) -> str | None:
+    reminder = call.queries.chat_reminder(task)
+    return turn_in_path(call, task) if reminder is None else reminder.conversation
+
+
+@Route(
     "GET /chat-stream/{task}",
     scope=READS_CHATS,
-    reach=turn_in_path,
+    reach=_turn_or_reminder_in_path,
     answer={
         200: Answer(
             "Events: delta, reset, tool_call, tool_result, approval, question, and last end.",
@@ -107,17 +136,26 @@ async def stream_turn(call: Call, task: TaskPath) -> HttpResponse:
     """Read the answer to a message as it is written."""
     if call.request.crowded:
         raise Refused(503, CROWDED)
-    chat = await Conversation.of_turn(call, task)
+    reminder = call.queries.chat_reminder(task)
+    if reminder is None:
+        chat = await Conversation.of_turn(call, task)
+    else:
+        chat = Conversation(call, *split_conversation(reminder.conversation))
     last_id = call.request.headers.get("last-event-id")
     if last_id == END_ID:
         return HttpResponse(204)
     call.allowance.open_stream()
-    return HttpResponse(200, headers=HEADERS, stream=_encode(TurnFollower(chat, task), resumes=bool(last_id)))
+    events: AsyncGenerator[ChatEvent | None, None]
+    if reminder is not None and reminder.is_foreign:
+        events = said_events(task, await chat.answer(reminder))
+    else:
+        events = TurnFollower(chat, task).events(until_question=False)
+    return HttpResponse(200, headers=HEADERS, stream=_encode(events, resumes=bool(last_id)))
 
 
-async def _encode(follower: TurnFollower, *, resumes: bool) -> AsyncGenerator[bytes, None]:
+async def _encode(events: AsyncGenerator[ChatEvent | None, None], *, resumes: bool) -> AsyncGenerator[bytes, None]:
     if resumes:
         yield data_line({"type": "reset"})
-    async with aclosing(follower.events(until_question=False)) as events:
+    async with aclosing(events):
         async for event in events:
             yield KEEP_ALIVE if event is None else f"id: {event['type']}\n".encode() + data_line(event)
