@@ -107,19 +107,19 @@ get_chromium() {
     fi
 }
 
-# Node.js and AG-UI's official client, for the slow test of that protocol.
-get_agui_client() {
+# Node.js and the official clients of AG-UI and Vercel, for the slow tests of their protocols.
+get_node_clients() {
     if ! command -v npm && conda_environment node nodejs=22; then
         ln -s "$scratch/node/bin/node" "$scratch/node/bin/npm" "$tools"
     fi
-    cp -r tests/integrations/agui_client "$scratch"
-    if (cd "$scratch/agui_client" && timeout 600 npm ci --ignore-scripts --no-audit) >"$scratch/npm.txt" 2>&1; then
-        export NODE_PATH="$scratch/agui_client/node_modules"
+    cp -r tests/integrations/node_clients "$scratch"
+    if (cd "$scratch/node_clients" && timeout 600 npm ci --ignore-scripts --no-audit) >"$scratch/npm.txt" 2>&1; then
+        export NODE_PATH="$scratch/node_clients/node_modules"
         node --version
     else
         tail -n 3 "$scratch/npm.txt"
         export ACTONCE_WITHOUT_NODE=1
-        skip "the test with AG-UI's client (Node.js or the package @ag-ui/client is not available here)"
+        skip "the tests with JavaScript's chat clients (Node.js or their packages are not available here)"
     fi
 }
 
@@ -130,5 +130,5 @@ get_programs() {
     get_promtool
     get_deploy_tools
     get_chromium
-    get_agui_client
+    get_node_clients
 }

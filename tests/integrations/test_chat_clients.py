@@ -2,19 +2,17 @@
 
 import asyncio
 import json
-import os
-import shutil
-import subprocess
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from tests.integrations.node_pages import find_node, run_script
 from tests.marks import require
 
 from actonce.lab.mesh import Mesh
 from actonce.lab.processes import Network
 from actonce.server.http.chats.conversation import UNDISCLOSED
-from actonce.server.http.chats.dialogue import RESTART_NOTICE
+from actonce.server.http.chats.messages import RESTART_NOTICE
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
 HERE = Path(__file__).parent
@@ -100,15 +98,11 @@ async def test_the_openai_client(mesh):
 
 @pytest.fixture
 def node():
-    program = shutil.which("node")
-    if program is None or subprocess.run([program, "-e", "require('@ag-ui/client')"], check=False).returncode:
-        is_expected = os.environ.get("CI") and not os.environ.get("ACTONCE_WITHOUT_NODE")
-        (pytest.fail if is_expected else pytest.skip)("node is not on the PATH, or @ag-ui/client not on NODE_PATH")
-    return program
+    return find_node()
 
 
 class Page:
-    """A process of `agui_client/client.cjs`."""
+    """A process of `node_clients/agui_runs.cjs`."""
 
     def __init__(self, process):
         self.process = process
@@ -133,14 +127,8 @@ class Page:
 
 @asynccontextmanager
 async def open_page(node):
-    script = HERE / "agui_client" / "client.cjs"
-    process = await asyncio.create_subprocess_exec(node, script, "ada", stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-    try:
+    async with run_script(node, "agui_runs.cjs", "ada") as process:
         yield Page(process)
-    finally:
-        if process.returncode is None:
-            process.kill()
-        await process.communicate(b"")
 
 
 async def test_the_ag_ui_client(node, mesh):

@@ -36,10 +36,10 @@ class Endless:
             self.closed.set()
 
 
-async def begin(transport):
+async def begin(transport, request=REQUEST):
     host, _, port = transport.address.rpartition(":")
     reader, writer = await asyncio.open_connection(host, int(port))
-    writer.write(REQUEST)
+    writer.write(request)
     await reader.readuntil(b"first")
     return reader, writer
 
@@ -101,3 +101,19 @@ async def test_stopping_breaks_the_answer_off():
         assert handler.closed.is_set()
         assert b"0\r\n\r\n" not in await reader.read()
         writer.transport.abort()
+
+
+@pytest.mark.parametrize("leaves", [True, False])
+async def test_only_a_client_that_leaves_is_reported(leaves):
+    left = asyncio.Event()
+
+    async def handler(request):
+        return HttpResponse(stream=Endless(b"").parts(), on_leave=left.set)
+
+    async with serving(handler) as transport:
+        _, writer = await begin(transport, REQUEST.replace(b"GET", b"POST"))
+        if leaves:
+            writer.close()
+            await asyncio.wait_for(left.wait(), WAIT_S)
+    writer.close()
+    assert left.is_set() is leaves

@@ -58,6 +58,9 @@ class HttpResponse:
     stream: AsyncGenerator[bytes, None] | None = None
     """The body in parts, in place of `body`. The next part is taken only while the client keeps up. The generator is
     closed when the client leaves or stalls, or the transport stops."""
+    on_leave: Callable[[], None] | None = None
+    """Called at once if the client closes its connection, or its half of it, before the stream has ended. It is not
+    called if we break the stream off."""
 
 
 HttpHandler = Callable[[HttpRequest], Awaitable[HttpResponse]]

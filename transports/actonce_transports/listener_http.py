@@ -83,6 +83,7 @@ class HttpConnection(asyncio.Protocol):
         self._task: asyncio.Task[None] | None = None
         self._closing = False
         self._streaming = False
+        self._on_leave: Callable[[], None] | None = None
         self._writable = asyncio.Event()
         self._writable.set()
         self._timer: asyncio.TimerHandle | None = None
@@ -101,6 +102,7 @@ class HttpConnection(asyncio.Protocol):
         self._receive(data)
 
     def eof_received(self) -> bool:
+        self._report_leaving()
         if not self._closing:
             self._receive(b"")
         if self._task is None:
@@ -110,6 +112,7 @@ class HttpConnection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
+        self._report_leaving()
         self._wait(None)
         if self._streaming and self._task is not None:
             self._task.cancel()
@@ -131,12 +134,18 @@ class HttpConnection(asyncio.Protocol):
 
     def cut(self) -> None:
         """End at once, in the middle of an answer too."""
+        self._on_leave = None
         if self._task is not None:
             self._task.cancel()
         if self._transport is not None:
             self._transport.abort()
 
     # Private.
+
+    def _report_leaving(self) -> None:
+        on_leave, self._on_leave = self._on_leave, None
+        if on_leave is not None and not self._closing:
+            on_leave()
 
     def _wait(self, seconds: float | None) -> None:
         """The connection is cut after `seconds`; None: not."""
@@ -231,6 +240,7 @@ class HttpConnection(asyncio.Protocol):
             if response.stream is None:
                 self._send(head, response)
             else:
+                self._on_leave = response.on_leave
                 await self._stream(head, response.stream)
         except Exception:
             self._fault()
@@ -242,7 +252,10 @@ class HttpConnection(asyncio.Protocol):
         try:
             async with aclosing(parts):
                 if self._transport is None:
+                    self._report_leaving()
                     return
+                if self._on_leave is not None:
+                    self._transport.resume_reading()  # or only a failed write would show that the client has left
                 self._write(head)
                 if self._method == b"HEAD":
                     is_whole = True
@@ -251,6 +264,7 @@ class HttpConnection(asyncio.Protocol):
         finally:
             self._task = None
             self._streaming = False
+            self._on_leave = None
             if not is_whole:
                 self._close()
         if is_whole:
@@ -263,6 +277,7 @@ class HttpConnection(asyncio.Protocol):
             if part:
                 self._write(h11.Data(data=part))
             if self._transport is None or self._transport.is_closing():
+                self._report_leaving()
                 return False
             if not self._writable.is_set():
                 try:

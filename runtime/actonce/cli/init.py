@@ -17,12 +17,13 @@ import os
 from actonce import Agent, Context
 
 agent = Agent("bot")
-agent.chat("reply")
+agent.chat("reply", history="client")  # for OpenAI's, Vercel's and AG-UI's clients
 
 
 async def ask_model(ctx: Context, messages: list[dict]) -> str:
     """Call your model here, and emit its tokens as they arrive."""
-    said = [message["content"] for message in messages if message["role"] == "user"]
+    contents = [message["content"] for message in messages if message["role"] == "user"]
+    said = [content if isinstance(content, str) else "(a file)" for content in contents]
     answer = f"Process {os.getpid()} here. You said: {', then '.join(said)}"
     for character in answer[:200]:
         ctx.emit(character)
@@ -32,23 +33,23 @@ async def ask_model(ctx: Context, messages: list[dict]) -> str:
 
 @agent.task("reply", conversation=lambda message: message["chat"])  # each chat runs in order
 async def reply(ctx: Context, message: dict) -> str:
-    history = ctx.conversation.list("history")  # kept on every replica
-    history.append({"role": "user", "content": message["text"]})
-    answer = await ctx.step("model", ask_model, ctx, history.last(20))  # once finished, never repeated
-    history.append({"role": "assistant", "content": answer})
-    return answer
+    messages = message.get("messages") or [{"role": "user", "content": message["text"]}]  # the chat so far
+    return await ctx.step("model", ask_model, ctx, messages)  # once finished, never repeated
 '''
 
 TEST = """\
-from bot import agent
+from dotenv import load_dotenv
+
+load_dotenv()  # the keys in .env, which bot.py may need when it is imported
+
+from bot import agent  # noqa: E402
 
 
-def test_a_chat_survives_a_crash(run_agent):
+def test_a_turn_survives_a_crash(run_agent):
     bot = run_agent(agent)
-    bot.submit("reply", {"chat": "ada", "text": "hello"})
     bot.crash(at="during step model")
-    turn = bot.submit("reply", {"chat": "ada", "text": "goodbye"})
-    assert turn.result().endswith("You said: hello, then goodbye")
+    turn = bot.submit("reply", {"chat": "ada", "text": "hello"})
+    assert turn.result().endswith("You said: hello")
 """
 
 IGNORED = "actonce-data/\n.env\n.venv/\n__pycache__/\n"

@@ -395,6 +395,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
             retries, timeout, on_doubt, on_changed, placement, stand_in_after, guard, executor: as for `task`, except
                 for "local" placement, since no replica receives an occurrence.
         """
+        missed = missed or "once"
+        overlap = overlap or "skip"
         check_rules(missed, overlap, placement)
         options = TaskOptions(
             retries=retries,
@@ -425,6 +427,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
         executor: ExecutorName = "inline",
     ) -> Callable[[Handler], Handler]:
         """Like `cron`, at every multiple of `period` since 1970. The period is whole seconds, such as 30 or "5m"."""
+        missed = missed or "skip"
+        overlap = overlap or "skip"
         check_rules(missed, overlap, placement)
         options = TaskOptions(
             retries=retries,
@@ -466,11 +470,13 @@ class Agent(SourceDeclarations, MergeDeclarations):
         approvals: bool = True,
         conversation_header: str = "X-Conversation-Id",
         key_header: str = "Idempotency-Key",
+        history: Literal["agent", "client"] = "agent",
+        stop_on_close: bool | None = None,
     ) -> None:
-        """Serve `kind` as a chat on every replica: over OpenAI's chat completions, over AG-UI, and with a transcript.
+        """Serve `kind` as a chat on every replica: to OpenAI's, AG-UI's and Vercel's clients, and with a transcript.
 
         Each message is a turn with the payload ``{"chat": conversation, "text": text}``, and its result is the answer.
-        The functions must be sync, and return the same for the same arguments.
+        Attachments are in "files". The functions must be sync, and return the same for the same arguments.
 
         Args:
             payload: makes another payload from the conversation's key and the text.
@@ -479,6 +485,10 @@ class Agent(SourceDeclarations, MergeDeclarations):
             event: turns an emitted value into text or another event that chats know, or into None to hide it.
             approvals: whether the user is asked for the turn's approvals. Pass False if somebody else gives them.
             conversation_header, key_header: where an OpenAI request names its conversation and its message.
+            history: who keeps it. With "client", the payload has the client's "messages" in OpenAI's format, so users
+                can edit and regenerate, and a request need not name its conversation.
+            stop_on_close: whether closing a stream cancels its turn. By default it does for an OpenAI request that has
+                the header `X-Chat-Task`, or that has no key in a chat with `history="client"`.
         """
         check_name("a kind of task", kind)
         if kind in self.chats:
@@ -492,6 +502,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
             approvals=approvals,
             conversation_header=conversation_header,
             key_header=key_header,
+            history=history,
+            stop_on_close=stop_on_close,
         )
 
     def sink(self, name: str, sink: Sink) -> Sink:

@@ -6,7 +6,7 @@ import inspect
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 
 from actonce.core.errors import ConfigError
 from actonce.core.values.annotations import signature
@@ -26,6 +26,8 @@ class ChatSpec:
     approvals: bool
     conversation_header: str
     key_header: str
+    history: Literal["agent", "client"] = "agent"
+    stop_on_close: bool | None = None
 
     def __post_init__(self) -> None:
         _check_function("payload", self.payload, "conversation", "text")
@@ -34,6 +36,12 @@ class ChatSpec:
         _check_function("event", self.event, "event")
         _check_header(self.conversation_header)
         _check_header(self.key_header)
+        if self.history not in ("agent", "client"):
+            raise ConfigError(f"history={self.history!r}: say who keeps it, 'agent' or 'client'")
+        if self.history == "client" and (self.payload is not None or self.text is not None):
+            raise ConfigError("history='client' needs the default payload, for its 'messages': drop payload= and text=")
+        if not isinstance(self.stop_on_close, bool | None):
+            raise ConfigError(f"stop_on_close={self.stop_on_close!r}: use True, False or None")
 
 
 def _check_header(header: object) -> None:

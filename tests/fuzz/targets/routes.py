@@ -45,6 +45,7 @@ def request(line, body=None, headers=None):
 
 SUBMISSION = {"kind": "echo", "payload": {"a": [1, "b"]}, "key": "k", "priority": 1, "first_counts": True}
 SAID = {"id": "1", "role": "user", "content": [{"type": "text", "text": "yes"}]}
+UI_PARTS = [{"type": "text", "text": "hi"}, {"type": "file", "url": "data:image/png;base64,AA==", "mediaType": "a/b"}]
 RESUME = {"interruptId": "chat/open#1", "status": "resolved", "payload": {"approved": True}}
 REQUESTS = [
     *map(request, ("GET /status", "GET /metrics", "GET /schedules", "GET /quota", "GET /roster", "GET /upgrade")),
@@ -110,6 +111,11 @@ REQUESTS = [
     request("POST /v1/chat/completions", {"model": "echo", "messages": [SAID], "stream": True}),
     request("POST /ag-ui/echo", {"threadId": "ada", "runId": "1", "messages": [SAID]}),
     request("POST /ag-ui/chat", {"threadId": "c", "runId": "2", "messages": [], "resume": [RESUME]}),
+    request("GET /chat-reminders/chat/c"),
+    request("POST /v1/responses", {"model": "echo"}),
+    request("POST /ai-sdk/echo", {"id": "ada", "messages": [{"id": "1", "role": "user", "parts": UI_PARTS}]}),
+    request("GET /ai-sdk/echo/ada/stream"),
+    request("POST /ai-sdk/echo/ada/stop", {}),
     request("GET /exports/chat/c"),
     request("GET /tasks?conversation=chat/c"),
     request("POST /erasures/chat/gone", {}),

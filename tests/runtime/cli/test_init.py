@@ -16,9 +16,12 @@ def init(folder):
 
 
 @pytest.mark.slow
-def test_the_agent_passes_its_test(tmp_path):
+def test_the_agent_passes_its_test_with_a_key_from_the_env_file(tmp_path):
     folder = tmp_path / "my" / "bot"
     assert init(folder).exit_code == 0
+    (folder / ".env").write_text("MODEL_KEY=unused\n")
+    with (folder / "bot.py").open("a") as bot:
+        bot.write('KEY = os.environ["MODEL_KEY"]\n')
     environment = CURRENT.environment(PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", PYTEST_PLUGINS="actonce.pytest_plugin")
     command = [sys.executable, "-P", "-m", "pytest", "-Werror"]
     assert "1 passed" in subprocess.check_output(command, cwd=folder, env=environment, text=True, timeout=WAIT_S)

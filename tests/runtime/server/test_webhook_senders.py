@@ -120,6 +120,9 @@ def test_slack_gets_its_challenge_back_and_an_empty_200_for_an_event():
         assert await send(lab, "slack", challenge, slack(challenge, now)) == (200, {"challenge": "3eZbrw1a"})
         assert (await send(lab, "slack", challenge, slack(event, now)))[0] == 401
         assert (await send(lab, "slack", event, slack(event, now - 400)))[0] == 401
+        form = {"content-type": "application/x-www-form-urlencoded", "content-length": "19"}
+        assert await send(lab, "slack", b"ssl_check=1&token=a", form) == (200, None)
+        assert (await send(lab, "slack", b"command=buy&token=a", form))[0] == 401
         assert payloads(lab) == {}
         for _ in range(2):
             assert await send(lab, "slack", event, slack(event, now)) == (200, None)

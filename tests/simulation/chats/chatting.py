@@ -36,6 +36,29 @@ async def refund(ctx, message):
     return f"{first} {second}"
 
 
+class Shop:
+    """Buys for "buy", and for "ask" if that is approved. Other answers are numbered, and list what the user said."""
+
+    def __init__(self):
+        self.bought = 0
+        self.runs = 0
+
+    async def buy(self):
+        self.bought += 1
+
+    async def reply(self, ctx, message):
+        text = message["text"]
+        await asyncio.sleep(500 if text == "hang" else 1)
+        if text == "ask" and not await ctx.wait_for("approval"):
+            return "Not bought."
+        if text in ("buy", "ask"):
+            await ctx.effect("buy", self.buy)
+            return "Bought."
+        self.runs += 1
+        said = [one["content"] for one in message.get("messages", ()) if one["role"] == "user"]
+        return f"{self.runs}: {' '.join(said or [text])}"
+
+
 def rambling(*texts):
     """A handler whose runs stream these texts. All but the last then hang."""
     left = list(texts)
@@ -123,6 +146,15 @@ async def read_events(response, until=None):
             if until is not None and events and events[-1]["type"] == until:
                 break
     return events
+
+
+async def content(response):
+    assert response.status == 200, response.body
+    if response.stream is None:
+        return json.loads(response.body)["choices"][0]["message"]["content"]
+    *chunks, last, done = await read_events(response)
+    assert (last["choices"][0]["finish_reason"], done) == ("stop", "[DONE]")
+    return "".join(chunk["choices"][0]["delta"]["content"] for chunk in chunks)
 
 
 def text_of(events):

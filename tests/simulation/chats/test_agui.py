@@ -4,8 +4,9 @@ import asyncio
 import sys
 from contextlib import suppress
 
+import pytest
 from tests.runtime.harness import run
-from tests.simulation.chats.chatting import echo, read_events, refund, start
+from tests.simulation.chats.chatting import Shop, echo, read_events, refund, start
 
 from actonce import WaitTimeout
 from actonce.server.http.chats.conversation import UNDISCLOSED
@@ -87,6 +88,31 @@ def test_a_failed_turn_is_an_error_and_a_stopped_one_is_cancelled():
         assert (await run_agent(user, "2", "stop"))[-1]["message"] == UNDISCLOSED
         assert (await run_agent(user, "1", "hi"))[-1]["outcome"] == {"type": "cancelled"}
         assert (await run_agent(user, "3"))[-1]["type"] == "RUN_ERROR"
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_a_message_is_known_by_its_id_and_by_its_run(version):
+    async def scenario():
+        shop = Shop()
+        user = await start(shop.reply, "abc", version=version)
+        for user.at, run_id, message_id in (("a", "1", "m"), ("b", "2", "m"), ("c", "1", "other")):
+            events = await run_agent(user, run_id, messages=[{"id": message_id, "role": "user", "content": "buy"}])
+            assert events[-1]["result"] == "Bought."
+        restored = (await run_agent(user, "reload"))[1]["messages"]
+        await run_agent(user, "regenerate", messages=restored[:1])
+        assert shop.bought == 1
+
+    run(scenario)
+
+
+def test_a_reload_brings_no_edited_message_back():
+    async def scenario():
+        user = await start(Shop().reply, history="client")
+        await run_agent(user, "1", "pin")
+        await run_agent(user, "2", "nothing")
+        assert [one["content"] for one in (await run_agent(user, "3"))[1]["messages"]] == ["nothing", "2: nothing"]
 
     run(scenario)
 

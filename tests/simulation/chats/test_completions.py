@@ -5,10 +5,10 @@ import json
 
 import pytest
 from tests.runtime.harness import run
-from tests.simulation.chats.chatting import SECRET, echo, rambling, read_events, refund, start
+from tests.simulation.chats.chatting import SECRET, content, echo, rambling, read_events, refund, start
 
 from actonce.server.http.api import HttpApi
-from actonce.server.http.chats.dialogue import RESTART_NOTICE
+from actonce.server.http.chats.messages import RESTART_NOTICE
 from actonce_transports import HttpRequest
 
 PATH = "POST /v1/chat/completions"
@@ -24,15 +24,6 @@ async def post(user, text, *, key="", seen=None, headers=None, fields=None, stre
         "stream": stream,
     }
     return await user.request(PATH, body | (fields or {}), {"idempotency-key": key, **(headers or {})})
-
-
-async def content(response):
-    assert response.status == 200, response.body
-    if response.stream is None:
-        return json.loads(response.body)["choices"][0]["message"]["content"]
-    *chunks, last, done = await read_events(response)
-    assert (last["choices"][0]["finish_reason"], done) == ("stop", "[DONE]")
-    return "".join(chunk["choices"][0]["delta"]["content"] for chunk in chunks)
 
 
 async def say(user, text, **options):

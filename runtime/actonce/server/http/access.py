@@ -35,7 +35,7 @@ from actonce.model.webhooks import Webhook
 from actonce.server.http.origins import Origins, is_cross_origin
 from actonce.server.http.responses import error_response
 from actonce.server.http.route import ErrorShape, RouteTable
-from actonce.server.http.webhooks import hook_token
+from actonce.server.http.webhooks import hook_token, may_be_ssl_check
 from actonce_crdt import Token
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse
 from actonce_transports.address import Address
@@ -103,7 +103,7 @@ class Access:
             try:
                 hook.verifier.check_headers(request.headers, wall_s=self._queries.wall())
             except SignatureInvalid as error:
-                return _refusal(401, str(error))
+                return ANYBODY if may_be_ssl_check(hook, request.headers) else _refusal(401, str(error))
             return ANYBODY
         asks_consent = hook is not None and request.method == "OPTIONS"  # as a CloudEvents sender does
         if not self.secrets and not _is_local(request) and not (asks_consent and is_signed):

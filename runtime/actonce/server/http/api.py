@@ -24,6 +24,7 @@ from actonce.server.http.responses import Refused, error_response, json_response
 from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.routes import load_table
 from actonce.server.http.streams import EventStreams
+from actonce.server.http.webhooks import may_be_ssl_check
 from actonce.server.large_values import LargeValues
 from actonce_crdt import BlobRef
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse
@@ -98,6 +99,8 @@ class HttpApi:
         try:
             await self._values.run(len(request.body), verify)
         except SignatureInvalid as error:
+            if may_be_ssl_check(hook, request.headers) and b"ssl_check=1" in request.body.split(b"&"):
+                return HttpResponse(200)
             return error_response(401, str(error))
         return caller
 

@@ -256,3 +256,11 @@ def _json(body: bytes) -> Any:
         return parse_json(body)
     except (ValueError, RecursionError) as error:
         raise EventRefused(400, f"the body is not JSON: {error}") from None
+
+
+def may_be_ssl_check(hook: Webhook, headers: Mapping[str, str]) -> bool:
+    """Slack tests the certificate of a command's URL with an unsigned form. Only one below 1,000 bytes is read."""
+    length = headers.get("content-length", "")
+    is_short = length.isdecimal() and len(length) <= 3 and "transfer-encoding" not in headers
+    is_slack = hook.verifier is not None and hook.verifier.scheme is Scheme.SLACK
+    return is_slack and is_short and headers.get("content-type", "").startswith(FORM)

@@ -15,7 +15,8 @@ from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.events import PARAGRAPH, ChatEvent, well_formed
 from actonce.features.chats.questions import Question, digest
 from actonce.server.http.call import Call
-from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower
+from actonce.server.http.chats.dialogue import approval_id
+from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower, tool_call_id
 
 RESPONSE_SCHEMA = {
     "type": "object",
@@ -25,19 +26,8 @@ RESPONSE_SCHEMA = {
 }
 
 
-def split_interrupt_id(interrupt_id: str) -> tuple[str, str]:
-    """The task, and the key of its question."""
-    task, _, key = interrupt_id.rpartition("#")
-    return task, key
-
-
 def _encode(events: Iterable[ag.BaseEvent]) -> bytes:
     return "".join(map(EventEncoder().encode, events)).encode()
-
-
-def _call_id(turn: ChatTurn, given: str) -> str:
-    """Some models use the same ids in every turn."""
-    return f"{digest(turn.task, size=4)}-{given}"
 
 
 class RunWriter:
@@ -74,6 +64,9 @@ class RunWriter:
             return
         async with aclosing(follower.events(until_question=True)) as events:
             async for event in events:
+                if event is not None and event["type"] == "end" and any(used := follower.usage()):
+                    usage = ag.TokenUsage(**used._asdict(), total_tokens=sum(used))
+                    self._finished = partial(self._finished, usage=[usage])
                 yield KEEP_ALIVE if event is None else _encode(self._translate(event, follower.turn))
                 if event is not None and event["type"] == "reset":
                     self._forget_own_calls()
@@ -100,10 +93,10 @@ class RunWriter:
             self._open_message = None
         match event:
             case {"type": "tool_call"}:
-                call_id = _call_id(turn, event.get("id") or next(self._ids))
+                call_id = tool_call_id(turn, event.get("id") or next(self._ids))
                 yield from self._tool_call(call_id, event.get("name", ""), event.get("arguments", ""))
-            case {"type": "tool_result", "id": given} if self._has_result.get(_call_id(turn, given)) is False:
-                call_id = _call_id(turn, given)
+            case {"type": "tool_result", "id": given} if self._has_result.get(tool_call_id(turn, given)) is False:
+                call_id = tool_call_id(turn, given)
                 self._has_result[call_id] = True
                 content = event.get("result", "")
                 yield ag.ToolCallResultEvent(message_id=next(self._ids), tool_call_id=call_id, content=content)
@@ -134,16 +127,16 @@ class RunWriter:
     def _interrupt(self, turn: ChatTurn) -> Iterator[ag.BaseEvent]:
         for question in turn.approvals:
             if question.call_id:
-                yield from self._tool_call(_call_id(turn, question.call_id), question.tool, question.arguments)
+                yield from self._tool_call(tool_call_id(turn, question.call_id), question.tool, question.arguments)
         interrupts = [_as_interrupt(turn, question) for question in turn.approvals]
         yield self._finished(outcome=ag.RunFinishedInterruptOutcome(interrupts=interrupts))
 
 
 def _as_interrupt(turn: ChatTurn, question: Question) -> ag.Interrupt:
     return ag.Interrupt(
-        id=f"{turn.task}#{question.key}",
+        id=approval_id(turn, question),
         reason="tool_call" if question.call_id else "confirmation",
         message=question.question,
-        tool_call_id=_call_id(turn, question.call_id) if question.call_id else None,
+        tool_call_id=tool_call_id(turn, question.call_id) if question.call_id else None,
         response_schema=RESPONSE_SCHEMA,
     )

@@ -2,39 +2,59 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 from ag_ui.core import AssistantMessage, Message, ResumeEntry, RunAgentInput, UserMessage
 from pydantic import ValidationError
 
 from actonce.core.errors import KeyReused, NoSuchTask, PayloadInvalid, WrongState
+from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.events import well_formed
-from actonce.features.chats.questions import Question
-from actonce.server.http.chats.agui_events import RunWriter, split_interrupt_id
-from actonce.server.http.chats.conversation import Conversation
+from actonce.features.chats.questions import Question, Reply
+from actonce.server.http.chats.agui_events import RunWriter
+from actonce.server.http.chats.conversation import RECENT_TURNS, Conversation
+from actonce.server.http.chats.dialogue import resolve, send
 from actonce.server.http.chats.following import TurnFollower
+from actonce.server.http.chats.messages import ROLES, File, Said, Utterance
+from actonce.server.http.streams import HEADERS
+from actonce_crdt import NOTES_VERSION
+from actonce_transports import HttpResponse
 
-SNAPSHOT_TURNS = 100
+MESSAGE_KEYS_VERSION = 4
+"""Below this mesh version a turn has the key of its run, by which release 0.3.0 looks for it."""
+ALIAS_TURNS = 10
+_ALIAS = Reply(key="", number=0, signal="", approves=False)
+"""Noted under the other key of a turn, so that either finds it. It answers no question."""
 
 
-async def start_run(chat: Conversation) -> AsyncGenerator[bytes, None]:
+async def start_run(chat: Conversation) -> HttpResponse:
     """Act on the request, and return the run's events. A run that breaks the protocol's rules ends with RUN_ERROR."""
     run = await chat.call.work_on_body(partial(_parse, chat.call.request.body))
     writer = RunWriter(chat.call, run)
     await chat.catch_up()
     try:
-        if run.resume:
-            return writer.write(await _resume(chat, run.resume))
-        key = chat.task_key(run.run_id)
-        known = chat.find_turn(f"{chat.chat.kind}/{key}")
-        if run.messages and isinstance(run.messages[-1], UserMessage):
-            return writer.write(await _send(chat, run.messages[-1], key, is_repeat=known is not None))
-        if known is not None:
-            return writer.write(TurnFollower(chat, known.task))
-        return writer.write(*await _rejoin(chat))
+        follower, snapshot = await _act(chat, run)
     except (PayloadInvalid, NoSuchTask, WrongState, KeyReused) as error:
-        return writer.refuse(error)
+        return HttpResponse(headers=HEADERS, stream=writer.refuse(error))
+    on_leave = chat.on_leave(follower.stop) if follower is not None else None
+    return HttpResponse(headers=HEADERS, stream=writer.write(follower, snapshot), on_leave=on_leave)
+
+
+async def _act(chat: Conversation, run: RunAgentInput) -> tuple[TurnFollower | None, list[Message] | None]:
+    """The turn to follow, and the messages that replace the client's."""
+    if run.resume:
+        return await _resume(chat, run.resume), None
+    recent = await chat.recent_turns(ALIAS_TURNS)
+    if run.messages and isinstance(run.messages[-1], UserMessage):
+        return await _send(chat, run, recent), None
+    if (known := _find(chat, chat.task_key(run.run_id), recent)) is not None:
+        return TurnFollower(chat, known.task), None
+    if chat.chat.history == "client" and (asked := [one for one in run.messages if isinstance(one, UserMessage)]):
+        turns, _ = await _turns_of(chat, asked[-1], recent)
+        if turns:
+            return TurnFollower(chat, turns[-1].task), run.messages[: run.messages.index(asked[-1]) + 1]
+    return await _rejoin(chat)
 
 
 def _parse(body: bytes) -> RunAgentInput:
@@ -46,38 +66,70 @@ def _parse(body: bytes) -> RunAgentInput:
         raise PayloadInvalid(f"the body is no RunAgentInput: {place[:200]}: {first['msg'][:200]}") from None
 
 
-async def _send(chat: Conversation, said: UserMessage, key: str, *, is_repeat: bool) -> TurnFollower:
-    message = await chat.prepare(_text_of(said))
-    current = chat.call.queries.current_chat_turn(chat.id)
-    if current is not None and current.approvals and not is_repeat and not message.terms.interrupts:
+def _find(chat: Conversation, key: str, recent: Sequence[ChatTurn]) -> ChatTurn | None:
+    return chat.find_turn(chat.task_of(key)) or next((turn for turn in recent if key in turn.replies), None)
+
+
+async def _turns_of(chat: Conversation, message: Message, recent: Sequence[ChatTurn]) -> tuple[list[ChatTurn], str]:
+    """As `Conversation.turns_of_message`. A message of our snapshot has the id of its turn."""
+    said = _said(message)
+    turns, key = await chat.turns_of_message(message.id, said)
+    if (aliased := _find(chat, key, recent)) is not None:
+        return [aliased], key
+    restored = None if turns else chat.find_turn(message.id)
+    if restored is not None and await chat.text_of(restored) == said.text:
+        return [restored], key
+    return turns, key
+
+
+async def _send(chat: Conversation, run: RunAgentInput, recent: Sequence[ChatTurn]) -> TurnFollower:
+    """A reconnect looks like "regenerate", so a known message runs again only if it has failed without acting."""
+    queries = chat.call.queries
+    *history, last = await chat.call.work_on_body(lambda: [_said(one) for one in run.messages if one.role in ROLES])
+    message = await chat.prepare(last.text, files=last.files, history=history)
+    alias = chat.task_key(run.run_id)
+    if (known := _find(chat, alias, recent)) is not None:
+        await chat.submit(message, known.task.partition("/")[2])  # which refuses another text
+        return TurnFollower(chat, known.task)
+    turns, key = await _turns_of(chat, run.messages[-1], recent)
+    if turns and (turns[-1].state != "failed" or queries.chat_activity(turns[-1].task).has_acted):
+        return TurnFollower(chat, turns[-1].task)
+    if queries.mesh_version() < MESSAGE_KEYS_VERSION:
+        key, alias = alias, key
+    answer = await send(chat, Utterance(message=last, history=history, key=key, has_id=True), message)
+    if isinstance(answer, Question):
         raise WrongState("this thread has an open interrupt: answer it in `resume`. A run without messages shows it")
-    return TurnFollower(chat, (await chat.submit(message, key, follows=True)).task)
+    if isinstance(answer, str):
+        raise WrongState(answer.strip("*"))
+    if queries.mesh_version() >= NOTES_VERSION:
+        chat.call.commands.record_reply(answer.turn.task, alias, _ALIAS)
+    return answer
 
 
-def _text_of(message: UserMessage) -> str:
-    if isinstance(message.content, str):
-        return message.content
-    texts = [part.text for part in message.content if part.type == "text"]
-    if len(texts) < len(message.content):
-        raise PayloadInvalid("this chat takes only text, and no images, audio or files")
-    return "\n".join(texts)
+def _said(message: Message) -> Said:
+    if not isinstance(message.content, list):
+        return Said(message.role, str(message.content or ""))
+    texts = []
+    files = []
+    for part in message.content:
+        if part.type == "text":
+            texts.append(part.text)
+            continue
+        source = part.source
+        if source.type == "file":
+            raise PayloadInvalid("a provider's file cannot be read here: send its data or its URL")
+        url = f"data:{source.mime_type};base64,{source.value}" if source.type == "data" else source.value
+        unstated = "application/octet-stream" if part.type == "document" else f"{part.type}/*"
+        name = part.metadata.get("filename") if isinstance(part.metadata, dict) else None
+        files.append(File.at(url, source.mime_type or unstated, str(name or "")))
+    return Said(message.role, "\n".join(texts), tuple(files))
 
 
 async def _resume(chat: Conversation, entries: Sequence[ResumeEntry]) -> TurnFollower:
-    """A question that has ended otherwise gets no signal, which the next wait of its name would take."""
-    turn = chat.turn(split_interrupt_id(entries[0].interrupt_id)[0])
-    questions = {(turn.task, one.key): one for one in (*turn.asked, *turn.pending) if one.signal}
-    decisions: dict[Question, bool] = {}
-    for entry in entries:
-        question = questions.get(split_interrupt_id(entry.interrupt_id))
-        if question is None or question in decisions:
-            raise PayloadInvalid(f"the interrupt {entry.interrupt_id[:300]!r} is unknown, or is answered twice")
-        decisions[question] = _approves(entry)
-    for question, approves in decisions.items():
-        turn = chat.turn(turn.task)
-        if question in turn.approvals or question.key in turn.signal_keys:
-            await chat.decide(turn.task, signal=question.signal, key=question.key, approves=approves)
-    return TurnFollower(chat, turn.task, after=min(question.number for question in decisions))
+    decisions = {entry.interrupt_id: _approves(entry) for entry in entries}
+    if len(decisions) < len(entries):
+        raise PayloadInvalid("an interrupt is answered twice")
+    return await resolve(chat, decisions)
 
 
 def _approves(entry: ResumeEntry) -> bool:
@@ -94,7 +146,7 @@ async def _rejoin(chat: Conversation) -> tuple[TurnFollower | None, list[Message
     """The turn that is under way or has just failed, if any, and the transcript without its answer."""
     chat.call.allowance.open_stream()
     current = chat.call.queries.current_chat_turn(chat.id)
-    rows = (await chat.transcript(limit=SNAPSHOT_TURNS))["turns"]
+    rows = await chat.without_withdrawn((await chat.transcript(limit=RECENT_TURNS))["turns"])
     task = current.task if current is not None else None
     if task is None and rows and rows[-1]["error"] is not None:
         task = rows[-1]["task"]

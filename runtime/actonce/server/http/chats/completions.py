@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Annotated, Any, TypedDict
@@ -10,14 +10,16 @@ from typing import Annotated, Any, TypedDict
 from msgspec import Meta, Struct
 
 from actonce.core.errors import PayloadInvalid
+from actonce.features.chats.usage import Usage
 from actonce.server.http.chats.following import KEEP_ALIVE, data_line
+from actonce.server.http.chats.messages import File, Said
 from actonce.server.http.responses import Refused, error_response
 from actonce.server.http.route import ErrorShape
 
 NO_RETRY = {"x-should-retry": "false"}
 TITLE_CHARS_MAX = 60
 _ERROR_TYPES = {401: "authentication_error", 403: "permission_error", 429: "rate_limit_error"}
-_NO_USAGE = {"prompt_tokens": 0, "completion_tokens": 0, "total_tokens": 0}
+_ANY_FILE = "application/octet-stream"
 _LIBRECHAT_TITLE = "a concise, 5-word-or-less title for the conversation"
 _FIRST_USER_LINE = re.compile(r"^user: *(\S.*)", re.IGNORECASE | re.MULTILINE)
 
@@ -27,6 +29,21 @@ class ContentPart(Struct):
 
     type: str
     text: str = ""
+    image_url: Any = None
+    input_audio: Any = None
+    file: Any = None
+
+    def attachment(self) -> File | None:
+        """None for text, and for what cannot be read, such as the id of an upload."""
+        match self.type, self.image_url or self.input_audio or self.file:
+            case "image_url", str(url) | {"url": str(url)}:
+                return File.at(url, "image/*")
+            case "input_audio", {"data": str(data), "format": str(encoding)}:
+                return File(f"data:audio/{encoding};base64,{data}", f"audio/{encoding}")
+            case "file", {"file_data": str(data), **rest}:
+                url = data if ":" in data[:10] else f"data:{_ANY_FILE};base64,{data}"
+                return File.at(url, _ANY_FILE, str(rest.get("filename") or ""))
+        return None
 
 
 class CompletionMessage(Struct):
@@ -37,11 +54,17 @@ class CompletionMessage(Struct):
 
     @property
     def text(self) -> str:
-        return "\n".join(part.text for part in self.content) if isinstance(self.content, list) else self.content or ""
+        if isinstance(self.content, list):
+            return "\n".join(part.text for part in self.content if part.type == "text")
+        return self.content or ""
+
+    def said(self) -> Said:
+        parts = self.content if isinstance(self.content, list) else ()
+        return Said(self.role, self.text, tuple(filter(None, map(ContentPart.attachment, parts))))
 
 
 class StreamOptions(Struct):
-    """Usage is always reported as zero."""
+    """With `include_usage`, the last chunk has the usage."""
 
     include_usage: bool | None = None
 
@@ -56,21 +79,21 @@ class CompletionRequest(Struct):
     stream_options: StreamOptions | None = None
     n: Annotated[int, Meta(ge=1, le=1)] | None = None
 
-    def new_text(self) -> str:
+    def read_messages(self) -> list[Said]:
         """
         Raises:
-            PayloadInvalid: the last message is not a user's text.
+            PayloadInvalid: the last message is not the user's, or has a part that would be lost.
         """
         last = self.messages[-1]
         if last.role != "user":
             raise PayloadInvalid("the last message must have the role 'user'")
-        if isinstance(last.content, list) and any(part.type != "text" for part in last.content):
-            raise PayloadInvalid("this chat takes only text, and no images, audio or files")
-        return last.text
-
-    def last_answer(self) -> str | None:
-        """What the client has last shown its user; None if it sends no history."""
-        return next((one.text for one in reversed(self.messages) if one.role == "assistant"), None)
+        for part in last.content if isinstance(last.content, list) else ():
+            if part.type != "text" and part.attachment() is None:
+                raise PayloadInvalid(
+                    f"a part of the type {part.type[:40]!r} cannot be read: "
+                    "send text, an image_url, input_audio, or a file with file_data"
+                )
+        return [one.said() for one in self.messages]
 
 
 def housekeeping_answer(request: CompletionRequest, *, is_marked: bool) -> str | None:
@@ -117,10 +140,12 @@ class Completion:
     id: str
     created: int
     request: CompletionRequest
+    usage: Callable[[], Usage]
 
     def whole(self, text: str) -> dict[str, Any]:
-        choice = {"index": 0, "message": {"role": "assistant", "content": text}, "finish_reason": "stop"}
-        return self._body("chat.completion", choices=[choice], usage=_NO_USAGE)
+        message = {"role": "assistant", "content": text, "refusal": None}
+        choice = {"index": 0, "message": message, "logprobs": None, "finish_reason": "stop"}
+        return self._body("chat.completion", choices=[choice], usage=self._usage())
 
     async def chunks(self, texts: AsyncGenerator[str | None, None]) -> AsyncGenerator[bytes, None]:
         """None is a keep-alive. If `texts` raises `Refused`, an error takes the place of the end."""
@@ -134,8 +159,12 @@ class Completion:
                 return
         end = self._chunk({}, finish_reason="stop")
         if self.request.stream_options is not None and self.request.stream_options.include_usage:
-            end += data_line(self._body("chat.completion.chunk", choices=[], usage=_NO_USAGE))
+            end += data_line(self._body("chat.completion.chunk", choices=[], usage=self._usage()))
         yield end + b"data: [DONE]\n\n"
+
+    def _usage(self) -> dict[str, int]:
+        used = self.usage()
+        return {"prompt_tokens": used.input_tokens, "completion_tokens": used.output_tokens, "total_tokens": sum(used)}
 
     def _chunk(self, delta: dict[str, str], finish_reason: str | None = None) -> bytes:
         choice = {"index": 0, "delta": delta, "finish_reason": finish_reason}

@@ -1,12 +1,15 @@
 """One conversation of a chat, as a request may use it. Every chat route gets at turns through `Conversation`."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, NotRequired, TypedDict, TypeVar
 
-from actonce.core.errors import NoSuchTask, PayloadInvalid, UnknownKind, storable
+import anyio.lowlevel
+
+from actonce.core.auth.tokens import Scope, allows
+from actonce.core.errors import KeyReused, NoSuchTask, PayloadInvalid, UnknownKind, storable
 from actonce.core.naming import key_text
 from actonce.core.trace_context import read_trace_headers
 from actonce.core.values.payloads import pack_payload
@@ -20,6 +23,7 @@ from actonce.model.chats import ChatSpec
 from actonce.model.conversations import call_payload_function, conversation_id, split_conversation
 from actonce.server.http.allowances import URGENT_FACTOR
 from actonce.server.http.call import Call
+from actonce.server.http.chats.messages import File, Said, for_model
 from actonce.server.http.responses import Refused
 from actonce.server.large_values import REPORT_BYTES_MAX
 from actonce.tasks.inbox import Submitted
@@ -28,6 +32,8 @@ from actonce_crdt import unpack_value
 
 UNDISCLOSED = "the agent could not answer this message"
 """Stands for every error in the agent's code, whatever the token: a backend passes what it gets on to its users."""
+RECENT_TURNS = 100
+"""How far back a request looks in its conversation."""
 
 log = logging.getLogger("actonce.chats")
 _Result = TypeVar("_Result")
@@ -66,6 +72,7 @@ class Transcript(TypedDict):
 class Message:
     """What the user wrote, ready to be submitted."""
 
+    text: str
     payload: bytes
     terms: Terms
 
@@ -150,6 +157,37 @@ class Conversation:
             raise NoSuchTask(f"this conversation has no turn {task[:300]!r}")
         return turn
 
+    def task_of(self, key: str) -> str:
+        return f"{self.chat.kind}/{key}"
+
+    async def recent_turns(self, limit: int = RECENT_TURNS) -> list[ChatTurn]:
+        """Newest first."""
+        return (await paced(self.call.queries.chat_turns(self.id, limit=limit))).rows
+
+    async def turns_of_message(self, message_id: str, message: Said) -> tuple[list[ChatTurn], str]:
+        """The turns that a message has become, oldest first, and the key for another. An edit may keep the id."""
+        key = first = await self.call.work_on_body(partial(digest, self.id, message_id, message))
+        turns = []
+        while (turn := self.find_turn(self.task_of(key))) is not None:
+            turns.append(turn)
+            key = f"{first}-{len(turns)}"
+            await anyio.lowlevel.checkpoint()
+        return turns, key
+
+    async def has_memory(self) -> bool:
+        known = await paced(self.call.queries.conversation(self.id, name=None, after=""))
+        return bool(known and known["memory"])
+
+    async def has_schedules(self) -> bool:
+        return bool(await paced(self.call.queries.created_schedules(self.id, "", 1)))
+
+    def on_leave(self, stop: Callable[[], None], *, by_default: bool = False) -> Callable[[], None] | None:
+        """`stop` if closing this request's stream is to cancel its turn. A token that only reads never does."""
+        caller = self.call.caller
+        may_write = caller.grant is not None or allows(caller.scopes, (Scope.SUBMIT, Scope.CHAT))
+        stops = by_default if self.chat.stop_on_close is None else self.chat.stop_on_close
+        return stop if stops and may_write else None
+
     async def catch_up(self) -> None:
         """Wait until a member that has just started knows the turns that it missed."""
         if self.call.queries.write_refusal() is None:
@@ -161,26 +199,43 @@ class Conversation:
         """The key of the task for a message's key, which counts only within the conversation. A new one for None."""
         return self.call.queries.new_id() if key is None else digest(self.id, key_text(key))
 
-    async def prepare(self, text: str) -> Message:
-        """
+    async def prepare(self, text: str, *, files: Sequence[File] = (), history: Sequence[Said] | None = None) -> Message:
+        """For a route without a `history`, the transcript stands in.
+
         Raises:
-            PayloadInvalid, Refused: the text is empty, or the agent's functions or types refuse it.
+            PayloadInvalid, Refused: the message is empty, or the agent's functions or types refuse it.
         """
-        if not text.strip():
+        if not text.strip() and not files:
             raise PayloadInvalid("the message has no text")
+        if files and self.chat.payload is not None:
+            raise PayloadInvalid("this chat takes only text, and no images, audio or files")
+        if history is None:
+            history = await self._history_in_transcript() if self.chat.history == "client" else ()
         spec = self._spec
         terms = Terms(trace=read_trace_headers(self.call.request.headers))
 
         def build() -> Message:
-            payload: object = {"chat": self.key, "text": text}
+            payload: Any = {"chat": self.key, "text": text}
+            if files:
+                payload["files"] = [file._asdict() for file in files]
+            if self.chat.history == "client":
+                payload["messages"] = for_model([*history, Said("user", text, tuple(files))])
             if self.chat.payload is not None:
                 payload = call_payload_function("payload", spec.kind, partial(self.chat.payload, self.key), text)
             packed = pack_payload("the payload", payload, fits=spec.payload_type)
-            return Message(packed, self.call.queries.with_conversation(terms, spec.kind, packed, self.key))
+            return Message(text, packed, self.call.queries.with_conversation(terms, spec.kind, packed, self.key))
 
         if any(one is not None for one in (self.chat.payload, spec.payload_type, spec.interrupt, spec.concurrency)):
             return await self.run_user_code(build, status=400)
         return await self.call.work_on_body(build)
+
+    async def _history_in_transcript(self) -> list[Said]:
+        await self.catch_up()
+        history = []
+        for row in (await self.transcript(limit=RECENT_TURNS))["turns"]:
+            if row["state"] not in ("failed", "stopped"):
+                history += [Said("user", row["text"] or ""), Said("assistant", row["answer"] or "")]
+        return history
 
     async def submit(self, message: Message, task_key: str, *, follows: bool = False) -> Submitted:
         """Add a turn, unless the key is known. With `follows`, the request goes on to wait for its answer.
@@ -189,14 +244,18 @@ class Conversation:
             Overloaded: a limit is reached, and nothing was stored.
         """
         terms = message.terms
-        if self.call.is_end_user and self.find_turn(f"{self.chat.kind}/{task_key}") is None:
+        known = self.find_turn(self.task_of(task_key))
+        first_counts = self.chat.history == "client"  # a repeat may come with a longer history
+        if first_counts and known is not None and await self.text_of(known) not in (None, message.text):
+            raise KeyReused("this key was used before for another message")
+        if self.call.is_end_user and known is None:
             is_urgent = terms.interrupts or self._awaits_message()
             if follows:
                 self.call.allowance.open_stream(is_urgent=is_urgent)
             self.call.allowance.take_message(is_urgent=is_urgent)
             queued_max = self.call.queries.settings().queued_turns_max * (URGENT_FACTOR if is_urgent else 1)
             terms = replace(terms, queued_max=queued_max)
-        send = partial(self.call.commands.submit, kind=self.chat.kind, key=task_key)
+        send = partial(self.call.commands.submit, kind=self.chat.kind, key=task_key, first_counts=first_counts)
         submitted: Submitted = await self.call.command(partial(send, payload=message.payload, terms=terms))
         return submitted
 
@@ -213,19 +272,19 @@ class Conversation:
 
     async def transcript(self, *, limit: int, cursor: Cursor | None = None) -> Transcript:
         """A page, which ends early if its texts are large."""
-        page = await paced(self.call.queries.chat_turns(self.id, limit=limit, cursor=cursor))
+        page = await paced(self.call.queries.chat_turns(self.id, limit=limit, cursor=cursor, with_foreign=True))
         rows = []
         size = 0
         earlier = page.next
         for turn in page.rows:
-            rows.append(await self._row(turn))
+            rows.append(await self.row(turn))
             size += row_size(rows[-1])
             if size > REPORT_BYTES_MAX:
                 earlier = Cursor(turn.stamp, turn.task)
                 break
         return Transcript(turns=rows[::-1], earlier=earlier.encode() if earlier is not None else None)
 
-    async def _row(self, turn: ChatTurn) -> TurnRow:
+    async def row(self, turn: ChatTurn) -> TurnRow:
         """A turn for the transcript. If one of the chat's functions fails on it, `error` says so."""
         row = TurnRow(
             task=turn.task,
@@ -237,8 +296,7 @@ class Conversation:
             merged_into=turn.merged_into,
         )
         try:
-            if turn.payload is not None:
-                row["text"] = await self._read_text("text", turn.payload, self._spec.payload_type)
+            row["text"] = await self.text_of(turn)
             if turn.merged_into is None:
                 row["answer"] = await self.answer(turn)
                 row["error"] = error_of(turn)
@@ -248,8 +306,34 @@ class Conversation:
             row["error"] = str(error)
         return row
 
+    async def text_of(self, turn: ChatTurn) -> str | None:
+        """What the user wrote."""
+        return None if turn.payload is None else await self._read_text("text", turn.payload, self._spec.payload_type)
+
+    async def without_withdrawn(self, rows: list[TurnRow]) -> list[TurnRow]:
+        """Leaves out the turns that the client's latest history lacks, because they were edited or regenerated."""
+        latest = next((self.turn(row["task"]).payload for row in reversed(rows) if row["text"] is not None), None)
+        if self.chat.history != "client" or latest is None:
+            return rows
+        texts = await self.call.values.read(latest, _user_texts_in)
+        if not texts:
+            return rows
+        kept = []
+        for row in reversed(rows):
+            if row["text"] is None:
+                kept.append(row)
+            elif row["text"] in texts:
+                texts.remove(row["text"])
+                kept.append(row)
+        return kept[::-1]
+
     async def answer(self, turn: ChatTurn) -> str | None:
         """The result of a turn as text, or what led up to its question."""
+        if turn.said is not None and turn.is_foreign:  # the chat's `answer=` is not written for its result
+            text: str | None = await self.call.values.read(turn.said, partial(_text_in, or_json=False))
+            return text
+        if turn.said is not None:
+            return await self._read_text("answer", turn.said, self._spec.result_type)
         if turn.done is not None and turn.state == "done":
             return await self._read_text("answer", turn.done.result, self._spec.result_type)
         return next((question.said for question in turn.pending if question.said), None)
@@ -284,6 +368,13 @@ class Conversation:
             status, reason = 503, f"a function of the chat {self.chat.kind!r} did not return in time"
         log.warning("%s", reason)
         raise Refused(status, UNDISCLOSED)
+
+
+def _user_texts_in(packed: bytes) -> list[str]:
+    payload = unpack_value(packed)
+    messages = payload.get("messages", ()) if isinstance(payload, dict) else ()
+    contents = (one["content"] for one in messages if one["role"] == "user")
+    return [content if isinstance(content, str) else content[0].get("text", "") for content in contents]
 
 
 def _text_in(packed: bytes, *, or_json: bool) -> str | None:

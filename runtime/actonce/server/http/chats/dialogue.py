@@ -1,100 +1,110 @@
-"""A chat over a protocol that has only text. A message is a turn, the reply to an approval, or a repeat of either."""
+"""What becomes of a stock client's message: a turn, the reply to an approval, or a repeat of either."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
+from itertools import takewhile
 
-from actonce.core.errors import KeyReused
+from actonce.core.errors import KeyReused, PayloadInvalid
 from actonce.engine.status.chats import ChatTurn
 from actonce.engine.status.steps import paced
 from actonce.features.chats.events import PARAGRAPH
 from actonce.features.chats.questions import Question, Reply
-from actonce.server.http.chats.conversation import Conversation
+from actonce.server.http.chats.conversation import Conversation, Message
 from actonce.server.http.chats.following import TurnFollower
+from actonce.server.http.chats.messages import RESTART_NOTICE, Utterance, prompt
+from actonce.server.http.chats.rewrites import answer_if_rewritten
 from actonce.server.http.responses import Refused
 
-RECENT_TURNS = 100
-"""Searched for the first copy of a reply, or of a retry without a key."""
-RESTART_NOTICE = "\n\n---\n*Disregard the text above. The answer starts again:*\n\n"
-_VERDICTS = dict.fromkeys(("yes", "y", "approve"), True) | dict.fromkeys(("no", "n", "deny"), False)
-_REFERENCE = re.compile(r"\(approval ([0-9a-f]{8})\)")
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Utterance:
-    """A message, and what its request says about it."""
-
-    text: str
-    key: str
-    """From `Conversation.task_key`."""
-    retry_of: str | None
-    """For a client's automatic retry without a key: how the key of its first attempt began."""
-    last_answer: str | None
-
-    @property
-    def verdict(self) -> bool | None:
-        """None unless it is a plain yes or no."""
-        return _VERDICTS.get(self.text.strip().rstrip(".!").casefold())
-
-    @property
-    def reference(self) -> str | None:
-        """The key of the question with which the client's history ends."""
-        return next(reversed(_REFERENCE.findall(self.last_answer or "")), None)
+HAD_HISTORY = "-h"
+"""Ends the key of a turn whose request had a history and no key."""
+REMINDERS_MAX = 10
+_QUESTION_IS_OPEN = "Your message was not passed on, because this question is open."
 
 
 async def receive(chat: Conversation, said: Utterance) -> TurnFollower | str:
-    """Act on a message. Returns the turn that answers it, or the answer itself.
+    """Act on a message, which may be a typed reply. Returns the turn that answers it, or the answer itself.
 
     Raises:
         Refused: 409 if it is unclear whether the message is a repeat, or its question is no longer open.
     """
-    queries = chat.call.queries
-    message = await chat.prepare(said.text)
+    message = await chat.prepare(said.message.text, files=said.message.files, history=said.history)
     await chat.catch_up()
+    verdict = said.message.verdict
     recent: list[ChatTurn] = []
-    if said.verdict is not None or said.retry_of is not None:
-        page = await paced(queries.chat_turns(chat.id, limit=RECENT_TURNS))
-        recent = [turn if turn.done is not None else chat.turn(turn.task) for turn in page.rows]
-    # Nothing is awaited between reading the open turns and recording a reply, or its twin could become a turn.
-    if chat.find_turn(f"{chat.chat.kind}/{said.key}") is None:
+    if verdict is not None or said.is_retry:
+        recent = [turn if turn.done is not None else chat.turn(turn.task) for turn in await chat.recent_turns()]
+    # Nothing is awaited between reading the open turns and recording a reply, or its copy could become a turn.
+    if chat.find_turn(chat.task_of(said.key)) is None:
         if (repeated := _first_copy(said, recent)) is not None:
             return await _continue(chat, *repeated)
-        current = queries.current_chat_turn(chat.id)
-        if current is not None and current.approvals and (said.verdict is not None or not message.terms.interrupts):
-            return await _reply(chat, said, current)
-        if said.verdict is not None and said.reference is not None:
+        current = chat.call.queries.current_chat_turn(chat.id)
+        if verdict is not None and current is not None and current.approvals:
+            return await _reply(chat, said, current, needs_history=_sends_history(chat, said, recent))
+        if verdict is not None and said.reference is not None:
             raise Refused(409, f"approval {said.reference} is no longer open, so this reply has changed nothing")
-    return await _continue(chat, (await chat.submit(message, said.key, follows=True)).task, None)
+    answer = await send(chat, said, message)
+    return prompt(answer, _QUESTION_IS_OPEN) if isinstance(answer, Question) else answer
+
+
+async def send(chat: Conversation, said: Utterance, message: Message) -> TurnFollower | str | Question:
+    """Make a message a turn, unless it has one. Returns its answer, or the open approval that keeps it out."""
+    task = chat.task_of(said.key)
+    if chat.find_turn(task) is None:
+        if (answer := await answer_if_rewritten(chat, said, message)) is not None:
+            return answer
+        current = chat.call.queries.current_chat_turn(chat.id)
+        if current is not None and current.task != task and current.approvals and not message.terms.interrupts:
+            return current.approvals[0]
+    reminders = await _unseen_reminders(chat, said) if chat.chat.history == "client" else ""
+    await chat.submit(message, said.key, follows=True)
+    return TurnFollower(chat, task, preface=reminders)
+
+
+async def _unseen_reminders(chat: Conversation, said: Utterance) -> str:
+    """What reminders have said since the previous message. These clients hear nothing between two requests."""
+    if said.is_anonymous:
+        return ""
+    latest = (await paced(chat.call.queries.chat_turns(chat.id, limit=REMINDERS_MAX, with_foreign=True))).rows
+    texts = [await chat.answer(turn) for turn in takewhile(lambda turn: turn.payload is None, latest)]
+    shown = [one.text for one in takewhile(lambda one: one.role != "user", reversed(said.history))]
+    return "".join(text + PARAGRAPH for text in reversed(texts) if text and text not in shown)
 
 
 def _first_copy(said: Utterance, recent: Sequence[ChatTurn]) -> tuple[str, Reply | None] | None:
     """The turn that an earlier copy of this message has become, or has replied to."""
+    verdict = said.message.verdict
     for turn in recent:
         for key, reply in turn.replies.items():
-            if key == said.key or (said.verdict is not None and reply.key == said.reference):
-                if reply.approves is not said.verdict:
+            if reply.signal and (key == said.key or (verdict is not None and reply.key == said.reference)):
+                if reply.approves is not verdict:
                     raise KeyReused(f"approval {reply.key} was answered differently before")
                 return turn.task, reply
-    if said.retry_of is None:
+    if not said.is_retry or said.fingerprint is None:
         return None
     for turn in (one for one in recent if one.done is None or one is recent[0]):
         copies = {turn.task.partition("/")[2]: None, **turn.replies}
-        if keys := [key for key in copies if key.startswith(said.retry_of)]:
+        if keys := [key for key in copies if key.startswith(said.fingerprint)]:
             if turn.done is not None and said.last_answer is None:
                 raise Refused(409, f"this retry may be a copy of {turn.task} or a new message: give each a key")
             return turn.task, copies[keys[-1]]
     return None
 
 
-async def _reply(chat: Conversation, said: Utterance, turn: ChatTurn) -> TurnFollower | str:
-    """If the client sends its history, a reply counts only for the question with which that ends."""
-    question = next((one for one in turn.approvals if said.last_answer is None or one.key == said.reference), None)
-    if question is None or said.verdict is None:
-        return _prompt(turn.approvals[0], "Your message was not passed on, because this question is open.")
-    reply = Reply(key=question.key, number=question.number, signal=question.signal, approves=said.verdict)
+def _sends_history(chat: Conversation, said: Utterance, recent: Sequence[ChatTurn]) -> bool:
+    """False for a program that sends only its new messages."""
+    if said.last_answer is not None or said.is_whole or chat.chat.history == "client":
+        return True
+    return said.by_user and any(turn.task.endswith(HAD_HISTORY) for turn in recent)
+
+
+async def _reply(chat: Conversation, said: Utterance, turn: ChatTurn, *, needs_history: bool) -> TurnFollower | str:
+    """With `needs_history`, a reply counts only for the question with which the history ends."""
+    question = next((one for one in turn.approvals if not needs_history or one.key == said.reference), None)
+    if question is None:
+        return prompt(turn.approvals[0], _QUESTION_IS_OPEN)
+    reply = Reply(key=question.key, number=question.number, signal=question.signal, approves=bool(said.message.verdict))
     chat.call.commands.record_reply(turn.task, said.key, reply)
     return await _continue(chat, turn.task, reply)
 
@@ -102,13 +112,29 @@ async def _reply(chat: Conversation, said: Utterance, turn: ChatTurn) -> TurnFol
 async def _continue(chat: Conversation, task: str, reply: Reply | None) -> TurnFollower:
     if reply is not None:
         await chat.decide(task, signal=reply.signal, key=reply.key, approves=reply.approves)
-    return TurnFollower(chat, task, after=reply.number if reply is not None else 0, can_retract=False)
+    return TurnFollower(chat, task, after=reply.number if reply is not None else 0)
 
 
-def _prompt(question: Question, before: str) -> str:
-    """`before`, and then the question."""
-    asks = "" if before.rstrip().endswith(question.question) else question.question
-    return PARAGRAPH.join(filter(None, (before, asks, f'Reply "yes" or "no". (approval {question.key})')))
+def approval_id(turn: ChatTurn, question: Question) -> str:
+    """Names a question in a protocol that has approvals of its own."""
+    return f"{turn.task}#{question.key}"
+
+
+async def resolve(chat: Conversation, decisions: Mapping[str, bool]) -> TurnFollower:
+    """Answer questions of one turn, by `approval_id`.
+
+    A question that has ended otherwise gets no signal, which the next wait of its name would take.
+    """
+    turn = chat.turn(next(iter(decisions)).rpartition("#")[0])
+    questions = {approval_id(turn, one): one for one in (*turn.asked, *turn.pending) if one.signal}
+    if unknown := decisions.keys() - questions.keys():
+        raise PayloadInvalid(f"the approval {min(unknown)[:300]!r} is unknown")
+    for name, approves in decisions.items():
+        question = questions[name]
+        turn = chat.turn(turn.task)
+        if question in turn.approvals or question.key in turn.signal_keys:
+            await chat.decide(turn.task, signal=question.signal, key=question.key, approves=approves)
+    return TurnFollower(chat, turn.task, after=min(questions[name].number for name in decisions))
 
 
 async def answer_texts(answer: TurnFollower | str, *, is_streamed: bool) -> AsyncGenerator[str | None, None]:
@@ -120,7 +146,9 @@ async def answer_texts(answer: TurnFollower | str, *, is_streamed: bool) -> Asyn
     if isinstance(answer, str):
         yield answer
         return
-    async with aclosing(answer.events(until_question=True)) as events:
+    if not is_streamed:
+        yield answer.preface
+    async with aclosing(answer.events(until_question=True, can_retract=False)) as events:
         async for event in events:
             match event:
                 case None:
@@ -134,6 +162,6 @@ async def answer_texts(answer: TurnFollower | str, *, is_streamed: bool) -> Asyn
                 case {"type": "end", "state": "stopped"}:
                     raise Refused(409, "the turn was stopped")
                 case {"type": "end"} if answer.turn.approvals:
-                    yield _prompt(answer.turn.approvals[0], answer.shown)[len(answer.shown) if is_streamed else 0 :]
+                    yield prompt(answer.turn.approvals[0], answer.shown)[len(answer.shown) if is_streamed else 0 :]
                 case {"type": "end", "answer": text} if not is_streamed:
                     yield text or answer.shown

@@ -17,7 +17,10 @@ import anyio
 
 from actonce.core.errors import ActonceError
 from actonce.core.streams import KEEP_ALIVE_S
+from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.events import PARAGRAPH, ChatEvent, Draft, read_event
+from actonce.features.chats.questions import digest
+from actonce.features.chats.usage import Usage
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
 from actonce.server.http.chats.conversation import UNDISCLOSED, Conversation, approval_row, error_of
 from actonce.server.http.responses import Refused
@@ -34,14 +37,19 @@ def data_line(value: object) -> bytes:
     return f"data: {json.dumps(value)}\n\n".encode()
 
 
+def tool_call_id(turn: ChatTurn, given: str) -> str:
+    """The id of a tool call for a client. Some models use the same ids in every turn."""
+    return f"{digest(turn.task, size=4)}-{given}"
+
+
 class TurnFollower:
     """One reader of a turn, or of the turn that takes it."""
 
-    def __init__(self, conversation: Conversation, task: str, *, after: int = 0, can_retract: bool = True) -> None:
+    def __init__(self, conversation: Conversation, task: str, *, after: int = 0, preface: str = "") -> None:
         """
         Args:
             after: leave out what came before the question with this number.
-            can_retract: if not, a rerun causes a reset only once its text differs.
+            preface: text that comes before the turn's own.
 
         Raises:
             Overloaded: the token has too many streams, even for a repeat or an answer.
@@ -49,8 +57,10 @@ class TurnFollower:
         conversation.call.allowance.open_stream(is_urgent=True)
         self._conversation = conversation
         self._commands = conversation.call.commands
-        self._after = after
-        self._can_retract = can_retract
+        self.after = after
+        self._can_retract = True
+        self._has_ended = False
+        self.preface = preface
         self.turn = conversation.turn(task)
         self.shown = ""
         """The deltas since the last reset."""
@@ -66,8 +76,25 @@ class TurnFollower:
         self._woken = anyio.Event()
         self._is_stale = True
 
-    async def events(self, *, until_question: bool) -> AsyncGenerator[ChatEvent | None, None]:
-        """Yields None when it is time for a keep-alive. The last event is always an "end"."""
+    def usage(self) -> Usage:
+        """Of the part of the turn that this reader shows."""
+        return self._conversation.call.queries.chat_activity(self.turn.task, after=self.after).usage
+
+    def stop(self) -> None:
+        """Cancel the turn, unless this reader has come to its end or its question."""
+        if not self._has_ended:
+            with suppress(ActonceError):
+                self._commands.cancel(self.turn.task, lambda state: None)
+
+    async def events(self, *, until_question: bool, can_retract: bool = True) -> AsyncGenerator[ChatEvent | None, None]:
+        """Yields None when it is time for a keep-alive. The last event is always an "end".
+
+        Without `can_retract`, a rerun causes a reset only once its text differs.
+        """
+        self._can_retract = can_retract
+        preface = {"type": "delta", "text": self.preface}
+        if self.preface:
+            yield preface
         try:
             self._watch()
             keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
@@ -76,7 +103,7 @@ class TurnFollower:
                     self._refresh()
                 if not self._has_due_news():
                     events = await self._take(await self._read(min(keep_alive_at, self._lag_ends_at)))
-                elif self.turn.done is not None:
+                elif self.turn.done is not None or self.turn.said is not None:
                     events = await self._ending()
                 elif until_question:
                     await self._spread_question()
@@ -88,6 +115,8 @@ class TurnFollower:
                     yield event
                     if event["type"] == "end":
                         return
+                    if event["type"] == "reset" and self.preface:
+                        yield preface
                 if anyio.current_time() >= keep_alive_at:
                     yield None
                     keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
@@ -107,7 +136,7 @@ class TurnFollower:
         self._is_stale = False
         self.turn = self._conversation.turn(self.turn.task)
         if self.turn.merged_into is not None:
-            self._after = self.turn.follows
+            self.after = self.turn.follows
             self.turn = self._conversation.turn(self.turn.merged_into)
             self._watch()
             if self._position is None:  # else what it has read is the other turn's stream already
@@ -117,7 +146,7 @@ class TurnFollower:
     def _has_due_news(self) -> bool:
         """Whether there is an outcome or a new question, and no reason to wait for the stream any longer."""
         new = [question for question in self.turn.pending if question.key not in self._announced]
-        if self.turn.done is None and not new:
+        if self.turn.done is None and self.turn.said is None and not new:
             self._lag_ends_at = math.inf
             return False
         if self._position is None or (new and all(0 < question.number <= self._marker for question in new)):
@@ -177,7 +206,7 @@ class TurnFollower:
         for event in events:
             if event["type"] == "wait":
                 self._marker = event["number"]
-            if self._marker >= self._after:
+            if self._marker >= self.after:
                 self._draft.add(event)
                 if event["type"] in ("tool_call", "tool_result"):
                     yield from self._show_draft()
@@ -225,9 +254,10 @@ class TurnFollower:
         self._announced.update(question.key for question in self.turn.pending)
 
     async def _ending(self) -> list[ChatEvent]:
-        await self._conversation.call.command(partial(self._commands.result, self.turn.task))  # until it is on disk
+        if self.turn.said is None:  # a reminder speaks before its outcome is written
+            await self._conversation.call.command(partial(self._commands.result, self.turn.task))  # until it is on disk
         turn = self._conversation.turn(self.turn.task)
-        if turn.done is None:
+        if turn.done is None and turn.said is None:
             return []  # an operator has retried it
         if turn.state != "done":
             return [self._end(turn.state, error=error_of(turn))]
@@ -241,6 +271,7 @@ class TurnFollower:
         return [*self._show(text), self._end("done", answer=answer)]
 
     def _end(self, state: str, *, answer: str | None = None, error: str | None = None) -> ChatEvent:
+        self._has_ended = True
         return {"type": "end", "task": self.turn.task, "state": state, "answer": answer, "error": error}
 
 

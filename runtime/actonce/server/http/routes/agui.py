@@ -15,12 +15,11 @@ from actonce.server.http.responses import Refused
 from actonce.server.http.route import Answer, ErrorShape, Route
 from actonce.server.http.routes.chats import WRITES_CHATS, ChatKind
 from actonce.server.http.routes.tasks import CROWDED
-from actonce.server.http.streams import HEADERS
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpResponse
 
 
 class RunInput(Struct, rename="camel"):
-    """AG-UI's `RunAgentInput`. The thread is the conversation, and the run's id the key of its message."""
+    """AG-UI's `RunAgentInput`. The thread is the conversation, and a message's id its key."""
 
     thread_id: Annotated[str, Meta(examples=["ada"])]
     run_id: Annotated[str, Meta(examples=["m-1"])]
@@ -57,7 +56,7 @@ def _load_runs() -> ModuleType:
     scope=WRITES_CHATS,
     reach=lambda call, kind, body: f"{kind}/{_conversation_key(call, body)}",
     answer={200: Answer("AG-UI events, and last RUN_FINISHED or RUN_ERROR.", str, ("text/event-stream",))},
-    on_timeout="send it again with the same runId",
+    on_timeout="send it again with the same message id",
     body_types=(JSON,),
     large_body=True,
     errors=ErrorShape(RunError, _error),
@@ -69,4 +68,5 @@ async def run_agent(call: Call, kind: ChatKind, body: RunInput) -> HttpResponse:
         raise Refused(503, CROWDED)
     is_loaded = _load_runs.cache_info().currsize
     runs = _load_runs() if is_loaded else await call.values.run(HTTP_BODY_BYTES_MAX, _load_runs)  # in a thread
-    return HttpResponse(200, headers=HEADERS, stream=await runs.start_run(chat))
+    response: HttpResponse = await runs.start_run(chat)
+    return response

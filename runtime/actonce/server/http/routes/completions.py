@@ -1,5 +1,7 @@
 """Routes that serve the chats to OpenAI's clients, with a kind as the model."""
 
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
 from typing import Any, Literal, TypedDict
@@ -8,18 +10,24 @@ from urllib.parse import quote
 from actonce.core.errors import PayloadInvalid
 from actonce.core.http_protocol import JSON
 from actonce.features.chats.questions import digest
+from actonce.features.chats.usage import Usage
 from actonce.server.http.call import Call
 from actonce.server.http.chats.completions import ERRORS, NO_RETRY, Completion, CompletionRequest, housekeeping_answer
 from actonce.server.http.chats.conversation import Conversation, find_chat, header_text, visible_chats
-from actonce.server.http.chats.dialogue import Utterance, answer_texts, receive
+from actonce.server.http.chats.dialogue import HAD_HISTORY, answer_texts, receive
 from actonce.server.http.chats.following import TurnFollower
+from actonce.server.http.chats.messages import Said, Utterance, chat_mark, fingerprint_of, marked_chat
 from actonce.server.http.reach import own_conversation
 from actonce.server.http.responses import Refused, error_response, json_response
-from actonce.server.http.route import Answer, Parameter, Route
+from actonce.server.http.route import ANY_TOKEN, Answer, Parameter, Route
 from actonce.server.http.routes.chats import READS_CHATS, WRITES_CHATS, ChatKind
 from actonce.server.http.routes.tasks import CROWDED
 from actonce.server.http.streams import HEADERS
 from actonce_transports import HttpResponse
+
+_UNNAMED = "single-"
+"""Begins the key of a conversation that no request has named."""
+_END_OF_TIME_MS = 16**12 - 1
 
 
 class Model(TypedDict):
@@ -54,11 +62,27 @@ async def get_model(call: Call, kind: ChatKind) -> Model:
     return _model(find_chat(call, kind).kind)
 
 
+@Route("POST /v1/responses", scope=ANY_TOKEN, reach=own_conversation, answer={}, large_body=True, is_listed=False)
+async def create_response(call: Call) -> HttpResponse:
+    """Point a client of OpenAI's Responses API to chat completions."""
+    hint = "in Vercel's AI SDK openai.chat(MODEL), in LangChain use_responses_api=False"
+    return error_response(404, f"the Responses API is not served: use /v1/chat/completions ({hint})")
+
+
+def _is_named_by_user(call: Call, body: CompletionRequest) -> bool:
+    """A header wins even if it is empty, because a UI may pass on a `user` that its own user has written."""
+    chat = visible_chats(call).get(body.model)
+    if chat is None or chat.conversation_header.lower() in call.request.headers:
+        return False
+    return chat.history == "agent" and bool(body.user)
+
+
 def _conversation_key(call: Call, body: CompletionRequest) -> str:
     """Empty if neither the request nor its token names one."""
     chat = visible_chats(call).get(body.model)
     in_header = header_text(call, chat.conversation_header) if chat is not None else ""
-    return in_header or body.user or (call.caller.grant.key if call.caller.grant is not None else "")
+    named = body.user if _is_named_by_user(call, body) else in_header
+    return named or (call.caller.grant.key if call.caller.grant is not None else "")
 
 
 @Route(
@@ -84,30 +108,94 @@ async def create_completion(call: Call, body: CompletionRequest) -> HttpResponse
     is_marked = bool(header_text(call, "x-chat-task"))
     try:
         canned = await call.work_on_body(partial(housekeeping_answer, body, is_marked=is_marked))
-        return await _respond(call, body, canned or await _receive(call, body, key))
+        if canned is not None:
+            return await _respond(call, body, canned, answer_texts(canned, is_streamed=False))
+        return await _converse(call, body, key)
     except Refused as error:  # without a key, a retry could overtake a turn that is still to be written
         return error_response(error.status, str(error), None if key and error.status == 503 else NO_RETRY)
 
 
-async def _receive(call: Call, body: CompletionRequest, key: str | None) -> TurnFollower | str:
-    conversation = _conversation_key(call, body)
-    if not conversation and body.last_answer() is not None:
-        header = find_chat(call, body.model).conversation_header
-        raise PayloadInvalid(f"the agent keeps the history itself, so name the conversation in {header} or in `user`")
-    chat = Conversation(call, body.model, conversation or f"single-{digest(key or call.queries.new_id())}")
-    task_key = chat.task_key(key)
-    retry_of = None
-    if key is None:
-        fingerprint = await call.work_on_body(lambda: digest(chat.id, [one.text for one in body.messages], size=8))
-        task_key = f"{fingerprint}-{task_key}"
-        retry_of = fingerprint if header_text(call, "x-stainless-retry-count") not in ("", "0") else None
-    said = Utterance(text=body.new_text(), key=task_key, retry_of=retry_of, last_answer=body.last_answer())
-    return await receive(chat, said)
-
-
-async def _respond(call: Call, body: CompletionRequest, answer: TurnFollower | str) -> HttpResponse:
-    completion = Completion(id=f"chatcmpl-{call.queries.new_id()}", created=int(call.queries.wall()), request=body)
+async def _converse(call: Call, body: CompletionRequest, key: str | None) -> HttpResponse:
+    chat, said = await _read(call, body, key)
+    answer = await receive(chat, said)
     texts = answer_texts(answer, is_streamed=bool(body.stream))
+    if chat.chat.history == "client" and not _conversation_key(call, body):
+        texts = _with_mark(chat, said, answer, texts)
+    response = await _respond(call, body, answer, texts)
+    if isinstance(answer, str):
+        return response
+    cannot_return = said.is_whole or (chat.chat.history == "client" and key is None)
+    return replace(response, on_leave=chat.on_leave(answer.stop, by_default=cannot_return))
+
+
+async def _read(call: Call, body: CompletionRequest, key: str | None) -> tuple[Conversation, Utterance]:
+    spec = find_chat(call, body.model)
+    is_ui = "x-chat-task" in call.request.headers
+    *history, message = await call.work_on_body(body.read_messages)
+    conversation = _conversation_key(call, body)
+    if spec.history == "client":
+        key = None if is_ui else key  # a UI's key is that of the answer, and so new for "regenerate"
+        if not conversation and (marked := await call.work_on_body(partial(marked_chat, history))):
+            conversation = _UNNAMED + marked
+    elif not conversation and any(one.role == "assistant" for one in history):
+        raise PayloadInvalid(
+            f"the agent keeps the history itself, so name the conversation in {spec.conversation_header} or in `user`, "
+            "or declare the chat with history='client'"
+        )
+    seed = [key or call.queries.new_id(), *filter(None, [body.user])]
+    chat = Conversation(call, body.model, conversation or _UNNAMED + digest(*seed))
+    said = Utterance(
+        message=message,
+        history=history,
+        key=chat.task_key(key),
+        is_whole=is_ui,
+        is_anonymous=not conversation,
+        by_user=_is_named_by_user(call, body),
+    )
+    return chat, said if key is not None else await _with_fingerprint(chat, said, body.user)
+
+
+async def _with_fingerprint(chat: Conversation, said: Utterance, user: str | None) -> Utterance:
+    """The keys of equal requests begin alike, and sort with the latest first."""
+    call = chat.call
+    scope: object = chat.id
+    messages = [*said.history, said.message]
+    if chat.chat.history == "client":
+        messages = [one for one in messages if one.role in ("user", "assistant")]  # a system prompt may hold the time
+        if said.is_anonymous:
+            scope = [call.caller.token.key if call.caller.token is not None else "", user]
+    fingerprint = await call.work_on_body(partial(fingerprint_of, scope, messages))
+    countdown = _END_OF_TIME_MS - int(call.queries.wall() * 1000)
+    key = f"{fingerprint}-{countdown:x}-{said.key}{HAD_HISTORY if said.last_answer is not None else ''}"
+    is_retry = header_text(call, "x-stainless-retry-count") not in ("", "0")
+    return replace(said, key=key, fingerprint=fingerprint, is_retry=is_retry)
+
+
+async def _with_mark(
+    chat: Conversation, said: Utterance, answer: TurnFollower | str, texts: AsyncGenerator[str | None, None]
+) -> AsyncGenerator[str | None, None]:
+    """Ends the answer with the id of its conversation, once the next message has a reason to return there."""
+    async with aclosing(texts):
+        async for text in texts:
+            yield text
+    if isinstance(answer, str) or not said.is_anonymous or await _needs_mark(chat, answer):
+        yield chat_mark(chat.key.removeprefix(_UNNAMED))
+
+
+async def _needs_mark(chat: Conversation, answer: TurnFollower) -> bool:
+    imitates_one = marked_chat([Said("assistant", answer.shown)]) is not None
+    return imitates_one or bool(answer.turn.pending) or await chat.has_schedules() or await chat.has_memory()
+
+
+async def _respond(
+    call: Call, body: CompletionRequest, answer: TurnFollower | str, texts: AsyncGenerator[str | None, None]
+) -> HttpResponse:
+    completion = Completion(
+        id=f"chatcmpl-{call.queries.new_id()}",
+        created=int(call.queries.wall()),
+        request=body,
+        usage=Usage if isinstance(answer, str) else answer.usage,
+    )
     if body.stream:
         response = HttpResponse(200, headers=HEADERS, stream=completion.chunks(texts))
     else:

@@ -1,0 +1,139 @@
+"""A client's messages in one form for all protocols, and the lines that we add to an answer and read back. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from actonce.features.chats.events import PARAGRAPH
+from actonce.features.chats.questions import Question, digest
+
+RESTART_NOTICE = "\n\n---\n*Disregard the text above. The answer starts again:*\n\n"
+ACTED_NOTICE = "*The same message has already led to an action, so it was not run again. To run it, send it once more.*"
+BUSY_NOTICE = "*The same message is still being answered, so it was not run again. To run it, send it once more.*"
+ROLES = {"system": "system", "developer": "system", "user": "user", "assistant": "assistant"}
+"""Messages with other roles, as those of tools, are left out."""
+_VERDICTS = dict.fromkeys(("yes", "y", "approve"), True) | dict.fromkeys(("no", "n", "deny"), False)
+_REFERENCE = re.compile(r"\(approval ([0-9a-f]{8})\)")
+_CHAT_MARK = re.compile(r"\[chat\]: ([0-9a-f]{24})\s*\Z")
+_OWN_LINES = re.compile(rf'Reply "yes" or "no"\. {_REFERENCE.pattern}|{_CHAT_MARK.pattern}')
+_DATA_URL = re.compile(r"data:([^;,]{1,200})[;,]")
+_AUDIO_FORMATS = {"audio/wav": "wav", "audio/mp3": "mp3", "audio/mpeg": "mp3"}
+
+
+class File(NamedTuple):
+    """An attachment. Its `url` is a `data:` URL, or an address that we never fetch."""
+
+    url: str
+    media_type: str
+    name: str = ""
+
+    @classmethod
+    def at(cls, url: str, media_type: str, name: str = "") -> File:
+        """The type that a `data:` URL states wins over `media_type`."""
+        stated = _DATA_URL.match(url)
+        return cls(url, stated[1] if stated else media_type, name)
+
+    def as_part(self) -> dict[str, Any]:
+        """In the format of OpenAI's chat completions."""
+        if self.media_type.startswith("image/"):
+            return {"type": "image_url", "image_url": {"url": self.url}}
+        if self.media_type in _AUDIO_FORMATS and self.url.startswith("data:"):
+            audio = {"data": self.url.partition(",")[2], "format": _AUDIO_FORMATS[self.media_type]}
+            return {"type": "input_audio", "input_audio": audio}
+        return {"type": "file", "file": {"filename": self.name or "file", "file_data": self.url}}
+
+
+class Said(NamedTuple):
+    """One message."""
+
+    role: str
+    text: str
+    files: tuple[File, ...] = ()
+
+    @property
+    def verdict(self) -> bool | None:
+        """None unless it is a plain yes or no."""
+        return None if self.files else _VERDICTS.get(self.text.strip().rstrip(".!").casefold())
+
+    @property
+    def reference(self) -> str | None:
+        """The key of the question with which an answer ends."""
+        return next(reversed(_REFERENCE.findall(self.text)), None)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Utterance:
+    """A user's message, and what its request says about it."""
+
+    message: Said
+    history: Sequence[Said]
+    """The client's messages before it."""
+    key: str
+    """Of its task."""
+    has_id: bool = False
+    """The key comes from the message's own id, and so stays the same when the answer is regenerated."""
+    fingerprint: str | None = None
+    """Without a key from the client: how the keys of all equal requests begin."""
+    is_retry: bool = False
+    """A client's library has sent it again by itself."""
+    is_whole: bool = False
+    """The client is known to send all that it has, so an empty history means the start of the chat."""
+    is_anonymous: bool = False
+    """Nothing names its conversation, so an equal request may be another person's."""
+    by_user: bool = False
+    """Its conversation is named after a person, who may have several chats."""
+
+    @property
+    def last_answer(self) -> Said | None:
+        """What the client has last shown its user; None if it sends no history."""
+        return next((one for one in reversed(self.history) if one.role == "assistant"), None)
+
+    @property
+    def reference(self) -> str | None:
+        """The key of the question with which the client's history ends."""
+        return self.last_answer.reference if self.last_answer is not None else None
+
+
+def fingerprint_of(scope: object, messages: Sequence[Said]) -> str:
+    """Equal for equal messages. For texts, replicas of release 0.3.0 compute the same."""
+    return digest(scope, [[one.text, *one.files] if one.files else one.text for one in messages], size=8)
+
+
+def how_to_reply(key: str) -> str:
+    return f'Reply "yes" or "no". (approval {key})'
+
+
+def prompt(question: Question, before: str) -> str:
+    """`before`, and then the question."""
+    asks = "" if before.rstrip().endswith(question.question) else question.question
+    return PARAGRAPH.join(filter(None, (before, asks, how_to_reply(question.key))))
+
+
+def chat_mark(chat: str) -> str:
+    """Ends an answer. In Markdown it defines a link, which is not shown."""
+    return f"{PARAGRAPH}[chat]: {chat}"
+
+
+def marked_chat(history: Sequence[Said]) -> str | None:
+    """The id in the latest `chat_mark`."""
+    marks = (_CHAT_MARK.search(one.text) for one in reversed(history) if one.role == "assistant")
+    return next((mark[1] for mark in marks if mark is not None), None)
+
+
+def for_model(messages: Sequence[Said]) -> list[dict[str, Any]]:
+    """In the format of OpenAI's chat completions, without our own lines, which a model would imitate."""
+    converted = []
+    for role, written, files in messages:
+        text = _without_own_lines(written) if role == "assistant" else written
+        if role in ROLES and (text or files):
+            parts = [{"type": "text", "text": text}] if text else []
+            converted.append({"role": ROLES[role], "content": [*parts, *map(File.as_part, files)] if files else text})
+    return converted
+
+
+def _without_own_lines(answer: str) -> str:
+    answer = answer.rpartition(RESTART_NOTICE)[2].removeprefix(ACTED_NOTICE).removeprefix(BUSY_NOTICE)
+    return _OWN_LINES.sub("", answer).strip()

@@ -1,0 +1,176 @@
+"""Recognizes "regenerate" and "edit", which clients express by sending a history that lacks the latest turns.
+
+A *twin* of a message is an earlier turn with the same words after the same history.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import ExitStack
+from functools import partial
+from itertools import pairwise, takewhile
+
+import anyio
+
+from actonce.core.errors import WrongState
+from actonce.engine.status.chats import ChatTurn
+from actonce.engine.status.selection import Selection
+from actonce.engine.status.steps import paced
+from actonce.features.chats.events import PARAGRAPH
+from actonce.server.http.chats.conversation import RECENT_TURNS, Conversation, Message, TurnRow
+from actonce.server.http.chats.following import TurnFollower
+from actonce.server.http.chats.messages import ACTED_NOTICE, BUSY_NOTICE, Said, Utterance, fingerprint_of
+from actonce_crdt import same_value
+
+TWINS_MAX = 20
+TWIN_WAIT_S = 50.0
+"""Below the minute after which proxies commonly give up."""
+CANNOT_FORGET = (
+    "this request leaves out or changes earlier messages, which the agent keeps and cannot forget: "
+    "send the change as a new message, or start a new chat"
+)
+_UNSUCCESSFUL = ("failed", "stopped")
+_CHAT_KEY = re.compile(r"[0-9a-f]{24}(-\d+)?|(?P<fingerprint>[0-9a-f]{16})-.+")
+"""The keys that the routes for stock clients make."""
+
+
+async def answer_if_rewritten(chat: Conversation, said: Utterance, message: Message) -> TurnFollower | str | None:
+    """The answer that takes the place of a new turn, if the message has a twin that must not run again.
+
+    Raises:
+        WrongState: it replaces a turn that the agent remembers.
+    """
+    if chat.chat.history == "agent":
+        return await answer_of_twins(chat, await _compare_with_transcript(chat, said))
+    if said.fingerprint is not None:
+        if said.is_anonymous:
+            return await _notice_of_strangers(chat, said.fingerprint, is_retry=said.is_retry)
+        twins = await _turns_by_fingerprint(chat, said.fingerprint)
+    else:
+        recent = [] if said.has_id else await chat.recent_turns()
+        twins = [turn for turn in recent if turn.payload is not None and same_value(turn.payload, message.payload)]
+    answer = await answer_of_twins(chat, twins)
+    if answer is None:
+        await _stop_withdrawn_turn(chat, said)
+    return answer
+
+
+async def answer_of_twins(chat: Conversation, twins: Sequence[ChatTurn]) -> TurnFollower | str | None:
+    """None if the message may run again, because its twins have ended and left nothing behind."""
+    for twin in twins:
+        turn = chat.turn(twin.merged_into or twin.task)
+        if turn.done is None:
+            return TurnFollower(chat, twin.task)
+        if chat.call.queries.chat_activity(turn.task).has_acted:
+            if turn.state != "done":
+                return ACTED_NOTICE
+            return TurnFollower(chat, twin.task, preface=ACTED_NOTICE + PARAGRAPH)
+        if turn.state == "done" and (chat.chat.history == "agent" or twin.merged_into or await chat.has_memory()):
+            return TurnFollower(chat, twin.task)
+    return None
+
+
+# The client keeps the history
+
+
+async def _turns_by_fingerprint(chat: Conversation, fingerprint: str) -> list[ChatTurn]:
+    """The latest, in any conversation."""
+    queries = chat.call.queries
+    page = await paced(queries.tasks(Selection(limit=TWINS_MAX, kind=chat.chat.kind, search=f"{fingerprint}-")))
+    return [turn for row in page.rows if (turn := queries.chat_turn(row["task"])) is not None]
+
+
+async def _notice_of_strangers(chat: Conversation, fingerprint: str, *, is_retry: bool) -> str | None:
+    """These twins may be other people's, so nothing of them is shown. What they did after a question is asked again."""
+    chat.call.allowance.open_stream()
+    with anyio.move_on_after(TWIN_WAIT_S):
+        while True:
+            twins = await _turns_by_fingerprint(chat, fingerprint)
+            for twin in twins:
+                await _until_asked_or_done(chat, twin)
+                if chat.call.queries.chat_activity(twin.task).has_acted_unasked:
+                    return ACTED_NOTICE
+            if not is_retry or not any(map(_may_act_unasked, twins)):
+                return None
+            await anyio.sleep(1)  # its first attempt has waited for the same twins, and goes first
+    return BUSY_NOTICE
+
+
+def _may_act_unasked(turn: ChatTurn | None) -> bool:
+    return turn is not None and turn.done is None and not turn.asked
+
+
+async def _until_asked_or_done(chat: Conversation, turn: ChatTurn) -> None:
+    while _may_act_unasked(turn) and _may_act_unasked(chat.call.queries.chat_turn(turn.task)):
+        changed = anyio.Event()
+        with ExitStack() as watch:
+            watch.callback(chat.call.commands.watch_turn(turn.task, changed.set))
+            await changed.wait()
+
+
+async def _stop_withdrawn_turn(chat: Conversation, said: Utterance) -> None:
+    """The user no longer sees its message, so it must neither act nor hold up the chat with a question."""
+    current = chat.call.queries.current_chat_turn(chat.id)
+    if current is None or current.payload is None or current.task == chat.task_of(said.key):
+        return
+    if any(question.key == said.reference for question in current.pending):
+        return
+    if await chat.text_of(current) not in (one.text for one in said.history if one.role == "user"):
+        await chat.call.command(partial(chat.call.commands.cancel, current.task))
+
+
+# The agent keeps the history
+
+
+async def _compare_with_transcript(chat: Conversation, said: Utterance) -> list[ChatTurn]:
+    """The twins. A history that cannot be placed in the transcript is a program's own affair, and is ignored."""
+    sent = _texts_of_turns(said.history)
+    if not sent and not said.is_whole:
+        return []
+    for limit in (1, RECENT_TURNS):  # the latest turn settles nearly every request
+        rows = [row for row in (await chat.transcript(limit=limit))["turns"] if row["text"] is not None]
+        if rows and sent and rows[-1]["text"] == sent[-1] != said.message.text:
+            return []
+    twins = []
+    for row in rows[_end_of_history(said, sent, rows) :]:
+        is_same = row["text"] == said.message.text
+        if is_same:
+            twins.append(chat.turn(row["task"]))
+        if row["state"] not in _UNSUCCESSFUL:
+            if not is_same and not row["approvals"] and _was_in_this_chat(chat, said, row):
+                raise WrongState(CANNOT_FORGET)
+            break
+    return twins[::-1]
+
+
+def _texts_of_turns(history: Sequence[Said]) -> list[str]:
+    """The user's messages, without the replies to approvals."""
+    return [
+        one.text
+        for before, one in pairwise([Said("", ""), *history])
+        if one.role == "user" and (one.verdict is None or before.reference is None)
+    ]
+
+
+def _end_of_history(said: Utterance, sent: list[str], rows: list[TurnRow]) -> int:
+    """How many rows the client's history covers. The longest match wins, then a whole one, then the latest."""
+    if not sent:
+        return 0
+    shown = said.last_answer.text if said.last_answer is not None else ""
+    matches = []
+    for end, row in enumerate(rows, 1):
+        if row["text"] == sent[-1] and (row["answer"] or "").strip() in shown:
+            earlier = [one["text"] for one in rows[: end - 1] if one["state"] not in _UNSUCCESSFUL]
+            pairs = zip(reversed(earlier), reversed(sent[:-1]), strict=False)
+            length = len(list(takewhile(lambda pair: pair[0] == pair[1], pairs)))
+            matches.append((length, earlier == sent[:-1], end))
+    return max(matches)[2] if matches else len(rows)
+
+
+def _was_in_this_chat(chat: Conversation, said: Utterance, row: TurnRow) -> bool:
+    """False for a turn that the app has submitted itself, or that the person sent from another chat."""
+    key = _CHAT_KEY.fullmatch(row["task"].partition("/")[2])
+    if key is None or not said.by_user:
+        return key is not None
+    return key["fingerprint"] == fingerprint_of(chat.id, [*said.history, Said("user", row["text"] or "")])

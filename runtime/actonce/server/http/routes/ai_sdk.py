@@ -1,0 +1,130 @@
+"""Routes that serve the chats to `useChat` of Vercel's AI SDK."""
+
+from collections.abc import Iterable
+from functools import partial
+from typing import TypedDict
+
+from actonce.core.auth.tokens import Scope
+from actonce.core.errors import PayloadInvalid
+from actonce.core.http_protocol import JSON
+from actonce.server.http.call import Call
+from actonce.server.http.chats.ai_sdk_chunks import MessageWriter
+from actonce.server.http.chats.ai_sdk_requests import UiPart, UiRequest
+from actonce.server.http.chats.conversation import Conversation
+from actonce.server.http.chats.dialogue import receive, resolve
+from actonce.server.http.chats.following import TurnFollower
+from actonce.server.http.chats.messages import Utterance
+from actonce.server.http.chats.rewrites import answer_of_twins
+from actonce.server.http.reach import named_in_path
+from actonce.server.http.responses import Refused
+from actonce.server.http.route import Answer, ErrorShape, Route
+from actonce.server.http.routes.chats import READS_CHATS, WRITES_CHATS, ChatKind, ConversationKey
+from actonce.server.http.routes.tasks import CROWDED
+from actonce.server.http.streams import HEADERS
+from actonce_transports import HttpResponse
+
+
+class UiError(TypedDict):
+    """An error, as a chunk of the type "error"."""
+
+    type: str
+    errorText: str
+
+
+ERRORS = ErrorShape(UiError, lambda status, reason, code: UiError(type="error", errorText=reason))
+STREAM = Answer("A UI message stream.", str, ("text/event-stream",))
+
+
+@Route(
+    "POST /ai-sdk/{kind}",
+    scope=WRITES_CHATS,
+    reach=lambda call, kind, body: f"{kind}/{body.id}",
+    answer={200: STREAM},
+    on_timeout="send it again with the same message id",
+    body_types=(JSON,),
+    large_body=True,
+    errors=ERRORS,
+)
+async def send_ui_message(call: Call, kind: ChatKind, body: UiRequest) -> HttpResponse:
+    """Send a message or answer approvals, as the AI SDK's chat does."""
+    chat = await _open(call, kind, body.id)
+    last = body.messages[-1]
+    named = next((one for one in body.messages if one.id == body.message_id), last)
+    if answered := named.approvals("approval-responded"):
+        return _stream(chat, await resolve(chat, {one.id: one.approved is True for one in answered}), named.parts)
+    if last.role != "user":
+        raise PayloadInvalid("the last message is not the user's, and answers no approval: use resumeStream()")
+    return _stream(chat, await _send(chat, body))
+
+
+async def _send(chat: Conversation, body: UiRequest) -> TurnFollower | str:
+    *history, message = await chat.call.work_on_body(lambda: [one.said() for one in body.messages])
+    turns, key = await chat.turns_of_message(body.messages[-1].id, message)
+    if turns and body.trigger != "regenerate-message":
+        return TurnFollower(chat, turns[-1].task)
+    if (answer := await answer_of_twins(chat, turns[-1:])) is not None:
+        return answer
+    is_edit = body.message_id == body.messages[-1].id
+    return await receive(chat, Utterance(message=message, history=history, key=key, has_id=True, is_whole=is_edit))
+
+
+@Route(
+    "GET /ai-sdk/{kind}/{conversation}/stream",
+    scope=READS_CHATS,
+    reach=named_in_path,
+    answer={200: STREAM, 204: Answer("The chat has no turn, or the latest was stopped.")},
+    timed_out="this replica has not caught up",
+    on_timeout="ask another",
+    errors=ERRORS,
+)
+async def resume_ui_message(call: Call, kind: ChatKind, conversation: ConversationKey) -> HttpResponse:
+    """Read the latest answer again from its start, even if it has ended meanwhile."""
+    chat = await _open(call, kind, conversation)
+    call.allowance.open_stream()
+    turn = next((one for one in await chat.recent_turns() if one.payload is not None), None)
+    current = call.queries.current_chat_turn(chat.id)
+    if current is not None and current.approvals and (turn is None or turn.merged_into != current.task):
+        turn = current
+    if turn is None or turn.state == "stopped":
+        return HttpResponse(204)
+    typed_reply = max((reply.number for reply in turn.replies.values()), default=0)  # which began a new message
+    return _stream(chat, TurnFollower(chat, turn.task, after=typed_reply))
+
+
+class Stopped(TypedDict):
+    """The turns that were cancelled."""
+
+    tasks: list[str]
+
+
+@Route(
+    "POST /ai-sdk/{kind}/{conversation}/stop",
+    scope=(Scope.ADMIN, Scope.CHAT),
+    reach=named_in_path,
+    answer="The commands are stored.",
+    errors=ERRORS,
+)
+async def stop_ui_message(call: Call, kind: ChatKind, conversation: ConversationKey) -> Stopped:
+    """Cancel the unfinished turns of a chat, but not its reminders."""
+    chat = Conversation(call, kind, conversation)
+    await chat.catch_up()
+    tasks = [turn.task for turn in await chat.recent_turns() if turn.done is None and turn.payload is not None]
+    for task in tasks:  # the latest first, or it would start
+        await call.command(partial(call.commands.cancel, task))
+    return Stopped(tasks=tasks)
+
+
+async def _open(call: Call, kind: str, conversation: str) -> Conversation:
+    chat = Conversation(call, kind, conversation)
+    if call.request.crowded:
+        raise Refused(503, CROWDED)
+    await chat.catch_up()
+    return chat
+
+
+def _stream(chat: Conversation, answer: TurnFollower | str, continued: Iterable[UiPart] = ()) -> HttpResponse:
+    return HttpResponse(
+        headers={**HEADERS, "x-vercel-ai-ui-message-stream": "v1"},
+        stream=MessageWriter(continued).write(answer),
+        on_leave=chat.on_leave(answer.stop) if isinstance(answer, TurnFollower) else None,
+    )
