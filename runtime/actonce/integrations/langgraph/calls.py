@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import inspect
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -21,37 +20,60 @@ from typing import Any
 
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import var_child_runnable_config
-from langgraph.errors import GraphInterrupt
 from langgraph.types import interrupt
 
-from actonce import ConfigError, Context, EffectInDoubt
-from actonce.integrations.effects import EffectCall
+from actonce import EffectInDoubt
 from actonce.integrations.langgraph.journal import left
-from actonce.integrations.langgraph.records import Call
+from actonce.integrations.langgraph.records import Call, StorePut
 from actonce.integrations.langgraph.run import Run, current_run, graphs_in
 from actonce.integrations.langgraph.values import digest
 
 SCRATCHPAD = "__pregel_scratchpad"
 RUNTIME = "__pregel_runtime"
+SEND = "__pregel_send"
+RESUME = "__resume__"
 _COUNTERS = ("interrupt_counter", "subgraph_counter", "call_counter")
-_ENVELOPE = "langgraph"
 REPEATED = ("the question of a finished call",)
 """A skipped call passes this to `interrupt`, and takes its answers unchecked."""
 
 _enclosing: ContextVar[tuple[str, str]] = ContextVar("actonce_langgraph_call", default=("", ""))
 """The task and the key of the recorded call that runs here."""
-_enclosing_calls: ContextVar[tuple[str, ...]] = ContextVar("actonce_langgraph_calls", default=())
+_enclosing_calls: ContextVar[tuple[NodeCall, ...]] = ContextVar("actonce_langgraph_calls", default=())
 
 
 def enclosing_work() -> tuple[str, ...]:
     """The ids of the tasks, and the keys of the calls, that run here. Once any has finished, this cannot rerun."""
     options = (var_child_runnable_config.get() or {}).get("configurable", {})
-    return tuple(filter(None, [*tasks_in(options.get("checkpoint_ns", "")), *_enclosing_calls.get()]))
+    calls = [call.key for call in _enclosing_calls.get()]
+    return tuple(filter(None, [*tasks_in(options.get("checkpoint_ns", "")), *calls]))
+
+
+def put_in_store(run: Run, put: StorePut) -> None:
+    """Write to the store for the work that runs here."""
+    for call in _enclosing_calls.get():
+        call.puts.append(put)
+    run.add_store_put(put, until=enclosing_work())
 
 
 def tasks_in(namespace: str) -> tuple[str, ...]:
     """The ids of the tasks that a namespace names."""
     return tuple(part.rpartition(":")[2] for part in namespace.split("|") if ":" in part)
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Sender:
+    """Stands in for the function by which a task's code writes to the state, and notes the writes of each call."""
+
+    send: Callable[[Any], None]
+    owners: tuple[NodeCall, ...] = ()
+    """The calls whose config holds it, for a thread that has that and no context variables."""
+
+    def __call__(self, writes: Any) -> None:
+        writes = list(writes)
+        for call in _enclosing_calls.get() or self.owners:
+            if call.sender.send is self.send:
+                call.writes += [(channel, value) for channel, value in writes if channel != RESUME]
+        self.send(writes)
 
 
 class NodeCall:
@@ -69,6 +91,12 @@ class NodeCall:
             number = number_call(run, None if unstored else config, place)
             self.key = digest(f"{place} {number}".encode(errors="replace")).hex()
             self._record = run.thread.calls.get(self.key)
+            options = config["configurable"]
+            if not isinstance(options[SEND], _Sender):  # the node may pass its own config to an effect
+                options[SEND] = _Sender(options[SEND])
+        self.sender: _Sender = options[SEND]
+        self.writes: list[tuple[str, Any]] = []
+        self.puts: list[StorePut] = []
         self._original = config
         self.config = self._counting(config)
 
@@ -92,6 +120,8 @@ class NodeCall:
         assert self._record is not None
         assert self._record.result is not None
         self.repeat_interrupts(self._record.answers)
+        if self._record.writes is not None:
+            self.sender(self._run.session.values.load(self._record.writes, self._run.serde))
         return self._run.session.values.load(self._record.result, self._run.serde)
 
     def repeat_interrupts(self, count: int) -> None:
@@ -101,14 +131,18 @@ class NodeCall:
 
     @contextmanager
     def running(self) -> Iterator[None]:
+        with self._run.session.lock:
+            self._run.mutations.begin(self.key, enclosing_work())
         token = _enclosing.set((self._task, self.key))
-        outer = _enclosing_calls.set((*_enclosing_calls.get(), self.key))
+        outer = _enclosing_calls.set((*_enclosing_calls.get(), self))
         try:
             with _configured(self.config):
                 yield
         finally:
             _enclosing_calls.reset(outer)
             _enclosing.reset(token)
+            with self._run.session.lock:
+                self._run.mutations.end(self.key)
 
     async def enter(self) -> None:
         """Make its key the same for the next owner of the task."""
@@ -118,10 +152,16 @@ class NodeCall:
         """Record the result, for the journal's next step."""
         run = self._run
         with run.session.lock:
-            ref = run.session.values.add(result, run.serde)
-            run.add(
-                Call(thread=run.thread.id, checkpoint=self._checkpoints[""], key=self.key, result=ref, answers=answers)
+            record = Call(
+                thread=run.thread.id,
+                checkpoint=self._checkpoints[""],
+                key=self.key,
+                result=run.session.values.add(result, run.serde),
+                answers=answers,
+                writes=run.session.values.add(tuple(self.writes), run.serde) if self.writes else None,
             )
+            run.add(record, until=(self.key,))
+            run.mutations.finish(self.key, self._checkpoints.values())
             run.journal.release([self.key])
 
     def pause(self) -> None:
@@ -158,6 +198,7 @@ class NodeCall:
         scratchpad = config["configurable"][SCRATCHPAD]
         counters = {name: functools.partial(self._count, name, getattr(scratchpad, name)) for name in _COUNTERS}
         options = {**config["configurable"], SCRATCHPAD: dataclasses.replace(scratchpad, **counters)}
+        options[SEND] = _Sender(self.sender.send, (*self.sender.owners, self))
         return {**config, "configurable": options}
 
     def _count(self, name: str, counter: Callable[[], int]) -> int:
@@ -226,66 +267,3 @@ def answer_key(run: Run, config: RunnableConfig, request: bytes) -> str:
         failures = run.thread.failures(options["checkpoint_map"][""], root_task)
         place = f"{enclosing if enclosing_task == task else task} {request.hex()} {failures}"
         return digest(f"{place} {number_call(run, None, place)}".encode(errors="replace")).hex()
-
-
-# Effects
-
-
-async def perform_effect(effect: EffectCall, context: Context) -> Any:
-    """Make the call of a marked function in a durable run."""
-    node = current_node()
-    if node is None:
-        raise ConfigError(
-            f"the effect {effect.name!r} is not called by a node of the durable graph's own thread, so a takeover "
-            "could not recognize it: call the inner graph without a thread_id, as a subgraph"
-        )
-    run, config = node
-    call = NodeCall(run, config, effect.name)
-    if call.is_finished:
-        return call.recorded_result()
-    with run.effect_under_way():
-        return await _perform(effect, context, run, call)
-
-
-async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCall) -> Any:
-    await call.enter()
-    options = effect.options(key=f"{call.key}.{call.pauses}", returns=Any)
-    with call.running(), call.keeping_doubt():
-        outcome = await context.effect(
-            options, _with_envelope(effect.function, call, run), *effect.args, **effect.kwargs
-        )
-    answers = 0
-    if isinstance(outcome, dict) and _ENVELOPE in outcome:  # else it comes from a lookup, or from a resolved doubt
-        is_interrupted, answers, kind, data = outcome[_ENVELOPE]
-        call.repeat_interrupts(answers - call.answers - is_interrupted)  # those of an earlier attempt
-        outcome = run.serde.loads_typed((kind, data))
-        if is_interrupted:
-            call.pause()
-            raise GraphInterrupt(tuple(outcome))
-    call.finish(outcome, answers=answers)
-    return outcome
-
-
-def _with_envelope(function: Callable[..., Any], call: NodeCall, run: Run) -> Callable[..., Any]:
-    """The function, with a result that Actonce can store: LangGraph's serializer packs it, or the interrupt."""
-
-    def pack(value: Any, *, is_interrupted: bool = False) -> dict[str, Any]:
-        try:
-            kind, data = run.serde.dumps_typed(value)
-        except TypeError:  # the effect has happened, and a model would get this text anyway
-            kind, data = run.serde.dumps_typed(str(value))
-        return {_ENVELOPE: [is_interrupted, call.answers, kind, data]}
-
-    def call_sync(*args: Any, **kwargs: Any) -> dict[str, Any]:
-        try:
-            return pack(function(*args, **kwargs))
-        except GraphInterrupt as pause:
-            return pack(pause.args[0], is_interrupted=True)
-
-    async def call_async(*args: Any, **kwargs: Any) -> dict[str, Any]:
-        try:
-            return pack(await function(*args, **kwargs))
-        except GraphInterrupt as pause:
-            return pack(pause.args[0], is_interrupted=True)
-
-    return call_async if inspect.iscoroutinefunction(function) else call_sync

@@ -23,7 +23,7 @@ from actonce.integrations.langgraph.failures import without_url_keys
 from actonce.integrations.langgraph.journal import left
 from actonce.integrations.langgraph.owners import Owner
 from actonce.integrations.langgraph.records import Checkpoint, Drop, Leaf, Ref, ThreadRecord, Writes
-from actonce.integrations.langgraph.run import RUN_KEY, current_run
+from actonce.integrations.langgraph.run import RUN_KEY, Run, current_run
 from actonce.integrations.langgraph.session import Session, current_session
 from actonce.integrations.langgraph.thread import ERROR, Thread
 
@@ -31,6 +31,10 @@ COMMAND_TASK = "00000000-0000-0000-0000-000000000000"
 """The task id under which LangGraph stores the writes of a `Command` input."""
 START_PATH = "~__pregel_pull, __start__"
 INTERRUPT = "__interrupt__"
+UNTRACKED = "untracked"
+"""The kind of note that holds a write to an `UntrackedValue`."""
+_CALLERS = "callers"
+"""That of a `@task` which has written to the state. LangGraph drops such writes when it skips the calling node."""
 RETURN = "__return__"
 DELTA_COUNTERS: Final = "counters_since_delta_snapshot"
 
@@ -73,7 +77,10 @@ class Checkpointer(BaseCheckpointSaver[int]):
             thread = self._thread_of(session, config)
             root = options.get("checkpoint_map", {}).get("")
             found = thread.find(namespace, options.get("checkpoint_id"), root=root)
-            return None if found is None else self._load(session, found)
+            loaded = None if found is None else self._load(session, found)
+            if loaded is not None and (run := current_run()) and run.thread is thread:
+                _restore_unstored(run, namespace, loaded)
+            return loaded
 
     def list(
         self,
@@ -141,7 +148,7 @@ class Checkpointer(BaseCheckpointSaver[int]):
     ) -> RunnableConfig:
         """Store a checkpoint. In a durable run, it returns once the writes that led to it are replicated."""
         record = self._describe(config, checkpoint, metadata, new_versions)
-        _add_checkpoint(record, metadata)
+        _add_checkpoint(record, checkpoint, metadata)
         _replicate_blocking()
         return _config_of(record, record.id)
 
@@ -217,11 +224,15 @@ class Checkpointer(BaseCheckpointSaver[int]):
                 run.add(record, until=(left(record.checkpoint),))
                 run.is_flush_due |= run.has_unwritten_answer
                 return
-            run.add(record)
+            run.add(record, until=(task,))
             run.act_on_answers()
+            if RETURN in channels and any(not channel.startswith("__") for channel in channels):
+                run.notes.add(_CALLERS, (task, run.mutations.enclosing(task)), until=(task,))
             if RETURN in channels and not record.namespace:
                 run.add_returned(task, dict(writes)[RETURN])
-            run.journal.release([task, record.checkpoint, *options.get("checkpoint_map", {}).values()])
+            checkpoints = [record.checkpoint, *options.get("checkpoint_map", {}).values()]
+            run.mutations.finish(task, checkpoints)
+            run.journal.release([task, *checkpoints])
             run.is_flush_due |= not (run.has_free_start and path == START_PATH and not record.namespace)
 
     # Deleting and copying
@@ -308,7 +319,7 @@ class Checkpointer(BaseCheckpointSaver[int]):
     ) -> RunnableConfig:
         """As `put`."""
         record = self._describe(config, checkpoint, metadata, new_versions)
-        _add_checkpoint(record, metadata)
+        _add_checkpoint(record, checkpoint, metadata)
         await _replicate()
         return _config_of(record, record.id)
 
@@ -375,8 +386,27 @@ def _add(session: Session, records: Sequence[ThreadRecord]) -> None:
             session.save()
 
 
-def _add_checkpoint(checkpoint: Checkpoint, metadata: CheckpointMetadata) -> None:
+def _restore_unstored(run: Run, namespace: str, loaded: CheckpointTuple) -> None:
+    """Add what an uninterrupted run would still have in RAM. LangGraph applies a `Command`'s writes before any task."""
+    run.mutations.load_checkpoint(namespace, loaded.checkpoint)
+    writes = loaded.pending_writes
+    finished = {task for task, channel, _ in writes if channel not in WRITES_IDX_MAP}
+    nodes = finished - {task for task, channel, _ in writes if channel == RETURN}
+    heirs = {task: node for task, callers in run.notes.recovered(_CALLERS) for node in nodes.intersection(callers)}
+    writes += [(heirs[task], key, value) for task, key, value in writes if task in heirs and not key.startswith("__")]
+    values = {
+        (task if task in finished else COMMAND_TASK, key): value
+        for graph, task, key, value in run.notes.recovered(UNTRACKED)
+        if graph == namespace
+    }
+    writes.extend((task, key, value) for (task, key), value in values.items())
+
+
+def _add_checkpoint(checkpoint: Checkpoint, data: CheckpointData, metadata: CheckpointMetadata) -> None:
     if run := current_run():
+        if metadata.get("source") == "loop":
+            with run.session.lock:
+                run.mutations.add_checkpoint(checkpoint.namespace, data)
         run.add_checkpoint(checkpoint, ends_superstep=metadata.get("source") == "loop")
         return
     session = current_session()

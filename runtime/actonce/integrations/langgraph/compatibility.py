@@ -31,6 +31,7 @@ _USES = {
 }
 """The names that a function must use. A patch of something that is no longer called would silently record nothing."""
 _CONSTANTS = {
+    "langgraph._internal._constants:CONFIG_KEY_SEND": "__pregel_send",
     "langgraph._internal._constants:CONFIG_KEY_SCRATCHPAD": "__pregel_scratchpad",
     "langgraph._internal._constants:CONFIG_KEY_RUNTIME": "__pregel_runtime",
     "langgraph._internal._constants:CONFIG_KEY_CHECKPOINTER": "__pregel_checkpointer",

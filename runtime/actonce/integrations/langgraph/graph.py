@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Collection, Iterator
 from contextlib import aclosing, closing
 from typing import Any, TypeVar, cast
 
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import get_config_list, merge_configs
+from langgraph.channels import UntrackedValue
 from langgraph.checkpoint.base import BaseCheckpointSaver
 from langgraph.prebuilt import ToolNode
 from langgraph.pregel import Pregel
@@ -22,7 +23,7 @@ from actonce.integrations.langgraph.checkpointer import Checkpointer
 from actonce.integrations.langgraph.compatibility import allow_subgraphs_without_checkpoints
 from actonce.integrations.langgraph.importing import Import
 from actonce.integrations.langgraph.interrupts import check_interrupts
-from actonce.integrations.langgraph.invocation import Invocation, named_thread, with_thread
+from actonce.integrations.langgraph.invocation import Invocation, checked_speakers, named_thread, with_thread
 from actonce.integrations.langgraph.models import record_model_calls
 from actonce.integrations.langgraph.owners import Owner
 from actonce.integrations.langgraph.run import RUN_KEY, current_run
@@ -37,7 +38,9 @@ _ONLY_STATE = "actonce_needs_only_state"
 _FIRST_RUN_OPTIONS = ("checkpoint_id", "checkpoint_map")
 
 
-def durable(graph: _Graph, *, quota: str | None = None, thread: str | None = None) -> _Graph:
+def durable(
+    graph: _Graph, *, quota: str | None = None, thread: str | None = None, stream: bool | Collection[str] = False
+) -> _Graph:
     """Return a copy of a compiled graph for use in Actonce tasks. It has all the methods of the original.
 
     Its threads live in the task's conversation, and `thread_id` defaults to the conversation's key. When the handler
@@ -51,9 +54,11 @@ def durable(graph: _Graph, *, quota: str | None = None, thread: str | None = Non
             serializer, and each thread is imported from it on first use. It gets a `Store` unless it has one.
         quota: the name of a quota of the agent, to which every model call of a run is charged.
         thread: gives the graph a thread of its own, beside those of the conversation's other graphs.
+        stream: `invoke` and `ainvoke` emit the models' text to the task's readers: that of all nodes, or of these.
+            Both methods take it too.
 
     Raises:
-        ConfigError: this is not a compiled graph, or `thread` is not a name.
+        ConfigError: this is not a compiled graph, `thread` is not a name, or `stream` names no node.
     """
     if not isinstance(graph, Pregel):
         raise ConfigError(f"durable() needs a compiled graph, not {type(graph).__name__}: pass builder.compile()")
@@ -69,7 +74,15 @@ def durable(graph: _Graph, *, quota: str | None = None, thread: str | None = Non
     checkpointer._owner = owner
     store = store_for(original.store)
     bases = (type(graph),) if isinstance(graph, _Durable) else (_Durable, type(graph))
-    cls: Any = type(type(graph).__name__, bases, {"_quota": quota, "_owner": owner})  # `with_config` keeps the class
+    graphs = [original, *(subgraph for _, subgraph in original.get_subgraphs(recurse=True))]
+    channels = [channel for part in graphs for channel in getattr(part, "channels", {}).items()]
+    settings = {
+        "_quota": quota,
+        "_owner": owner,
+        "_speakers": checked_speakers(graph, stream),
+        "_untracked": frozenset(name for name, channel in channels if isinstance(channel, UntrackedValue)),
+    }
+    cls: Any = type(type(graph).__name__, bases, settings)  # `with_config` keeps the class
     copy = cls.__new__(cls)
     vars(copy).update(vars(original), checkpointer=checkpointer, store=store)
     copy.stream_eager = True  # so that a superstep's chunks come before its checkpoint
@@ -78,7 +91,7 @@ def durable(graph: _Graph, *, quota: str | None = None, thread: str | None = Non
     record_tool_calls()
     record_streams()
     check_interrupts()
-    for part in (copy, *(subgraph for _, subgraph in copy.get_subgraphs(recurse=True))):
+    for part in graphs:
         for node in getattr(part, "nodes", {}).values():
             if isinstance(node.bound, ToolNode):
                 mark_as_node(node.bound)
@@ -98,6 +111,8 @@ class _Durable:
 
     _quota: str | None
     _owner: Owner
+    _speakers: bool | Collection[str]
+    _untracked: frozenset[str]
 
     def invoke(self, input: Any, config: RunnableConfig | None = None, **options: Any) -> Any:
         """Run the graph, or continue the run that an earlier attempt of this task began."""

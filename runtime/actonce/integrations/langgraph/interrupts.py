@@ -1,7 +1,7 @@
 """Makes an answer count only for the value that was shown.
 
-LangGraph resumes a node from its start, and gives each `interrupt` the next answer without looking at its value. Here an
-answer to another value is passed over, so that the node asks again. The thread's own writes tell what was shown.
+LangGraph resumes a node from its start, and gives each `interrupt` the next answer without looking at its value. Here
+an answer to another value is passed over, so that the node asks again. The thread's own writes tell what was shown.
 
 A trial run before the resume would not do: the value could change once more, and the node's first part would repeat.
 """
@@ -17,14 +17,13 @@ from langchain_core.runnables import RunnableConfig
 from langgraph.types import Interrupt, interrupt
 
 from actonce import ConfigError, NonRetryable
-from actonce.integrations.langgraph.calls import REPEATED, current_node, number_call, tasks_in, unstored_graph
+from actonce.integrations.langgraph.calls import REPEATED, RESUME, current_node, number_call, tasks_in, unstored_graph
 from actonce.integrations.langgraph.checkpointer import COMMAND_TASK, INTERRUPT
 from actonce.integrations.langgraph.records import Writes
 from actonce.integrations.langgraph.run import Run, graphs_in
 from actonce.integrations.langgraph.shown import is_as_shown
 
 ASKS_MAX = 3
-_RESUME = "__resume__"
 _CURE = "Take the value from the state or a tool's arguments, or compute it in a @task"
 
 
@@ -75,7 +74,7 @@ def _was_shown(run: Run, config: RunnableConfig, value: Any, number: int) -> boo
         run.session.values.load(ref, run.serde)
         for record in run.thread.task_writes("", root, COMMAND_TASK)
         for _, channel, ref in record.writes
-        if channel != _RESUME
+        if channel != RESUME
     ]
     stored = run.serde.loads_typed(run.serde.dumps_typed(Interrupt(value))).value
     return any(is_as_shown(stored, one.value, edits=edits) for one in asked.get(number, ()))
@@ -107,6 +106,6 @@ def _questions_in(run: Run, records: Iterable[Writes]) -> dict[int, list[Interru
     for record in records:
         refs = {channel: ref for _, channel, ref in record.writes}
         if INTERRUPT in refs:
-            answers = load(refs[_RESUME]) if _RESUME in refs else []
+            answers = load(refs[RESUME]) if RESUME in refs else []
             asked[len(answers) + 1] = list(load(refs[INTERRUPT]))
     return asked

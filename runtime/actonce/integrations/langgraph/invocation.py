@@ -20,14 +20,17 @@ from actonce.integrations.effects import performing
 from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.langgraph import failures
 from actonce.integrations.langgraph.approving import Questions
-from actonce.integrations.langgraph.calls import perform_effect
+from actonce.integrations.langgraph.callbacks import TaskWatcher, restore_usage
 from actonce.integrations.langgraph.checkpointer import INTERRUPT
 from actonce.integrations.langgraph.importing import Import
+from actonce.integrations.langgraph.node_effects import perform_effect
 from actonce.integrations.langgraph.quota import Charges
 from actonce.integrations.langgraph.records import Checkpoint, Record
 from actonce.integrations.langgraph.run import RUN_KEY, Run, Verdicts
 from actonce.integrations.langgraph.session import current_session
-from actonce.integrations.langgraph.streams import EventTap, TaskNames, check_log_stream, event_handler
+from actonce.integrations.langgraph.streams import EventTap, check_log_stream, event_handler
+from actonce.integrations.langgraph.text_stream import Said, TextStream
+from actonce.integrations.langgraph.watched import given_objects
 
 _DONE = object()
 _TRIGGER = "branch:to:"
@@ -71,6 +74,9 @@ class Invocation:
         self._input = input
         self._config = with_thread(graph, config)
         self._options = {**options, "durability": "sync"}
+        self._speakers = _speakers(graph, self._options.pop("stream", None), is_invoke=needs_only_state)
+        self._options["context"] = _context(graph, (options if previous is None else previous._options).get("context"))
+        self._said: Said = [] if previous is None else previous._said
         self._charges: Charges | None = None
         self._graph = graph
         self._is_explicit = named_thread(graph, config) is not None
@@ -188,12 +194,26 @@ class Invocation:
             self._input = None
             configurable.pop("checkpoint_id", None)
             configurable.pop("checkpoint_map", None)
-        if "updates" in run.modes and not self._needs_only_state:
-            self._config = merge_configs(self._config, {"callbacks": [TaskNames(run)]})
+        run.streams_updates = "updates" in run.modes and not self._needs_only_state
+        self._watch_nodes()
+        return run
+
+    def _watch_nodes(self) -> None:
+        """Restore what skipped work has done beside its writes, and record that of the rest."""
+        run = self._run
+        graph = self._graph
+        whole = merge_configs(graph.config, self._outer_config, self._config)
+        context = self._options["context"]
+        run.mutations.watch(given_objects(run.context, context, whole["configurable"]), is_over=run.is_over)
+        handlers = [TaskWatcher(run, graph._untracked), *restore_usage(run, whole)]
+        if self._speakers:
+            handlers.append(TextStream(run, self._speakers, self._said))
+            modes = self._options["stream_mode"]  # models stream their tokens only for a reader
+            self._options["stream_mode"] = [*([modes] if isinstance(modes, str) else modes), "messages"]
         if graph._quota is not None:
             self._charges = Charges(run, graph._quota)
-            self._config = merge_configs(self._config, {"callbacks": self._charges.handlers})
-        return run
+            handlers += self._charges.handlers
+        self._config = merge_configs(self._config, {"callbacks": handlers})
 
     def _check_thread(self, recorded: list[Record]) -> None:
         """Refuse a thread that the graph may not share, or that is empty though the call continues it."""
@@ -270,7 +290,7 @@ class Invocation:
         """Record a chunk. Returns whether the reader gets it."""
         if not self._needs_only_state:  # the reader may stop here, and its task end before this generator is closed
             self._run.save()
-        elif _is_plain_update(chunk):
+        elif _is_unread(chunk):
             return False
         if self._is_resumed:
             _remove_cache_mark(chunk)
@@ -293,9 +313,37 @@ class Invocation:
             run.save()
 
 
-def _is_plain_update(chunk: Any) -> bool:
-    """`invoke` reads the updates only for their interrupts."""
-    return isinstance(chunk, tuple) and chunk[-2] == "updates" and INTERRUPT not in chunk[-1]
+def _speakers(graph: Any, stream: Any, *, is_invoke: bool) -> Any:
+    """The call's `stream=`, or else the graph's."""
+    if stream is None:
+        return is_invoke and graph._speakers
+    if stream and not is_invoke:
+        raise ConfigError("stream= is for invoke and ainvoke: the reader of a graph's own stream calls ctx.emit")
+    return checked_speakers(graph, stream)
+
+
+def checked_speakers(graph: Any, stream: Any) -> Any:
+    """Raises `ConfigError` unless this is a bool, or names nodes."""
+    if not isinstance(stream, bool):
+        graphs = [graph, *(subgraph for _, subgraph in graph.get_subgraphs(recurse=True))]
+        nodes = {name for one in graphs for name in getattr(one, "nodes", ())} - {START}
+        if not isinstance(stream, list | tuple | set) or not nodes.issuperset(stream):
+            raise ConfigError(f"stream={stream!r}: pass True, or a list of nodes out of {sorted(nodes)}")
+    return stream
+
+
+def _context(graph: Any, given: Any) -> Any:
+    """LangGraph would make this object itself, out of reach, and anew after each approval."""
+    schema = graph.context_schema
+    has_fields = hasattr(schema, "__dataclass_fields__") or hasattr(schema, "model_validate")
+    return schema(**given) if has_fields and isinstance(given, dict) else given
+
+
+def _is_unread(chunk: Any) -> bool:
+    """`invoke` reads no tokens, and the updates only for their interrupts."""
+    if isinstance(chunk, tuple):
+        return chunk[-2] == "messages" or (chunk[-2] == "updates" and INTERRUPT not in chunk[-1])
+    return isinstance(chunk, dict) and chunk.get("type") == "messages"
 
 
 def _remove_cache_mark(chunk: Any) -> None:

@@ -11,6 +11,7 @@ to the next `interrupt`. So some records are held back until resuming from them 
 - Interrupts, errors and the writes of a `Command`, until their checkpoint is *left*: its successor is entered.
 - Writes to the store, until the node or tool call that made them has finished, since it would make them again.
 - What a node or a tool call streams, for the same reason.
+- The result of a node or a tool call, while it is *blocked*: see `mutations.py`.
 """
 
 from __future__ import annotations
@@ -21,7 +22,17 @@ from collections.abc import Container, Iterable
 from dataclasses import dataclass
 
 from actonce import Context, Step
-from actonce.integrations.langgraph.records import Checkpoint, Chunks, End, Failure, Record, Ref, unpack_segment
+from actonce.integrations.langgraph.records import (
+    Checkpoint,
+    Chunks,
+    End,
+    Failure,
+    Note,
+    Record,
+    Ref,
+    Segment,
+    unpack_segment,
+)
 from actonce.integrations.langgraph.values import Values
 
 STEP_NAME = "langgraph"
@@ -58,9 +69,11 @@ class Journal:
         self.is_ended = False
         self.is_advancing = False
         """The graph is running, as opposed to waiting for the reader of its stream."""
+        self.blocked: dict[str, set[str]] = {}
+        """By its cause, the finished work that does not count as released."""
         self._values = values
         self._stored = stored
-        self._lock = lock
+        self.lock = lock
         self._written: set[Ref] = set()
         self._steps = 0
         self._held: list[_Held] = []
@@ -76,25 +89,25 @@ class Journal:
             segment = unpack_segment(await context.step(self._next_step(), _recorded, b""))
             self._steps += 1
             self._written.update(segment.nodes)
-            with self._lock:
+            with self.lock:
                 self._values.adopt(segment.nodes)
-            records += segment.records
+            records += (*segment.records, *segment.notes)
         self.is_ended = any(isinstance(record, End) for record in records)
         return records
 
     def add(self, record: Record, *, until: tuple[str, ...] = ()) -> None:
         """Queue a record for `flush`."""
-        with self._lock:
+        with self.lock:
             self._held.append(_Held(record, until))
 
     def add_chunk(self, chunk: Ref) -> None:
         """Note what the graph has streamed."""
-        with self._lock:
+        with self.lock:
             self._chunks.append(chunk)
 
     def close_chunks(self, after: str | None) -> bool:
         """Queue the chunks of a superstep that has ended, in place of its early ones. Returns whether it had any."""
-        with self._lock:
+        with self.lock:
             self._held = [held for held in self._held if not _is_early(held.record)]
             chunks = self._chunks
             self._chunks = []
@@ -104,19 +117,19 @@ class Journal:
 
     def rename(self, event: str, new: str) -> None:
         """Have the records that wait for one event wait for another."""
-        with self._lock:
+        with self.lock:
             for held in self._held:
                 if event in held.until:
                     held.until = tuple(new if one == event else one for one in held.until)
 
     def release(self, events: Iterable[str]) -> None:
         """These checkpoints were entered, or these tasks and calls have finished."""
-        with self._lock:
+        with self.lock:
             self._events.update(events)
 
     def end(self, failure: Failure | None = None) -> None:
         """Queue the end of the run, for `seal`. Later calls do nothing."""
-        with self._lock:
+        with self.lock:
             if not self.is_ended:
                 self.is_ended = True
                 self.add(Chunks(after=None, chunks=self._chunks), until=(SEALED,))
@@ -125,7 +138,7 @@ class Journal:
     def seal(self) -> None:
         """Release every record, the end included. From then on, a replay gets this end, even if it is a failure."""
         self.end()
-        with self._lock:
+        with self.lock:
             self._held = [held for held in self._held if not _is_early(held.record)]
             self.release([SEALED])
 
@@ -134,12 +147,12 @@ class Journal:
         async with self._writing:
             if self._error is not None:  # its records are missing, and later ones may build on them
                 raise self._error
-            with self._lock:
+            with self.lock:
                 segment = self._values.segment(self._take_released(), self._stored, self._written)
             if not segment.records:
                 return
             try:
-                await context.step(self._next_step(), _recorded, segment.pack())
+                await context.step(self._next_step(), _recorded, _with_notes_apart(segment).pack())
             except BaseException as error:
                 self._error = error
                 raise
@@ -156,10 +169,17 @@ class Journal:
         return released
 
     def _is_released(self, held: _Held) -> bool:
-        return SEALED in self._events or not held.until or not self._events.isdisjoint(held.until)
+        events = self._events.intersection(held.until).difference(*self.blocked.values())
+        return SEALED in self._events or not held.until or bool(events)
 
     def _next_step(self) -> Step:
         return Step(STEP_NAME, key=f"{self.name}.{self._steps}")
+
+
+def _with_notes_apart(segment: Segment) -> Segment:
+    notes = tuple(record for record in segment.records if isinstance(record, Note))
+    others: list[Record] = [record for record in segment.records if not isinstance(record, Note)]
+    return Segment(records=others, nodes=segment.nodes, notes=notes)
 
 
 def _is_early(record: Record) -> bool:

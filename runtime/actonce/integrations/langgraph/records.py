@@ -104,9 +104,11 @@ class Call(_Stored, frozen=True, tag="call"):
     """Times that `interrupt` has ended it."""
     doubt: str = ""
     """The key of its effect, if that was left in doubt."""
+    writes: Ref | None = None
+    """What it has written to the state through its config, beside its result."""
 
     def refs(self) -> list[Ref]:
-        return [] if self.result is None else [self.result]
+        return list(filter(None, (self.result, self.writes)))
 
 
 class Drop(_Stored, frozen=True, tag="drop"):
@@ -156,7 +158,17 @@ class End(_Stored, frozen=True, tag="end"):
     failure: Failure | None = None
 
 
-Record = ThreadRecord | StorePut | Chunks | End
+class Note(_Stored, frozen=True, tag="note"):
+    """See `Notes`."""
+
+    kind: str
+    value: Ref
+
+    def refs(self) -> list[Ref]:
+        return [self.value]
+
+
+Record = ThreadRecord | StorePut | Chunks | End | Note
 
 
 class Segment(_Stored, frozen=True):
@@ -166,6 +178,8 @@ class Segment(_Stored, frozen=True):
     nodes: dict[Ref, Node]
     bases: tuple[str, ...] = ()
     """In a thread's log: the checkpoints of other segments that it continues."""
+    notes: tuple[Note, ...] = ()
+    """In a journal. They are apart from the other records, among which release 0.3.0 would refuse them."""
 
     def pack(self) -> bytes:
         """The bytes for a step's result or an item of memory."""

@@ -16,7 +16,19 @@ from actonce import ConfigError, Context, GateClosed
 from actonce.integrations.langgraph import failures
 from actonce.integrations.langgraph.items import write_item
 from actonce.integrations.langgraph.journal import Journal, next_checkpoint
-from actonce.integrations.langgraph.records import Call, Checkpoint, Chunks, End, Record, Ref, StorePut, ThreadRecord
+from actonce.integrations.langgraph.mutations import Mutations
+from actonce.integrations.langgraph.notes import Notes
+from actonce.integrations.langgraph.records import (
+    Call,
+    Checkpoint,
+    Chunks,
+    End,
+    Note,
+    Record,
+    Ref,
+    StorePut,
+    ThreadRecord,
+)
 from actonce.integrations.langgraph.session import Session
 
 _Result = TypeVar("_Result")
@@ -87,7 +99,7 @@ class Run:
         self.namespaces = {""}
         """Those of the graphs that use the checkpointer."""
         self.task_names: dict[str, str] = {}
-        """By id, if the reader gets the updates of tasks."""
+        self.streams_updates = False
         self.is_tapped = False
         self._is_at_input = False
         """It resumes from its input, of which an undisturbed run streams no state."""
@@ -111,6 +123,8 @@ class Run:
         name = f"{self.thread.origin}.{session.runs[self.thread.id]}"
         self.journal = Journal(name=name, values=session.values, stored=self.thread.stored, lock=session.lock)
         self.journal.is_advancing = True
+        self.notes = Notes(self.journal, session.values, serde)
+        self.mutations = Mutations(self.journal, self.notes)
         session.journals[self.thread.id] = self.journal
 
     # Recovery
@@ -141,6 +155,8 @@ class Run:
                     self.resumed.add(recorded.namespace)
             elif isinstance(recorded, StorePut):
                 write_item(self.context, recorded)
+            elif isinstance(recorded, Note):
+                self.notes.recover(recorded)
             elif isinstance(recorded, Chunks):
                 self._recovered.append(recorded)
                 if recorded.early is not None:
@@ -224,9 +240,9 @@ class Run:
 
     def add_returned(self, task: str, value: Any) -> None:
         """Record the update that a `@task` of the graph streams."""
-        if task in self.task_names:
+        if self.streams_updates and task in self.task_names:
             item = self.session.values.add_chunk(((), "updates", {self.task_names[task]: value}), self.serde)
-            self.journal.add(Chunks(after=None, chunks=[], early=item))
+            self.journal.add(Chunks(after=None, chunks=[], early=item), until=(task,))
 
     def add_store_put(self, put: StorePut, *, until: tuple[str, ...]) -> None:
         """Write to the store for a node."""

@@ -23,7 +23,7 @@ from langgraph.store.base import (
 )
 
 from actonce import ConfigError
-from actonce.integrations.langgraph.calls import enclosing_work
+from actonce.integrations.langgraph.calls import put_in_store
 from actonce.integrations.langgraph.items import read_item, read_items, read_namespaces, write_item
 from actonce.integrations.langgraph.records import StorePut
 from actonce.integrations.langgraph.run import current_run
@@ -94,7 +94,7 @@ def _put(op: PutOp) -> None:
     if run is None:
         write_item(context, put)
     else:
-        run.add_store_put(put, until=enclosing_work())
+        put_in_store(run, put)
 
 
 def _unpack(item: bytes) -> dict[str, Any]:

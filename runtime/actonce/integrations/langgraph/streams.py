@@ -13,12 +13,12 @@ from collections.abc import Callable
 from typing import Any
 from uuid import uuid4
 
-from langchain_core.callbacks import BaseCallbackHandler
 from langchain_core.runnables import RunnableConfig
 from langchain_core.tracers.log_stream import LogStreamCallbackHandler
 from langgraph.pregel import main
 
 from actonce import ConfigError
+from actonce.integrations.langgraph.callbacks import NAMESPACE
 from actonce.integrations.langgraph.calls import enclosing_work, tasks_in
 from actonce.integrations.langgraph.journal import SEALED, next_checkpoint
 from actonce.integrations.langgraph.records import Chunks
@@ -26,7 +26,6 @@ from actonce.integrations.langgraph.run import Run, current_run
 
 _NODE_MODES = ("messages", "custom", "tools")
 """The other modes are streamed by a graph's loop."""
-_NAMESPACE = "langgraph_checkpoint_ns"
 
 _Item = tuple[tuple[str, ...], str, Any]
 """Namespace, mode and payload."""
@@ -93,7 +92,7 @@ class _QueueTap:
         graph = "|".join(namespace)
         until = (SEALED, *enclosing_work(), *tasks_in(graph))
         if mode == "messages":
-            until += tasks_in(payload[1].get(_NAMESPACE, ""))
+            until += tasks_in(payload[1].get(NAMESPACE, ""))
         elif mode not in _NODE_MODES:
             until = (*tasks_in(graph), next_checkpoint(graph))
         run.journal.add(Chunks(after=None, chunks=[], early=run.session.values.add_chunk(item, run.serde)), until=until)
@@ -104,22 +103,6 @@ def _message_id(message: Any) -> Any:
     return (
         (message.get("message_id") or message.get("id")) if isinstance(message, dict) else getattr(message, "id", None)
     )
-
-
-class TaskNames(BaseCallbackHandler):
-    """Notes the name of each task. The update of a `@task` needs it, and LangGraph does not stream that again."""
-
-    run_inline = True
-    ignore_llm = True
-    ignore_chat_model = True
-
-    def __init__(self, run: Run) -> None:
-        self._names = run.task_names
-
-    def on_chain_start(self, *_: Any, metadata: dict[str, Any] | None = None, **options: Any) -> None:
-        """The last part of a task's namespace is its name and its id."""
-        name, _colon, task = (metadata or {}).get(_NAMESPACE, "").rpartition("|")[2].rpartition(":")
-        self._names[task] = name
 
 
 def event_handler(config: RunnableConfig) -> Any:
@@ -171,7 +154,7 @@ class EventTap:
         """Record a live event, and pass it on."""
         if event["run_id"] != str(self._id):
             if current_run() is self._run:
-                self._record(event, (SEALED, *enclosing_work(), *tasks_in(event["metadata"].get(_NAMESPACE, ""))))
+                self._record(event, (SEALED, *enclosing_work(), *tasks_in(event["metadata"].get(NAMESPACE, ""))))
         elif event["event"] == "on_chain_end":
             self._record(event, (SEALED,))
         elif event["event"] == "on_chain_start":

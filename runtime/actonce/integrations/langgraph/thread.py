@@ -65,6 +65,7 @@ class Thread:
         self._own_segment = b""
         self._is_saved = True
         if memory is not None:
+            memory.reserve(self._name)  # a reminder that ran beside a waiting turn would fork the thread
             history = read_current(
                 reversed(memory.list(self._name)),
                 total=memory.counter(self._total_name).value,

@@ -1,0 +1,135 @@
+"""Makes the call of a marked function in a node.
+
+Its receipt is written before the journal's next step. So the result also holds all else that the function has done,
+and a function that raises leaves that in a note.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+from langgraph.errors import GraphInterrupt
+
+from actonce import ConfigError, Context
+from actonce.integrations.effects import EffectCall
+from actonce.integrations.langgraph.calls import NodeCall, current_node, put_in_store
+from actonce.integrations.langgraph.records import StorePut
+from actonce.integrations.langgraph.run import Run
+
+_ENVELOPE = "langgraph"
+_CHANGES = "changes"
+
+
+async def perform_effect(effect: EffectCall, context: Context) -> Any:
+    """Make the call of a marked function in a durable run."""
+    node = current_node()
+    if node is None:
+        raise ConfigError(
+            f"the effect {effect.name!r} is not called by a node of the durable graph's own thread, so a takeover "
+            "could not recognize it: call the inner graph without a thread_id, as a subgraph"
+        )
+    run, config = node
+    call = NodeCall(run, config, effect.name)
+    if call.is_finished:
+        return call.recorded_result()
+    with run.effect_under_way():
+        return await _perform(effect, context, run, call)
+
+
+async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCall) -> Any:
+    await call.enter()
+    options = effect.options(key=f"{call.key}.{call.pauses}", returns=Any)
+    envelope = _Envelope(call, run)
+    with call.running(), call.keeping_doubt():
+        try:
+            outcome = await context.effect(options, envelope.around(effect.function), *effect.args, **effect.kwargs)
+        except Exception:
+            for changes in run.notes.recovered(call.key)[-1:]:
+                envelope.restore(changes)
+            raise
+        if isinstance(outcome, dict) and outcome.keys() >= {_ENVELOPE, _CHANGES}:
+            envelope.restore(outcome[_CHANGES])
+    answers = 0
+    if isinstance(outcome, dict) and _ENVELOPE in outcome:  # else it comes from a lookup, or from a resolved doubt
+        is_interrupted, answers, kind, data = outcome[_ENVELOPE]
+        call.repeat_interrupts(answers - call.answers - is_interrupted)  # those of an earlier attempt
+        outcome = run.serde.loads_typed((kind, data))
+        if is_interrupted:
+            call.pause()
+            raise GraphInterrupt(tuple(outcome))
+    call.finish(outcome, answers=answers)
+    return outcome
+
+
+class _Envelope:
+    """A result that Actonce can store: LangGraph's serializer packs the function's own, or its interrupt."""
+
+    def __init__(self, call: NodeCall, run: Run) -> None:
+        self._call = call
+        self._run = run
+        self._has_run = False
+
+    def around(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        def call_sync(*args: Any, **kwargs: Any) -> dict[str, Any]:
+            self._begin()
+            try:
+                return self._pack(function(*args, **kwargs))
+            except GraphInterrupt as pause:
+                return self._pack(pause.args[0], is_interrupted=True)
+            except Exception:
+                if self._note_changes():
+                    self._run.context.from_thread(self._run.flush)
+                raise
+
+        async def call_async(*args: Any, **kwargs: Any) -> dict[str, Any]:
+            self._begin()
+            try:
+                return self._pack(await function(*args, **kwargs))
+            except GraphInterrupt as pause:
+                return self._pack(pause.args[0], is_interrupted=True)
+            except Exception:
+                if self._note_changes():
+                    await self._run.flush()
+                raise
+
+        return call_async if inspect.iscoroutinefunction(function) else call_sync
+
+    def restore(self, packed: list[Any]) -> None:
+        """Make the changes of a function that an earlier attempt has called."""
+        if self._has_run:
+            return
+        writes, puts, changes = self._run.serde.loads_typed(tuple(packed))
+        self._call.sender(map(tuple, writes))
+        for put in puts:
+            put_in_store(self._run, StorePut(*put))
+        with self._run.session.lock:
+            self._run.mutations.restore(changes)
+
+    def _begin(self) -> None:
+        self._has_run = True
+        with self._run.session.lock:
+            self._run.mutations.begin_effect(self._call.key)
+
+    def _pack(self, value: Any, *, is_interrupted: bool = False) -> dict[str, Any]:
+        run = self._run
+        try:
+            kind, data = run.serde.dumps_typed(value)
+        except TypeError:  # the effect has happened, and a model would get this text anyway
+            kind, data = run.serde.dumps_typed(str(value))
+        packed = {_ENVELOPE: [is_interrupted, self._call.answers, kind, data]}
+        return packed | {_CHANGES: changes} if (changes := self._changes()) else packed
+
+    def _note_changes(self) -> bool:
+        if changes := self._changes():
+            self._run.notes.add(self._call.key, changes)
+        return bool(changes)
+
+    def _changes(self) -> list[Any]:
+        run = self._run
+        call = self._call
+        with run.session.lock:
+            changes = [call.writes, list(map(msgspec.structs.astuple, call.puts)), run.mutations.end_effect(call.key)]
+        return list(run.serde.dumps_typed(changes)) if any(changes) else []

@@ -1,0 +1,101 @@
+"""The objects that a node can change in place: the run's context, and the values of a graph's state."""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import is_dataclass
+from operator import is_
+from typing import Any
+
+from langchain_core.messages import BaseMessage
+
+from actonce import Context
+
+_CURE = "return the value in the graph's state"
+_ATOMS = frozenset((str, int, float, bool, bytes, type(None)))
+_END = object()
+
+
+class GivenObject:
+    """The context of a run, or a value in its `configurable`."""
+
+    def __init__(self, context: Context, name: str, value: object) -> None:
+        self.name = name
+        self._state = context.run_state(value, name=name, cure=_CURE)
+        self._watch = self._state.watch
+        self._before = self._watch.snapshot()
+
+    def take_changes(self) -> Any:
+        """Those since the last call, for `restore`; None if there are none."""
+        changes = self._before.changes()
+        if not changes:
+            return None
+        dumped = self._watch.dump(self._before, changes)
+        self._before = self._watch.snapshot()
+        return dumped
+
+    def restore(self, dumped: Any) -> None:
+        """Raises `ConfigError` if the changes could not be stored, or no longer fit."""
+        for change in self._watch.load(dumped, self._watch.roots):
+            change.apply()
+
+
+def given_objects(context: Context, run_context: object, configurable: dict[str, Any]) -> list[GivenObject]:
+    """What the handler has passed to a run, and may read afterwards."""
+    values = {f"configurable[{name!r}]": one for name, one in configurable.items() if _is_of_app(name)}
+    values["context"] = run_context
+    return [GivenObject(context, name, one) for name, one in values.items() if type(one) not in _ATOMS]
+
+
+def _is_of_app(name: str) -> bool:
+    return not name.startswith(("__", "branch:", "checkpoint_"))
+
+
+class StateValues:
+    """The values of a checkpoint, which its nodes share. LangGraph stores one again only if a node returns it."""
+
+    def __init__(self, checkpoint: Any) -> None:
+        values = checkpoint["channel_values"]
+        self._values = {name: one for name, one in values.items() if _is_of_app(name) and type(one) not in _ATOMS}
+        self._versions = dict(checkpoint["channel_versions"])
+        self._parts = {name: _parts_of(one) for name, one in self._values.items()}
+
+    def take_changes(self) -> Any:
+        """The version and the value of each channel that has changed since the last call; None if none has."""
+        changed = {}
+        for name, value in self._values.items():
+            parts = _parts_of(value)
+            if len(parts) != len(self._parts[name]) or not all(map(is_, parts, self._parts[name])):
+                self._parts[name] = parts
+                changed[name] = (self._versions.get(name), value)
+        return changed or None
+
+
+def _parts_of(value: Any) -> list[Any]:
+    """All that it holds, but only the fields of a message, since a history is long and is compared for each node."""
+    parts: list[Any] = []
+    seen = set()
+    pending = [value]
+    while pending:
+        one = pending.pop()
+        if type(one) in _ATOMS or id(one) in seen:
+            continue
+        seen.add(id(one))
+        if BaseMessage in type(one).__mro__:
+            parts += vars(one).values()
+            pending += vars(one).get("tool_calls", ())
+        else:
+            inner = _items_of(one)
+            parts += (*inner, _END)
+            pending += inner
+    return parts
+
+
+def _items_of(value: Any) -> list[Any]:
+    if isinstance(value, dict):
+        return [*value, *value.values()]
+    if isinstance(value, list | tuple | set | deque):
+        return list(value)
+    if is_dataclass(value):
+        return [getattr(value, name, None) for name in value.__dataclass_fields__]
+    return list(vars(value).values()) if hasattr(value, "model_dump") else []
