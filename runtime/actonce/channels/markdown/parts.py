@@ -10,6 +10,7 @@ from itertools import accumulate, groupby
 from actonce.channels.markdown.blocks import Block, Span
 from actonce.channels.markdown.dialect import Dialect
 from actonce.channels.markdown.reading import read_blocks
+from actonce.channels.markdown.syntax import CommonMarkParser, Parser
 from actonce.channels.splitting import split_text
 
 LIMIT_MIN = 64
@@ -21,10 +22,10 @@ WIDEST_CHARACTER = Span("&&", frozenset({"strong", "em", "s"}))
 
 def render_markdown(text: str, dialect: Dialect) -> str:
     """Markdown in a service's markup, however long it is."""
-    return dialect.render([_with_links(block, dialect.can_link) for block in read_blocks(text)])
+    return dialect.render([_with_links(block, dialect.can_link) for block in read_blocks(text, Parser())])
 
 
-def markdown_parts(text: str, dialect: Dialect, *, limit: int) -> list[str]:
+def markdown_parts(text: str, dialect: Dialect, *, limit: int, parser: type[CommonMarkParser] = Parser) -> list[str]:
     """Markdown as messages in a service's markup. Each is valid alone, not blank, and of a size of at most `limit`.
 
     A block or a link that fits in one message is not split.
@@ -34,7 +35,7 @@ def markdown_parts(text: str, dialect: Dialect, *, limit: int) -> list[str]:
     """
     if limit < LIMIT_MIN:
         raise ValueError(f"limit={limit}: use at least {LIMIT_MIN}")
-    blocks = [_made_to_fit(block, dialect, limit) for block in read_blocks(text)]
+    blocks = [_made_to_fit(block, dialect, limit) for block in read_blocks(text, parser())]
     return list(_Splitter(blocks, dialect, limit).parts())
 
 

@@ -9,7 +9,7 @@ from markdown_it.token import Token
 
 from actonce.channels.markdown.blocks import BULLET, Block, Container, Span
 from actonce.channels.markdown.inline import read_spans
-from actonce.channels.markdown.syntax import LINE_END, Parser
+from actonce.channels.markdown.syntax import LINE_END, CommonMarkParser
 from actonce.channels.markdown.tables import Row, table_block
 
 MARKS = "\n\r\\`*_~[]<>&!#+-.:)"
@@ -22,10 +22,10 @@ LANGUAGE = re.compile(r"[A-Za-z0-9_+#.-]{1,32}(?!\S)")
 CELL_BORDER = re.compile(r"(?<!\\)\|")
 
 
-def read_blocks(text: str) -> list[Block]:
+def read_blocks(text: str, parser: CommonMarkParser) -> list[Block]:
     """The blocks of a text. One that would take too long to format is a single block, as it was written."""
     if sum(map(text.count, MARKS)) + _possible_cells(text) <= MARKS_MAX:
-        reader = _Reader(text)
+        reader = _Reader(text, parser)
         if reader.link_chars <= len(text) + REPEATED_URL_CHARS_MAX and (blocks := reader.read()):
             return blocks
     return [Block([Span(text)])] if text.strip() else []
@@ -44,8 +44,8 @@ def _possible_cells(text: str) -> int:
 class _Reader:
     """One pass over the tokens of a text."""
 
-    def __init__(self, text: str) -> None:
-        self._parser = Parser()
+    def __init__(self, text: str, parser: CommonMarkParser) -> None:
+        self._parser = parser
         tokens = self._parser.parse(text)
         targets = list(_link_targets(tokens))
         self.link_chars = sum(map(len, targets))
@@ -78,6 +78,8 @@ class _Reader:
                     self._add_code(token.content.removesuffix("\n"), token.info.strip())
                 case "table_open":
                     self._add(table_block(self._read_rows()))
+                case "formula":
+                    self._add(Block([Span(token.content)]))
                 case "hr":
                     self._add(Block([Span(RULE)]))
                 case "definition" if token.meta["url"] not in self._targets:

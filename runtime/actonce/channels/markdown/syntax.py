@@ -6,8 +6,11 @@ import re
 import string
 
 from markdown_it import MarkdownIt
-from markdown_it.rules_block import StateBlock, paragraph
+from markdown_it.rules_block import StateBlock, blockquote, hr, list_block, paragraph
 from markdown_it.rules_inline import StateInline
+
+from actonce.channels.markdown.emphasis import pair_marks, read_marks
+from actonce.channels.markdown.verbatim import read_formula_block, read_verbatim, unless_text
 
 LEVELS_MAX = 16
 """A quote takes one level and a list two."""
@@ -28,8 +31,8 @@ def escape_markdown(text: str) -> str:
     return STRUCTURAL_SPACE.sub(lambda found: f"&#{ord(found[0])};", escaped)
 
 
-class Parser(MarkdownIt):
-    """What it does not accept stays text."""
+class CommonMarkParser(MarkdownIt):
+    """What it does not accept stays text. Release 0.3.0 used it as it is, which `replay.py` relies on."""
 
     def __init__(self) -> None:
         options = {"html": False, "maxNesting": LEVELS_MAX + 4, "inline_definitions": True}
@@ -49,6 +52,23 @@ class Parser(MarkdownIt):
     def normalizeLinkText(self, link: str) -> str:
         """Show an autolink as it was written."""
         return link
+
+
+class Parser(CommonMarkParser):
+    """Departs from CommonMark where that drops characters which a model meant as text."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.disable(["emphasis", "strikethrough", "balance_pairs", "bare_url"])
+        self.inline.ruler.after("text", "verbatim", read_verbatim)
+        self.inline.ruler.after("verbatim", "marks", read_marks)
+        self.inline.ruler2.before("fragments_join", "marks", pair_marks)
+        blocks = self.block.ruler
+        interrupted = ["paragraph", "reference", "blockquote"]
+        blocks.before("table", "formula", read_formula_block, {"alt": interrupted})
+        blocks.at("blockquote", unless_text(blockquote), {"alt": [*interrupted, "list"]})
+        blocks.at("hr", unless_text(hr), {"alt": [*interrupted, "list"]})
+        blocks.at("list", unless_text(list_block), {"alt": interrupted})
 
 
 def _too_deep(state: StateBlock, start: int, end: int, silent: bool) -> bool:
