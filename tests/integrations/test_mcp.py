@@ -186,6 +186,9 @@ async def test_a_model_corrects_pauses_and_deletes_a_schedule(tmp_path):
         assert "needs a time zone" in await tools.error("schedule", **given)
         row = await tools.call("schedule", **given, tz="Europe/Berlin")
         assert row["next"] == "2999-01-01T08:00:00Z"
+        unused = {"cron": "", "every": "", "missed": "", "overlap": None, "text": ""}
+        typed = await tools.call("schedule", **given | unused | {"at": "2999-1-1 9.00", "tz": "Europe/Berlin"})
+        assert typed == row
         paused = {**row, "paused": True, "next": None}
         for action, rows in (("pause", [paused]), ("resume", [row]), ("delete", [])):
             await tools.call("change_schedule", **which, action=action)

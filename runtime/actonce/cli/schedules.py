@@ -55,7 +55,7 @@ def list_(conversation: str | None, limit: int, after: str, at: str, secret_file
 @click.option("--cron", metavar="LINE", help="Run at the times of this cron line.")
 @click.option("--every", metavar="DURATION", help="Run with this period, counted from now.")
 @click.option("--once", metavar="TIME", help="Run once, at this time.")
-@click.option("--tz", metavar="ZONE", help="The time zone of --cron or --once, such as Europe/Berlin.")
+@click.option("--tz", metavar="ZONE", help="The time zone, such as Europe/Berlin.")
 @click.option(
     "--missed",
     type=click.Choice(["skip", "once", "all"]),
@@ -75,7 +75,7 @@ def create(payload: str, once: str | None, at: str, secret_file: Path | None, as
 
     Each occurrence is a task of KIND with PAYLOAD, which is JSON, or - to read it from stdin.
     """
-    if sum(one is not None for one in (fields["cron"], fields["every"], once)) != 1:
+    if sum(bool(one) for one in (fields["cron"], fields["every"], once)) != 1:
         raise click.UsageError("give exactly one of --cron, --every and --once")
     body = {**fields, "payload": parse_payload(payload), "at": once}
     row = Client(at, secret_file).post("/schedules", body, repeatable=True)

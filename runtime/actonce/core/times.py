@@ -9,6 +9,8 @@ from email.utils import parsedate_to_datetime
 from functools import cache
 from zoneinfo import ZoneInfo, available_timezones
 
+from actonce.core.time_spelling import is_time_of_day, respell_time
+
 TIME_ADVICE = "use unix seconds, or a time such as 2026-11-21T09:00:00Z or '2026-11-21 09:00 Europe/Berlin'"
 ZONE_ADVICE = "name one such as 'Europe/Berlin', 'UTC' or '+05:30'"
 
@@ -20,6 +22,45 @@ _UNIX = re.compile(r"\d{10,}(?:\.\d+)?")
 _OFFSET = re.compile(r"(?:UTC|GMT)? ?([+-])([01]?\d|2[0-3])(?::?([0-5]\d))?", re.IGNORECASE)
 _WITH_ZONE = re.compile(r"(\d{4}\S+(?: \d\S*)?)(?: +([^\d\s].*)|\[(.+)\])")
 _MAIL_DATE = re.compile(r"(?:[A-Za-z]{3}, )?\d\d? [A-Za-z]{3} \d{4} [\d:]+ (?:GMT|UTC?|[+-]\d{4})")
+_REGIONS = {
+    "America/New_York": ("ET", "EST", "EDT"),
+    "America/Chicago": ("CT", "CST", "CDT"),
+    "America/Denver": ("MT", "MST", "MDT"),
+    "America/Phoenix": ("MST",),
+    "America/Los_Angeles": ("PT", "PST", "PDT"),
+    "Europe/London": ("BST",),
+    "Europe/Berlin": ("CEST",),
+    "Asia/Kolkata": ("IST",),
+    "Asia/Jerusalem": ("IST",),
+    "Europe/Dublin": ("IST",),
+    "Asia/Dhaka": ("BST",),
+    "Asia/Shanghai": ("CST",),
+    "Asia/Manila": ("PST",),
+    "Asia/Seoul": ("KST",),
+    "Asia/Tokyo": ("JST",),
+    "Australia/Sydney": ("AEST", "AEDT"),
+    "Australia/Brisbane": ("AEST",),
+}
+"""People write an abbreviation for a region's clocks all year. In the database, EST and MST are fixed offsets."""
+
+
+def regions_of(name: object) -> list[tzinfo]:
+    """The zones that an abbreviation may mean; none for anything else."""
+    word = name.strip().upper() if isinstance(name, str) else ""
+    return [ZoneInfo(region) for region, words in _REGIONS.items() if word in words]
+
+
+def find_meant_zone(value: object) -> tzinfo | None:
+    """As `find_zone`, but an abbreviation of one region means that region."""
+    regions = regions_of(value)
+    return regions[0] if len(regions) == 1 else find_zone(value)
+
+
+def zone_advice(value: object) -> str:
+    """What to write instead of a refused zone."""
+    city = f"/{value}".strip().lower().replace(" ", "_")
+    names = [*map(str, regions_of(value))] or sorted(name for key, name in _zone_names().items() if key.endswith(city))
+    return f"write {' or '.join(map(repr, names))}" if names else ZONE_ADVICE
 
 
 def find_zone(value: object) -> tzinfo | None:
@@ -51,15 +92,18 @@ def _zone_names() -> dict[str, str]:
     return {name.lower(): name for name in available_timezones()}
 
 
-def read_time_s(value: object) -> float:
-    """The unix seconds of a number, an aware datetime, or text that states either.
+def read_time_s(value: object, tz: object = None) -> float:
+    """The unix seconds of a number, a datetime, or text that states either. One without a zone is in `tz`.
 
     Raises:
-        ValueError: it is none of these; the message says why and what to write.
+        ValueError: it is none of these, or has no zone; the message says why and what to write.
     """
+    if isinstance(value, int | float) and 2e11 < value < 2.1e13:  # perhaps the digits of a date and a time
+        value = str(value)
     if isinstance(value, str):
-        text = " ".join(value.split())
-        value = float(text) if _UNIX.fullmatch(text) else _read_datetime(text)
+        value = _read_text(" ".join(value.split()))
+    if isinstance(value, datetime) and value.utcoffset() is None and tz is not None:
+        value = _in_named_zone(value, tz)
     if isinstance(value, datetime):
         if value.utcoffset() is None:
             raise ValueError(f"a time needs a time zone; {TIME_ADVICE}")
@@ -71,23 +115,32 @@ def read_time_s(value: object) -> float:
     return value
 
 
-def _read_datetime(text: str) -> datetime | None:
+def _read_text(text: str) -> datetime | float | None:
     if _MAIL_DATE.fullmatch(text):
         with suppress(ValueError):
             time = parsedate_to_datetime(text)
             return time if time.tzinfo is not None else time.replace(tzinfo=UTC)  # -0000 is UTC too
+    text = respell_time(text)
+    if _UNIX.fullmatch(text):
+        return float(text)
+    if is_time_of_day(text):
+        raise ValueError(f"begin with the date, year first; {TIME_ADVICE}")
     time_or_none = _read_iso(text)
     parts = _WITH_ZONE.fullmatch(text)
     if time_or_none is not None or parts is None:
         return time_or_none
     local = _read_iso(parts[1])
-    if local is None:
-        return None
-    name = parts[2] or parts[3]
-    zone = find_zone(name)
+    return None if local is None else _in_named_zone(local, (parts[2] or parts[3]).strip("()"))
+
+
+def _in_named_zone(local: datetime, name: object) -> datetime:
+    zone = find_meant_zone(name)
     if zone is None:
-        raise ValueError(f"{name!r} is no time zone: {ZONE_ADVICE}")
-    return _in_zone(local, zone)
+        raise ValueError(f"{name!r} is no time zone: {zone_advice(name)}")
+    try:
+        return _in_zone(local, zone)
+    except ValueError:  # in the hour that repeats, EST says which is meant
+        return _in_zone(local, find_zone(name) or zone)
 
 
 def _read_iso(text: str) -> datetime | None:

@@ -18,12 +18,13 @@ import anyio
 
 from actonce import ActonceError, Client, ConfigError, NoSuchTask, __version__, to_json
 from actonce.integrations.extras import needs_extra
+from actonce.model.schedule import unless_blank
 
 with needs_extra("mcp"):
     from mcp.server.mcpserver import MCPServer
     from mcp.server.mcpserver.exceptions import ToolError
     from mcp.types import ToolAnnotations
-    from pydantic import Field
+    from pydantic import BeforeValidator, Field
 
 __all__ = ["create_server"]
 
@@ -226,12 +227,16 @@ class _Tools:
         cron: Annotated[str | None, Field(description='Minute, hour, day, month, weekday: "0 9 * * mon".')] = None,
         every: Annotated[str | None, Field(description='A period that is counted from now, such as "2h".')] = None,
         at: Annotated[str | None, Field(description='A single time, such as "2026-11-21 09:00" with `tz`.')] = None,
-        tz: Annotated[str | None, Field(description='The zone of `cron` or `at`, such as "Europe/Berlin".')] = None,
+        tz: Annotated[str | None, Field(description='The time zone, such as "Europe/Berlin".')] = None,
         missed: Annotated[
-            Literal["skip", "once", "all"] | None, Field(description="Which missed times run after an outage or pause.")
+            Literal["skip", "once", "all"] | None,
+            BeforeValidator(unless_blank),
+            Field(description="Which missed times run after an outage or pause."),
         ] = None,
         overlap: Annotated[
-            Literal["skip", "queue", "allow"], Field(description="What a run does while the previous is unfinished.")
+            Literal["skip", "queue", "allow"] | None,
+            BeforeValidator(unless_blank),
+            Field(description="What a run does while the previous is unfinished."),
         ] = "skip",
         conversation: ConversationId = None,
         text: Text = None,
@@ -249,7 +254,7 @@ class _Tools:
             at=at,
             tz=tz,
             missed=missed,
-            overlap=overlap,
+            overlap=overlap or "skip",
             conversation=conversation,
         )
 
@@ -275,9 +280,9 @@ class _Tools:
 
 def _value_or_text(value: Json, text: str | None, *, name: str) -> Json:
     """The SDK parses JSON in a string, for hosts that send objects so, unless the argument takes only text."""
-    if text is None:
+    if text is None or (not text and value is not None):
         return value
-    if value is not None:
+    if value not in (None, ""):
         raise ToolError(f"give `{name}` or `text`, not both")
     return text
 

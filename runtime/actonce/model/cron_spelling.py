@@ -6,6 +6,7 @@ import re
 from typing import NamedTuple
 
 from actonce.core.errors import ConfigError
+from actonce.core.time_spelling import MONTHS
 
 ALIASES = {
     "@minutely": "* * * * *",
@@ -31,25 +32,10 @@ class _Field(NamedTuple):
 _SECOND = _MINUTE = _Field(range(60))
 _HOUR = _Field(range(24))
 _DAY = _Field(range(1, 32))
-_MONTH = _Field(
-    range(1, 13),
-    (
-        "january",
-        "february",
-        "march",
-        "april",
-        "may",
-        "june",
-        "july",
-        "august",
-        "september",
-        "october",
-        "november",
-        "december",
-    ),
-)
+_MONTH = _Field(range(1, 13), MONTHS)
 _WEEKDAY = _Field(range(7), ("sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"))
 _FIELDS = (_SECOND, _MINUTE, _HOUR, _DAY, _MONTH, _WEEKDAY)
+_UNITS = ("s", "m", "h", "d", "", "d")
 
 
 def split_zone(line: str) -> tuple[str | None, str]:
@@ -87,6 +73,20 @@ def respell(line: str) -> str:
         )
     spelled = [_respell_field(text, field) for text, field in zip(texts, _FIELDS[-len(texts) :], strict=True)]
     return line if spelled == line.split() else " ".join(spelled)
+
+
+def check_steps(line: str) -> None:
+    """
+    Raises:
+        ConfigError: a valid line has a step that is longer than its field, and so fires more often than it says.
+    """
+    for text, field, unit in zip(reversed(line.split()), reversed(_FIELDS), reversed(_UNITS), strict=False):
+        for step in map(int, re.findall("/([0-9]+)", text)):
+            if step > len(field.values):
+                cure = f"use every='{step}{unit}' or Agent.every" if unit else "set each time with at="
+                raise ConfigError(
+                    f"cron line {line!r}: {text} acts as a step of {len(field.values)}, where its field ends; {cure}"
+                )
 
 
 def _respell_field(text: str, field: _Field) -> str:

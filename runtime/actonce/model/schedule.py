@@ -8,29 +8,37 @@ named by its UTC time, so it has one name on every replica and on both sides of 
 
 from __future__ import annotations
 
+import logging
 import math
+import re
 from collections.abc import Iterator
-from contextlib import suppress
-from dataclasses import dataclass
-from datetime import UTC, datetime, tzinfo
-from itertools import islice, pairwise, repeat
-from typing import Literal, Protocol
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime, timedelta, tzinfo
+from itertools import count, islice, pairwise, repeat
+from typing import Literal, Protocol, TypeVar
 
 from cronsim import CronSim, CronSimError
 
 from actonce.core.durations import Duration, read_seconds
 from actonce.core.errors import ConfigError
-from actonce.core.times import TIME_ADVICE, ZONE_ADVICE, find_zone, read_time_s
-from actonce.model.cron_spelling import respell, split_zone
+from actonce.core.times import TIME_ADVICE, find_meant_zone, find_zone, read_time_s, regions_of, zone_advice
+from actonce.model.cron_spelling import check_steps, respell, split_zone
 from actonce_crdt import pack_value
+
+log = logging.getLogger("actonce")
 
 Missed = Literal["skip", "once", "all"]
 Overlap = Literal["skip", "queue", "allow"]
+_Value = TypeVar("_Value")
 
 STORED_MARK = "/schedule:"
 """Follows the kind in the id of an occurrence of a schedule that was made at run time."""
 LINE_CHARS_MAX = 200
-YEAR_S = 366 * 86_400
+DAY_S = 86_400
+YEAR_S = 366 * DAY_S
+LOCAL_TIME_VERSION = 4
+"""Earlier releases read EST as a fixed offset and ignore the zone of a period, so they would fire at other times."""
+PERIODS = {"minutely": "1m", "hourly": "1h", "day": "1d", "daily": "1d", "week": "1w", "weekly": "1w"}
 NEVER = 1 << 40
 """Stands for the slot after the last one."""
 GAPS_CHECKED = 130
@@ -55,6 +63,8 @@ class Cron:
 
     line: str
     zone: tzinfo
+    legacy_zone: tzinfo | None = None
+    """What earlier releases take the name of the zone for."""
 
     def slots(self, after: int) -> Iterator[int]:
         """See `Recurrence`."""
@@ -101,6 +111,28 @@ class Every:
 
 
 @dataclass(frozen=True, slots=True)
+class EveryDays:
+    """A period of calendar days, at the local time of `start`. A time that the clocks skip moves on with them."""
+
+    days: int
+    start: int
+    zone: tzinfo
+
+    def slots(self, after: int) -> Iterator[int]:
+        """See `Recurrence`."""
+        first = datetime.fromtimestamp(self.start, self.zone)
+        for number in count((after - self.start) // (self.days * DAY_S) - 1):
+            slot = int((first + timedelta(days=number * self.days)).timestamp()) if number else self.start
+            if slot > after:
+                after = slot
+                yield slot
+
+    def describe(self) -> str:
+        """See `Recurrence`."""
+        return f"every {self.days} d at {datetime.fromtimestamp(self.start, self.zone):%H:%M:%S} ({self.zone})"
+
+
+@dataclass(frozen=True, slots=True)
 class Once:
     """A single time, and the zone in which it is shown."""
 
@@ -132,6 +164,13 @@ class Schedule:
         """The kind of its tasks."""
         return f"cron:{self.name}"
 
+    def at_version(self, mesh_version: int) -> Schedule:
+        """The schedule as all replicas of such a mesh read it."""
+        rhythm = self.rhythm
+        if mesh_version < LOCAL_TIME_VERSION and isinstance(rhythm, Cron) and rhythm.legacy_zone is not None:
+            return replace(self, rhythm=Cron(rhythm.line, rhythm.legacy_zone))
+        return self
+
     def task(self, slot: int) -> str:
         """The id of the task of a slot: the same on every replica."""
         return f"{self.kind}:{slot_text(slot)}"
@@ -146,11 +185,18 @@ def slot_text(slot: int) -> str:
     return datetime.fromtimestamp(slot, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def read_cron(line: object, tz: object) -> Cron:
-    """
+def unless_blank(value: _Value) -> _Value | None:
+    """Models and forms give an empty text for an argument that they do not use."""
+    return None if isinstance(value, str) and not value.strip() else value
+
+
+def read_cron(line: object, tz: object, *, is_strict: bool = False) -> Cron:
+    """A misleading step or zone is refused if `is_strict`. Otherwise it is logged, so that a deployed agent starts.
+
     Raises:
         ConfigError: not a cron line, one that can never fire, or not a time zone; the message says which.
     """
+    tz = "UTC" if unless_blank(tz) is None else tz
     zone = read_zone(tz)
     if not isinstance(line, str) or len(line) > LINE_CHARS_MAX:
         raise ConfigError(f"a cron line is a text such as '*/5 * * * *', not {str(line)[:40]!r}")
@@ -159,8 +205,8 @@ def read_cron(line: object, tz: object) -> Cron:
         own_zone = read_zone(own_tz)
         if str(zone) not in ("UTC", str(own_zone)):
             raise ConfigError(f"cron line {line!r} names another time zone than tz={tz!r}: give only one")
-        zone = own_zone
-    cron = Cron(respell(fields), zone)
+        tz, zone = own_tz, own_zone
+    cron = Cron(respell(fields), zone, find_zone(tz) if regions_of(tz) else None)
     try:
         next(cron.slots(0))
     except CronSimError as error:
@@ -171,7 +217,24 @@ def read_cron(line: object, tz: object) -> Cron:
         ) from None
     except StopIteration:
         raise ConfigError(f"cron line {line!r} can never fire") from None
+    try:
+        check_steps(cron.line)
+        check_one_region(tz)
+    except ConfigError as error:
+        if is_strict:
+            raise
+        log.warning("%s", error)
     return cron
+
+
+def check_one_region(tz: object, at: int | None = None) -> None:
+    """
+    Raises:
+        ConfigError: the abbreviation names regions whose clocks differ, at this time if one is given.
+    """
+    meanings = {zone if at is None else datetime.fromtimestamp(at, zone).utcoffset() for zone in regions_of(tz)}
+    if len(meanings) > 1:
+        raise ConfigError(f"{tz!r} may be meant with or without daylight saving time: {zone_advice(tz)}")
 
 
 def read_zone(tz: object) -> tzinfo:
@@ -179,9 +242,9 @@ def read_zone(tz: object) -> tzinfo:
     Raises:
         ConfigError: not a time zone.
     """
-    zone = find_zone(tz)
+    zone = find_meant_zone(tz)
     if zone is None:
-        raise ConfigError(f"tz={tz!r} is no time zone: {ZONE_ADVICE}")
+        raise ConfigError(f"tz={tz!r} is no time zone: {zone_advice(tz)}")
     return zone
 
 
@@ -190,33 +253,35 @@ def read_every(period: Duration) -> Every:
     Raises:
         ConfigError: not a whole number of seconds, from a second to a year.
     """
-    seconds = read_seconds(period)
+    text = re.sub(r"(?i)^every\s+", "", period.strip()) if isinstance(period, str) else ""
+    seconds = read_seconds(PERIODS.get(text.lower(), text or period))
     if seconds is None:
-        raise ConfigError(f"every={period!r} is not a duration: write 30s, 5 min or 1h30m")
+        raise ConfigError(
+            f"every={period!r} is not a duration: write 30s, 5 min or 1h30m; a time of day, a weekday or a month needs "
+            "a cron line, such as '0 9 * * mon' or '0 9 1 * *'"
+        )
     period_s = round(seconds, 6)  # 1.1h is not exact as a float
     if not 1 <= period_s <= YEAR_S or period_s != int(period_s):
         raise ConfigError(f"every={period!r}: use whole seconds, from 1s to 366d")
     return Every(int(period_s))
 
 
-def read_once(at: object, zone: tzinfo | None) -> Once:
-    """A time that states no zone of its own is in `zone`. A fraction of a second is rounded up.
+def read_once(at: object, tz: object) -> Once:
+    """A time that states no zone of its own is in `tz`. A fraction of a second is rounded up.
 
     Raises:
         ConfigError: not a time, or one without any zone.
     """
     if isinstance(at, bool):
         raise ConfigError(f"at={at!r}: {TIME_ADVICE}")
-    time = at
-    if zone is not None and isinstance(at, str | datetime) and not str(at).isdigit():
-        with suppress(ValueError):
-            local = datetime.fromisoformat(str(at).strip())
-            if local.tzinfo is None:
-                time = f"{local.isoformat()}[{zone}]"
+    zone = UTC if tz is None else read_zone(tz)
     try:
-        return Once(math.ceil(read_time_s(time)), zone or UTC)
+        slot = math.ceil(read_time_s(at, tz))
     except ValueError as error:
         raise ConfigError(f"at={repr(at)[:80]}: {error}") from None
+    for name in (tz, *re.findall("[A-Za-z]+", str(at))):
+        check_one_region(name, slot)
+    return Once(slot, zone)
 
 
 def check_rules(missed: object, overlap: object, placement: object) -> None:

@@ -89,8 +89,6 @@ def test_the_id_of_a_slot() -> None:
         ("*" * 300, "UTC", "a cron line is a text"),
         ("* * * * *", "Mars/Base", "tz='Mars/Base' is no time zone"),
         ("* * * * *", "../etc/passwd", "is no time zone"),
-        ("* * * * *", "", "is no time zone"),
-        ("* * * * *", None, "tz=None is no time zone"),
     ],
 )
 def test_a_line_or_a_zone_that_is_none(line: Any, tz: Any, says: str) -> None:

@@ -14,6 +14,7 @@ from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge, Sc
 from actonce.core.naming import key_text
 from actonce.core.placement import Way
 from actonce.core.settings import KEY_BYTES_MAX, Settings
+from actonce.core.times import find_zone
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
 from actonce.model.agent import Agent, TaskSpec
@@ -21,17 +22,21 @@ from actonce.model.concurrency import group_of
 from actonce.model.conversations import conversation_id, split_conversation
 from actonce.model.reclaim import RECLAIM
 from actonce.model.schedule import (
+    DAY_S,
     Cron,
     Every,
+    EveryDays,
     Missed,
     Once,
     Overlap,
     Recurrence,
+    check_one_region,
     check_rules,
     read_cron,
     read_every,
     read_once,
     read_zone,
+    unless_blank,
 )
 
 PAYLOAD_BYTES_MAX = 16_384
@@ -50,7 +55,7 @@ class Arguments:
     at: datetime | str | float | None = None
     tz: str | None = None
     missed: Missed | None = None
-    overlap: Overlap = "skip"
+    overlap: Overlap | None = "skip"
 
 
 class Definition(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -74,9 +79,11 @@ class Definition(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def rhythm(self, created: int) -> Recurrence:
         """Its occurrences, if it was created at this time."""
-        if self.every_s:
+        if self.every_s and not self.zone:
             return Every(self.every_s, created)
-        zone = read_zone(self.zone)
+        zone = find_zone(self.zone) or read_zone(self.zone)  # an EST that release 0.3.0 has stored stays an offset
+        if self.every_s:
+            return EveryDays(self.every_s // DAY_S, created, zone)
         return Cron(self.cron, zone) if self.cron else Once(self.at, zone)
 
 
@@ -91,17 +98,18 @@ def define(agent: Agent, settings: Settings, given: Arguments, conversation: str
         ScheduleInvalid: the message says what to write instead.
     """
     name = read_name(given.name)
-    missed = given.missed or ("once" if given.every is None else "skip")
+    missed = unless_blank(given.missed) or ("once" if unless_blank(given.every) is None else "skip")
+    overlap = unless_blank(given.overlap) or "skip"
     try:
         _check_kind(agent, given.kind, conversation)
-        check_rules(missed, given.overlap, None)
+        check_rules(missed, overlap, None)
         timing = _read_timing(given, settings.schedule_period_min_s)
     except ConfigError as error:
         raise ScheduleInvalid(str(error)) from None
     payload = pack_scheduled(given.payload, fits=agent.payload_type(given.kind))
     group = _group(agent.tasks[given.kind], payload)
     return Definition(
-        name=name, kind=given.kind, payload=payload, missed=missed, overlap=given.overlap, group=group, **timing
+        name=name, kind=given.kind, payload=payload, missed=missed, overlap=overlap, group=group, **timing
     )
 
 
@@ -139,7 +147,7 @@ def read_name(name: object) -> str:
 
 def read_conversation(conversation: object) -> str:
     """The id that a caller outside a handler gives, or "" for None. Raises `ScheduleInvalid`."""
-    if conversation is None:
+    if unless_blank(conversation) is None:
         return ""
     try:
         kind, key = split_conversation(conversation if isinstance(conversation, str) else "")
@@ -149,20 +157,32 @@ def read_conversation(conversation: object) -> str:
 
 
 def _read_timing(given: Arguments, period_min_s: float) -> dict[str, Any]:
-    if sum(one is not None for one in (given.cron, given.every, given.at)) != 1:
+    line = unless_blank(given.cron)
+    period = unless_blank(given.every)
+    at = unless_blank(given.at)
+    tz = unless_blank(given.tz)
+    if sum(one is not None for one in (line, period, at)) != 1:
         raise ConfigError("give exactly one of cron='0 9 * * mon', every='2h' and at='2026-11-21T09:00:00Z'")
-    zone = None if given.tz is None else read_zone(given.tz)
-    if given.at is not None:
-        once = read_once(given.at, zone)
+    if at is not None:
+        once = read_once(at, tz)
         return {"at": once.at, "zone": str(once.zone)}
-    if given.every is not None:
-        every = read_every(given.every)
-        _check_period(f"every={given.every!r}", every.period_s, period_min_s)
-        return {"every_s": every.period_s}
-    cron = read_cron(given.cron, zone or "UTC")
+    if period is not None:
+        period_s = read_every(period).period_s
+        _check_period(f"every={period!r}", period_s, period_min_s)
+        return {"every_s": period_s, "zone": "" if tz is None else _zone_of_period(period_s, tz)}
+    cron = read_cron(line, tz, is_strict=True)
     if period_min_s > 60 or len(cron.line.split()) > 5:  # any other line passes, and the search takes milliseconds
         _check_period(f"cron={given.cron!r}", cron.shortest_gap_s(), period_min_s)
     return {"cron": cron.line, "zone": str(cron.zone)}
+
+
+def _zone_of_period(period_s: int, tz: str) -> str:
+    """Empty where it makes no difference: only whole days follow the clocks, and only some clocks change."""
+    zone = read_zone(tz)
+    if period_s % DAY_S:
+        return ""
+    check_one_region(tz)
+    return str(zone) if zone.utcoffset(None) is None else ""
 
 
 def _check_period(what: str, period_s: float, period_min_s: float) -> None:

@@ -53,6 +53,8 @@ async def test_create_list_pause_resume_and_delete(replica, through):
         return await answer if inspect.isawaitable(answer) else answer
 
     late = await call("schedule", "x", "remind", b"\xff", at=datetime(2999, 1, 1, tzinfo=UTC))
+    unused = {"cron": "", "every": "", "tz": "", "missed": "", "overlap": None, "conversation": ""}
+    assert await call("schedule", "x", "remind", b"\xff", at="2999-1-1 0.00 UTC", **unused) == late
     soon = await call("schedule", "x", "chat", every=timedelta(days=1), conversation="chat/a/b")
     assert (late["payload"], late["next"]) == (b"\xff", "2999-01-01T00:00:00Z")
     [first] = await call("schedules", limit=1)
@@ -85,6 +87,8 @@ async def test_the_command_line(replica):
     create = ("create", "call", "remind", '"\\u009b31m"')
     assert "--once" in await schedules(*create, status=2)
     assert "needs a time zone" in await schedules(*create, "--once=2999-01-01 09:00", status=1)
+    assert "every='90m'" in await schedules(*create, "--cron=*/90 * * * *", status=1)
+    assert "2999-07-01T13:30:00Z" in await schedules(*create, "--once=2999-07-01 9.30", "--tz=EST", "--cron=")
     assert "2999-01-01T08:00:00Z" in await schedules(*create, "--once=2999-01-01 09:00", "--tz=Europe/Berlin")
     assert json.loads(await schedules("--json")) == []
     assert "after `list`" in await schedules("--json", "list", status=2)
