@@ -20,6 +20,18 @@ from actonce.core.text_files import NotText, decode_file, detect_encoding, strip
 HELP = "File with lines of NAME=VALUE, such as API keys and ACTONCE_* options. Variables that are already set win."
 NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 REFERENCE = re.compile(r"\$\{(?P<name>\w+)(:-(?P<default>[^}]*))?\}")
+QUOTED_LINE = re.compile(
+    r"""^(?P<start>[^=\n#]+=[ \t]*(?P<quote>["']))(?P<value>(?:(?!(?P=quote)).)*)(?=(?P=quote)[ \t]*(?:#.*)?$)""",
+    re.MULTILINE,
+)
+WINDOWS_PATH = re.compile(
+    r"""
+      (?: (?:[\w+]+:/+)?[A-Za-z]: | \.\.? | ~ | %\w+% | \\\\[\w.-]+ )  # a drive, a folder or a server
+      \\ (?: [^:] | (?<=;.): )*                                        # a colon only in a list of paths
+    | (?=\S*\Z) .* (?<!\\) \\ (?![nrt]) \w .*                          # or one word with another escape than these
+    """,
+    re.VERBOSE,
+)
 BARE_CHARS_MIN = 4
 """A shorter value is hidden only in quotes, or DEBUG=1 would turn "line 1" into "line $DEBUG"."""
 _ADDED = "actonce.env_file"
@@ -32,7 +44,8 @@ def read_env_file(file: Path, environment: Mapping[str, str]) -> dict[str, str]:
         ConfigError: it cannot be read, or a line is malformed.
     """
     variables: dict[str, str] = {}
-    for binding in parse_stream(io.StringIO(_read_text(file), newline=None)):
+    text = io.StringIO(_read_text(file), newline=None).read()
+    for binding in parse_stream(io.StringIO(QUOTED_LINE.sub(_keep_path, text))):
         if binding.key is None and not binding.error:
             continue
         source = binding.original.string
@@ -62,6 +75,14 @@ def _read_text(file: Path) -> str:
         raise ConfigError(f"the env file {file} {error}") from None
     skipped = data.decode(detect_encoding(data), "replace").partition(text[:1] or "\n")[0]
     return "\n" * skipped.count("\n") + text  # blank lines at the start count for line numbers
+
+
+def _keep_path(line: re.Match[str]) -> str:
+    """Double the backslashes of a Windows path, unless its writer has. The library reads them as escapes."""
+    value = line["value"]
+    if "\\" in value.replace("\\\\", "") and WINDOWS_PATH.fullmatch(value):
+        value = value.replace("\\", "\\\\")
+    return line["start"] + value
 
 
 def _is_single_quoted(binding: Binding) -> bool:

@@ -1,5 +1,6 @@
 """`--env-file`: its syntax, its precedence, and errors without values."""
 
+import json
 import os
 from unittest import mock
 
@@ -74,3 +75,16 @@ def test_a_missing_file_is_an_error(file, command):
     result = CliRunner().invoke(commands, [command, "bot.py:agent", "--env-file=missing.env"])
     assert result.exit_code != 0
     assert "missing.env" in result.stderr
+
+
+@pytest.mark.parametrize("quote", ['"', "'", ""])
+def test_a_windows_path_keeps_its_backslashes(file, quote):
+    paths = [r"C:\new\my table", r"\\nas\temp", r".\new", r"data\files", "D:\\a\\", r"C:\t;D:\n", r"sqlite:///C:\t.db"]
+    file.write_text("".join(f"P{index}={quote}{path}{quote} # here\r\n" for index, path in enumerate(paths)))
+    assert list(read_env_file(file, {}).values()) == paths
+
+
+@pytest.mark.parametrize("value", ["one\ntwo", "Q:\nA:\n", "C:\\new", 'a\t"b"', "\\d+\n"])
+def test_escapes_in_double_quotes_still_count(file, value):
+    file.write_text(f"A={json.dumps(value)}")
+    assert read_env_file(file, {}) == {"A": value}
