@@ -63,6 +63,9 @@ def exporting_spans(*, agent: str, replica: str) -> Iterator[None]:
 
     A mistake in them is logged and stops nothing, because a platform may set them for every process.
     """
+    propagators = os.environ.get("OTEL_PROPAGATORS", "").strip()
+    if propagators.lower() not in ("", "tracecontext"):
+        log.warning("OTEL_PROPAGATORS=%s: tasks always carry traceparent and tracestate, and nothing else", propagators)
     provider = None
     try:
         names = exporter_names(os.environ)

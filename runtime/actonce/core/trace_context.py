@@ -17,7 +17,8 @@ SAMPLED = 0x01
 KNOWN_FLAGS = 0x03
 """`SAMPLED`, and the flag of a random trace id. Others must not be passed on."""
 STATE_CHARS_MAX = 512
-"""A longer `tracestate` is dropped."""
+STATE_ENTRIES_MAX = 32
+LONG_ENTRY_CHARS = 128
 
 Attributes: TypeAlias = Mapping[str, str | int | bool]
 
@@ -89,8 +90,15 @@ def parse_trace_context(traceparent: str | None, tracestate: str | None = None) 
 
 
 def _checked_state(state: str) -> str:
-    state = state.replace("\t", " ").strip(" ")
-    return state if len(state) <= STATE_CHARS_MAX and state.isascii() and state.isprintable() else ""
+    """One that is too long loses whole entries: the long ones first, and then from the end."""
+    state = state.replace("\t", " ")
+    if not state.isascii() or not state.isprintable():
+        return ""
+    entries = [entry.strip() for entry in state.split(",") if entry.strip()][:STATE_ENTRIES_MAX]
+    while len(",".join(entries)) > STATE_CHARS_MAX:
+        long = [index for index, entry in enumerate(entries) if len(entry) > LONG_ENTRY_CHARS]
+        del entries[max(long, default=-1)]
+    return ",".join(entries)
 
 
 def read_trace_headers(headers: Mapping[str, str]) -> TraceContext | None:

@@ -188,3 +188,10 @@ def test_an_unknown_exporter_is_reported_and_stops_nothing(monkeypatch, caplog):
     monkeypatch.setenv("OTEL_TRACES_EXPORTER", "pigeon")
     with exporting_spans(agent="kevin", replica="a"):
         assert "no exporter 'pigeon' is installed" in caplog.text
+
+
+@pytest.mark.parametrize(("value", "warns"), [("tracecontext", False), ("tracecontext,baggage", True), ("b3", True)])
+def test_a_propagator_that_tasks_do_not_use_is_reported(monkeypatch, caplog, value, warns):
+    monkeypatch.setenv("OTEL_PROPAGATORS", value)
+    with exporting_spans(agent="kevin", replica="a"):
+        assert ("OTEL_PROPAGATORS" in caplog.text) == warns

@@ -32,3 +32,11 @@ def test_any_state_can_be_stored_and_sent(state):
     assert encode(Trace("t", 1, "a", "t", False, context.traceparent, context.state))
     assert all(" " <= char <= "~" for char in context.state)
     assert context.state == context.state.strip()
+
+
+@pytest.mark.parametrize(
+    ("sizes", "kept"), [([9, 250, 250, 9], [0, 1, 3]), ([100] * 6, range(4)), ([1] * 40, range(32))]
+)
+def test_a_long_state_loses_only_entries(sizes, kept):
+    entries = [f"k{index}={'v' * size}" for index, size in enumerate(sizes)]
+    assert parse_trace_context(f"00-{IDS}-01", ", ".join(entries)).state == ",".join(entries[index] for index in kept)

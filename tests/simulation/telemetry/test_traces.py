@@ -62,6 +62,8 @@ class Traced(Lab):
         def sync(ctx, payload):
             ctx.step("think", think)
 
+        agent.task("chat", conversation=lambda payload: "ada")(sync)
+
         @agent.task("parent")
         async def parent(ctx, payload):
             await ctx.gather(await ctx.spawn("child", None))
@@ -230,5 +232,17 @@ def test_a_replica_without_a_tracer_passes_the_context_on_and_invents_none():
         lab.put("parent", key="untraced")
         assert not await lab.finish()
         assert lab.passed_on == [{"traceparent": TRACEPARENT}, {}]
+
+    run(scenario)
+
+
+def test_an_attempt_has_the_conventional_attributes():
+    async def scenario():
+        lab = Traced()
+        await lab.form()
+        await lab.submit_with("chat")
+        (span,) = named(await lab.finish(), "attempt chat")
+        names = ("gen_ai.agent.name", "gen_ai.conversation.id", "messaging.destination.name", "messaging.message.id")
+        assert [span.attributes[name] for name in names] == ["kevin", "chat/ada", "chat", "chat/k"]
 
     run(scenario)

@@ -62,8 +62,7 @@ class ObservedAttempt(_Operation):
         run.tracer = self._telemetry.tracer_for(run.spec.kind)
         if run.tracer is not None:
             run.trace = run.trace or self._telemetry.root_of(run, run.tracer)
-            attributes = {"actonce.attempt": run.attempt, "actonce.epoch": run.epoch}
-            self._begin_span(f"attempt {run.spec.kind}", attributes, is_nested=False)
+            self._begin_span(f"attempt {run.spec.kind}", self._attributes(), is_nested=False)
         if self._span is not None:
             run.trace = self._span.context
         inherited.set(run.trace)
@@ -80,6 +79,20 @@ class ObservedAttempt(_Operation):
             meters.attempt_duration.observe(label, self._elapsed_s())
         if self._span is not None:
             self._end_span(outcome, {}, self._error_type() if outcome is Outcome.FAILED else "")
+
+    def _attributes(self) -> Attributes:
+        """With those of OpenTelemetry's conventions, in which a task is a message and its kind a queue."""
+        run = self._run
+        return {
+            "actonce.attempt": run.attempt,
+            "actonce.epoch": run.epoch,
+            "messaging.system": "actonce",
+            "messaging.operation.type": "process",
+            "messaging.operation.name": "attempt",
+            "messaging.destination.name": run.spec.kind,
+            "messaging.message.id": run.task,
+            **({"gen_ai.conversation.id": run.conversation} if run.conversation else {}),
+        }
 
     def _outcome(self) -> Outcome:
         if self._run.unloaded:

@@ -95,6 +95,7 @@ class Telemetry:
             "actonce.replica": self.replica,
             "actonce.task": task,
             "actonce.kind": kind,
+            "gen_ai.agent.name": self._agent,
         }
 
     def root_of(self, run: Run, tracer: Tracer) -> TraceContext:
