@@ -67,7 +67,12 @@ IMPORT_NAMES = {
 }
 
 # Folders and files whose tests sleep in virtual time.
-VIRTUAL_TIME = ("tests/integrations/test_langgraph_crashes.py", "tests/simulation", "tests/runtime/testing")
+VIRTUAL_TIME = (
+    "tests/integrations/test_state_",
+    "tests/integrations/test_langgraph_crashes.py",
+    "tests/simulation",
+    "tests/runtime/testing",
+)
 
 # Folders whose faults last in real time, and that look again and again whether something has come.
 REAL_FAULTS = ("tests/lab", "tests/matrix")

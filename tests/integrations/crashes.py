@@ -20,9 +20,9 @@ def clock():
     return f"2030-01-07T08:00:00.{next(_ticks):06}"
 
 
-def agent_of(handler):
+def agent_of(handler, *, retries=0):
     agent = actonce.Agent("app", sinks={"room": actonce.CallableSink(print)})
-    agent.task("turn", retries=0)(handler)
+    agent.task("turn", retries=retries)(handler)
     return agent
 
 

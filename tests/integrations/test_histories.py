@@ -7,10 +7,11 @@ import json
 import pytest
 from tests.integrations.crashes import agent_of, turn
 from tests.integrations.local import outcome, running
+from tests.integrations.state_apps import OpenAI
 from tests.marks import require
 
 import actonce
-from actonce.integrations.histories import import_list, read_list, unbundled
+from actonce.integrations.histories import import_list, load_history, read_list, unbundled
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
 
@@ -121,3 +122,49 @@ def test_an_erased_history_is_not_imported_again(run_agent):
     bot.submit("turn", "forget me", conversation="ada")
     bot.skip("1m")
     assert bot.submit("turn", "hello", conversation="ada").result() == []
+
+
+@pytest.mark.parametrize(
+    ("loaded", "expected"), [(None, []), ("", []), ("null", []), ('["a"]', ["a"]), (b'["a"]', ["a"])]
+)
+async def test_a_history_may_be_none_or_json(loaded, expected):
+    assert await load_history(lambda: loaded) == expected
+
+
+@pytest.mark.parametrize("loaded", ["hello", '"hello"', {"role": "user"}, b"\xff", 7])
+async def test_anything_else_is_no_history(loaded):
+    with pytest.raises(actonce.ConfigError, match="list of messages"):
+        await load_history(lambda: loaded)
+
+
+def test_pydantic_ai_explains_a_history_that_ends_in_a_tool_call():
+    ai = require("pydantic_ai")
+    adapter = require("actonce.integrations.pydantic_ai")
+    assistant = ai.Agent("test", capabilities=[adapter.ActonceDurability(history=True)])
+    messages = [ai.ModelRequest.user_text_prompt("a"), ai.ModelResponse([ai.ToolCallPart("refund", {})])]
+
+    async def handler(ctx, _):
+        await adapter.import_history(lambda: ai.ModelMessagesTypeAdapter.dump_json(messages))
+        return (await assistant.run("b")).all_messages()[0].parts[0].content
+
+    with pytest.raises(actonce.TaskFailed, match=r"tool calls \(refund\).*import_history .*repair_messages"):
+        turn(agent_of(handler), "messages")
+    messages = ai.messages.repair_messages(messages)
+    assert turn(agent_of(handler), "messages")[0][0] == "a"
+
+
+def test_openai_agents_explains_a_history_that_ends_in_a_tool_call(caplog):
+    kit = OpenAI()
+    items = [
+        {"role": "user", "content": "a"},
+        {"type": "function_call", "call_id": "1", "name": "refund", "arguments": ""},
+    ]
+    desk = kit.agent([], [])
+
+    async def handler(ctx, _):
+        await kit.adapter.import_history(lambda: json.dumps(items))
+        await kit.run(ctx, desk, None)
+
+    turn(agent_of(handler), "history")
+    assert [item["content"] for item in desk.model.calls[0].input] == ["a", "go"]
+    assert "tool 'refund' without a result" in caplog.text

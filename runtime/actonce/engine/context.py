@@ -14,6 +14,7 @@ from datetime import datetime
 from functools import partial
 from types import FunctionType
 from typing import Any, TypeVar
+from weakref import WeakValueDictionary
 
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
@@ -27,6 +28,7 @@ from actonce.features.conversations.api import Conversation
 from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending, SyncSpending
+from actonce.features.run_state.steps import RunState
 from actonce.features.schedules.definitions import Arguments, pack_scheduled
 from actonce.features.steps.api import awaited, inside
 from actonce.features.steps.diagnostics import Began, Observation
@@ -44,6 +46,7 @@ _Result = TypeVar("_Result")
 
 _pack_payload = partial(pack_payload, "the payload", with_notes=True)
 _pack_body = partial(pack_payload, "the body")
+_run_states: WeakValueDictionary[tuple[int, int], RunState] = WeakValueDictionary()
 
 
 class Context:
@@ -203,6 +206,19 @@ class Context:
         """
         self._backend.notify(Calls.skippable)
         return may_be_skipped(what)
+
+    def run_state(self, state: object, *, name: str, cure: str) -> RunState:
+        """For the adapters: what records the changes of a framework's calls to this object. Keep it until the run ends.
+
+        Args:
+            name: what the framework calls the object, such as "deps".
+            cure: the end of the error message for a change that cannot be stored.
+        """
+        key = (id(self), id(state))
+        if (known := _run_states.get(key)) is not None:
+            return known
+        version = partial(self._backend.call, Calls.mesh_version)
+        return _run_states.setdefault(key, RunState(self, self._run, state, name=name, cure=cure, mesh_version=version))
 
     def patched(self, name: str) -> bool:
         """Whether this task takes the new code of a change: `if ctx.patched("audit"): await ctx.spawn(...)`.
@@ -640,6 +656,10 @@ class SyncContext:
     def skippable(self, what: str) -> AbstractContextManager[None]:
         """As `Context.skippable`."""
         return self._context.skippable(what)
+
+    def run_state(self, state: object, *, name: str, cure: str) -> RunState:
+        """As `Context.run_state`."""
+        return self._context.run_state(state, name=name, cure=cure)
 
     def patched(self, name: str) -> bool:
         """As `Context.patched`."""

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import inspect
+import json
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 import anyio.to_thread
@@ -30,6 +31,24 @@ def unbundled(items: Iterable[Any]) -> list[Any]:
     return [message for item in items for message in (item if isinstance(item, list) else [item])]
 
 
+async def load_history(load: Callable[[], Any]) -> list[Any]:
+    """The messages that the app's function returns: as they are, as JSON text, or None for none."""
+    loaded = load() if inspect.iscoroutinefunction(load) else await anyio.to_thread.run_sync(load)
+    if inspect.isawaitable(loaded):
+        loaded = await loaded
+    if isinstance(loaded, str | bytes | bytearray | memoryview):
+        text = loaded if isinstance(loaded, str) else bytes(loaded)
+        try:
+            loaded = json.loads(text.strip() or "null")
+        except ValueError as error:
+            raise ConfigError(f"import_history got text that is not one JSON list of messages: {error}") from None
+    if loaded is None:
+        return []
+    if isinstance(loaded, str | Mapping) or not isinstance(loaded, Iterable):
+        raise ConfigError(f"import_history needs a list of messages, its JSON or None, not a {type(loaded).__name__}")
+    return list(loaded)
+
+
 async def import_list(name: str, load: Callable[[], Any], dump: Convert) -> None:
     """Fill the conversation's list with `dump(load())`, unless a turn that did so has succeeded, or it was erased."""
     context = current_context()
@@ -40,8 +59,7 @@ async def import_list(name: str, load: Callable[[], Any], dump: Convert) -> None
     marker = f"{name} imported"
     if context.conversation.get(marker) or context.conversation.was_erased:
         return
-    loaded = load() if inspect.iscoroutinefunction(load) else await anyio.to_thread.run_sync(load)
-    items = dump(list(await loaded if inspect.isawaitable(loaded) else loaded))
+    items = dump(await load_history(load))
     stored = context.conversation.list(name)
     if not stored:
         for item in bundled(items):

@@ -428,7 +428,9 @@ class StepRunner:
     def _observe(self, step: Call) -> Observation:
         if self.call_log is None or step.name.startswith(BUILT_IN):
             return UNOBSERVED
-        shown = step.relayed.input if step.relayed else capture(partial(arguments, step.fn, step.args, step.kwargs))
+        shown = None
+        if self.run.records_inputs:
+            shown = step.relayed.input if step.relayed else capture(partial(arguments, step.fn, step.args, step.kwargs))
         return Observation(self.call_log.report, Began(step.label, step.label, is_step=True, input=shown))
 
     def _write_note(self, note: Note, subject: str, packed: bytes) -> None:

@@ -13,10 +13,11 @@ import sysconfig
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache, partial
+from contextvars import ContextVar
+from functools import cache, partial
 from operator import is_
 from types import MethodType, ModuleType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from actonce.features.steps.identity import VALUES_MAX, captured, field_names, of_value
 from actonce_crdt import ValueInvalid, pack_value, unpack_value
@@ -26,6 +27,18 @@ _ATOMS = frozenset((str, int, float, bool, bytes, type(None)))
 _LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
 _SELF = "self"
 _ABSENT = object()
+
+
+class Changes(Protocol):
+    """Watches the objects that one call may change. See `Arguments`."""
+
+    def changes(self) -> bytes: ...
+
+    def restore(self, packed: bytes, *, has_moved: bool) -> bool: ...
+
+
+effect_changes: ContextVar[Callable[[Iterable[object]], Changes] | None] = ContextVar("actonce_changes", default=None)
+"""Set by an adapter inside a step. It gets the arguments of an effect there, and watches the state of the agent run."""
 
 
 class _Change(NamedTuple):
@@ -134,13 +147,14 @@ def _copies_of(roots: Iterable[tuple[object, Any]], *, skip: set[int]) -> dict[s
     return copies
 
 
-@lru_cache(maxsize=1024)
-def _is_of_app(module: str) -> bool:
+@cache
+def is_of_app(module: str) -> bool:
     """The state of a library's objects, such as clients, is no result of a step."""
     package = module.partition(".")[0]
     if package in sys.stdlib_module_names or package.startswith("actonce"):
         return False
-    return not str(getattr(sys.modules.get(module), "__file__", "")).startswith(_LIBRARIES)
+    file = str(getattr(sys.modules.get(module), "__file__", ""))
+    return not file.startswith(_LIBRARIES) and not any(name in file for name in ("site-packages", "dist-packages"))
 
 
 def _content(value: Any) -> list[Any] | dict[Any, Any] | None:
@@ -148,11 +162,11 @@ def _content(value: Any) -> list[Any] | dict[Any, Any] | None:
         return dict(value)
     if isinstance(value, list | tuple | set | deque):
         return list(value)
-    if isinstance(value, ModuleType) and _is_of_app(value.__name__):
+    if isinstance(value, ModuleType) and is_of_app(value.__name__):
         return {name: one for name, one in vars(value).copy().items() if not name.startswith("__")}
     module = str(type(value).__module__)
     names = None if module.startswith("actonce") else field_names(value)
-    if names is None and _is_of_app(module):
+    if names is None and is_of_app(module):
         return dict(getattr(value, "__dict__", {}))
     return None if names is None else {name: getattr(value, name, None) for name in names if name[0] != "_"}
 

@@ -195,7 +195,17 @@ def fingerprint(before: str, name: object) -> str:
 
 def is_bookkeeping(record: Record) -> bool:
     """Whether an entry only helps a rerun to find its way, and so is left out of a task's story."""
-    notes = (Note.BEGAN, Note.READ, Note.MADE, Note.ENDED, Note.AHEAD)
+    notes = (
+        Note.BEGAN,
+        Note.READ,
+        Note.MADE,
+        Note.ENDED,
+        Note.AHEAD,
+        Note.USED,
+        Note.REMOVED,
+        Note.OUTDATED,
+        Note.SAID,
+    )
     return isinstance(record, Step) and read_note(record)[0] in notes
 
 
@@ -228,6 +238,10 @@ def describe_step(step: Step) -> str:
             return f"saw step {label!r} change its arguments"
         case Note.BEGAN | Note.READ | Note.MADE | Note.ENDED | Note.AHEAD:
             return f"noted the place of {label}"
+        case Note.USED | Note.REMOVED | Note.OUTDATED:
+            return "noted its view of the conversation's memory"
+        case Note.SAID:
+            return "noted its result"
         case Note.SCHEDULED:
             return "changed a schedule"
         case Note.PINNED if label == MEMORY:

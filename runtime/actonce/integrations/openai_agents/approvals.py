@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import defaultdict
+from itertools import count
 from typing import Any
 
-from actonce import ConfigError, Context, Duration, current_context
+import anyio
+
+from actonce import ConfigError, Context, Duration, Step, current_context
 from actonce.integrations.approvals import ApprovalRequest, Approver, ask
 from actonce.integrations.openai_agents.events import TEXT_CHARS_MAX
-from actonce.integrations.openai_agents.scopes import digest, numbered
+from actonce.integrations.openai_agents.scopes import digest
 
 _USABLE_ID = re.compile(r"[\w-]{1,64}", re.ASCII)
 
@@ -27,9 +30,44 @@ async def wait_for_approval(request: ApprovalRequest, timeout: Duration | None =
     return await context.wait_for(request.signal, timeout=timeout)
 
 
-async def decide(result: Any, approve: Approver, *, signals: Counter[str]) -> Any:
+class Signals:
+    """Names the signals of one attempt.
+
+    Some models repeat their call ids, and parallel runs ask in any order. So a step records which call a name is for.
+    """
+
+    def __init__(self) -> None:
+        self._calls: dict[str, str | None] = {}
+        """Signal -> the digest of its call; None once this attempt has used it."""
+        self._locks: dict[str, anyio.Lock] = defaultdict(anyio.Lock)
+
+    async def take(self, name: str, call: str) -> str:
+        """The first of `name`, `name.2` and so on that no other call has."""
+        numbers = count(2)
+        signal = name
+        while True:
+            async with self._locks[signal]:
+                if signal not in self._calls:
+                    self._calls[signal] = await _recorded_call(signal, call)
+                if self._calls[signal] == call:
+                    self._calls[signal] = None
+                    return signal
+            signal = f"{name}.{next(numbers)}"
+
+
+async def _recorded_call(signal: str, call: str) -> str:
+    async def given() -> str:
+        return call
+
+    context = current_context()
+    if not isinstance(context, Context) or context.in_step:
+        return call
+    return await context.step(Step("approval request", key=signal), given)
+
+
+async def decide(result: Any, approve: Approver, *, signals: Signals, run: str) -> Any:
     """The `RunState` of an interrupted run, with every request approved or rejected."""
-    requests = [_request(item, signals) for item in result.interruptions]
+    requests = [await _request(item, signals, run) for item in result.interruptions]
     context = current_context()
     if context is not None:
         for request in requests:
@@ -44,10 +82,10 @@ async def decide(result: Any, approve: Approver, *, signals: Counter[str]) -> An
     return state
 
 
-def _request(item: Any, signals: Counter[str]) -> ApprovalRequest:
+async def _request(item: Any, signals: Signals, run: str) -> ApprovalRequest:
     call_id = item.call_id or ""
     name = call_id if _USABLE_ID.fullmatch(call_id) else digest(call_id)
-    signal = numbered(f"approval:{name}", signals)
+    signal = await signals.take(f"approval:{name}", digest(run, item.name, item.arguments))
     return ApprovalRequest(tool=item.name or "", arguments=item.arguments or "", signal=signal, item=item)
 
 

@@ -11,7 +11,7 @@ from actonce import Context
 
 
 class ObservedModel:
-    """Stands in for a `Model` during one call, if inputs are recorded. All else is the model's own."""
+    """Stands in for a `Model` during one call. All else is the model's own."""
 
     def __init__(self, model: Any, context: Context) -> None:
         self._model = model

@@ -1,4 +1,7 @@
-"""Records what a tool changes in the run's `context=` object, because a replay does not call the tool."""
+"""The record of a tool's changes to the `context=` object as releases 0.2.0 and 0.3.0 have it.
+
+It is read for their tasks, and written while one of their replicas may take over. `Context.run_state` replaces it.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +29,8 @@ else:
 Snapshot = dict[str, list[str] | None]
 """Field -> its form ("plain" or "typed") and its JSON, or None if it is not data."""
 
+NO_CHANGES: dict[str, Any] = {"clock": 0, "fields": {}}
+
 
 class ContextChanges:
     """Orders the changes of one run. Parallel tools may be replayed in another order than they finished in."""
@@ -43,14 +48,15 @@ class ContextChanges:
         self._written.update({(id(target), name): self._clock for name in changed})
         return {"clock": self._clock, "fields": changed}
 
-    def apply(self, record: dict[str, Any], target: Any) -> None:
+    def apply(self, record: dict[str, Any], target: Any, *, is_restored: bool) -> None:
         """Make the recorded changes, unless they or later ones have been made."""
         clock = record["clock"]
         self._clock = max(self._clock, clock)
         for name, value in record["fields"].items():
             if self._written.get((id(target), name), 0) < clock:
                 self._written[id(target), name] = clock
-                _write(target, name, value)
+                if not is_restored:
+                    _write(target, name, value)
 
 
 def snapshot(target: Any) -> Snapshot:

@@ -15,7 +15,7 @@ from agents import Runner
 from actonce import ConfigError, Context, SyncContext, current_context
 from actonce.integrations.approvals import Approver
 from actonce.integrations.handler_loop import run_async, run_blocking
-from actonce.integrations.openai_agents.approvals import decide, wait_for_approval
+from actonce.integrations.openai_agents.approvals import Signals, decide, wait_for_approval
 from actonce.integrations.openai_agents.errors import control_error
 from actonce.integrations.openai_agents.events import default_event, emit
 from actonce.integrations.openai_agents.scopes import Keys, Scope, current_scope, digest, entered, numbered
@@ -29,7 +29,7 @@ class _Attempt:
 
     inputs: Counter[str] = field(default_factory=Counter)
     runs: Counter[str] = field(default_factory=Counter)
-    signals: Counter[str] = field(default_factory=Counter)
+    signals: Signals = field(default_factory=Signals)
     twins: Twins = field(default_factory=Twins)
 
 
@@ -223,7 +223,7 @@ class _Request:
     result: Any = None
     """The SDK's, of the latest resumption."""
     is_cancelled: bool = False
-    signals: Counter[str] = field(default_factory=Counter)
+    signals: Signals = field(default_factory=Signals)
 
     def __post_init__(self) -> None:
         if self.input is None:
@@ -252,7 +252,7 @@ class _Request:
             while input is not None:
                 with entered(scope):
                     self.result = await Runner.run(self.agent, input, **self.options)
-                input = await self._resumption()
+                input = await self._resumption(scope)
         return self.result
 
     async def events(self, *, keeps_events: bool) -> AsyncGenerator[Any, None]:
@@ -274,7 +274,7 @@ class _Request:
                     except BaseException:
                         self.result.cancel()
                         raise
-                input = await self._resumption()
+                input = await self._resumption(scope)
 
     def _emit(self, scope: Scope | None, event: Any) -> None:
         convert = self.stream if callable(self.stream) else default_event
@@ -282,11 +282,13 @@ class _Request:
         if value is not None and scope is not None:
             emit(scope.context, value)
 
-    async def _resumption(self) -> Any:
+    async def _resumption(self, scope: Scope | None) -> Any:
         """The `RunState` after a round of approvals; None if the run is over."""
         if self.approve is None or not self.needs_decision:
             return None
-        return await decide(self.result, self.approve, signals=self.signals)
+        return await decide(
+            self.result, self.approve, signals=self.signals, run="" if scope is None else scope.keys.key
+        )
 
     async def _scope(self, *, keeps_events: bool) -> Scope | None:
         context = current_context()

@@ -102,6 +102,7 @@ class Scope:
     quota: str | None = None
     effects: frozenset[str] = frozenset()
     changes: ContextChanges = field(default_factory=ContextChanges)
+    states: dict[int, Any] = field(default_factory=dict)
     is_reserved: bool = False
     """The keys are meant for the run that starts here, and for its resumptions."""
     recording_tool: str | None = None
@@ -111,6 +112,11 @@ class Scope:
     """The program may read any event of a streamed model call, so a replay needs more than the text."""
     loop: asyncio.AbstractEventLoop = field(default_factory=asyncio.get_running_loop)
     """The handler's."""
+
+    def state_of(self, given: object) -> Any:
+        """`Context.run_state` for a `context=` object, kept until the run ends."""
+        state = self.context.run_state(given, name="context", cure="mark the tool with @unrecorded")
+        return self.states.setdefault(id(given), state)
 
     def for_inner_run(self, agent_name: str, input: object) -> Scope:
         """The scope of a run that a guardrail, a hook or a tool starts."""

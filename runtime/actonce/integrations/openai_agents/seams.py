@@ -9,6 +9,7 @@ libraries do, and `compatibility.py` checks them.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial, wraps
 from typing import Any
@@ -62,9 +63,7 @@ def _in_scope(original: Callable[..., Any], durable: Callable[..., Any]) -> Call
 
 def _get_model(scope: Scope, original: Callable[..., Any], agent: Any, *args: Any, **kwargs: Any) -> Any:
     check_tools(scope, agent)
-    model = original(agent, *args, **kwargs)
-    if scope.context.records_inputs:
-        model = ObservedModel(model, scope.context)
+    model = ObservedModel(original(agent, *args, **kwargs), scope.context)
     return model if scope.quota is None else MeteredModel(model, scope.quota)
 
 
@@ -97,5 +96,7 @@ async def _run_guardrail(scope: Scope, original: Callable[..., Any], guardrail: 
     calls = [one.context for one in (*args, *kwargs.values()) if isinstance(one, agents.ToolInputGuardrailData)]
     subject = [(call.tool_call_id, call.tool_name, call.tool_arguments) for call in calls]
     keys = scope.keys.child(type(guardrail).__name__, guardrail.get_name(), subject)
-    with entered(replace(scope, guardrail=GuardrailCall(keys))):
+    given = [one for one in (*args, *kwargs.values()) if isinstance(one, agents.RunContextWrapper)] or calls
+    rerun = scope.state_of(given[0].context).unrecorded(keys.key) if given else nullcontext()
+    with entered(replace(scope, guardrail=GuardrailCall(keys))), rerun:
         return await original(guardrail, *args, **kwargs)

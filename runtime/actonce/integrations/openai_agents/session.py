@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from typing import Any
 
@@ -9,6 +10,8 @@ from agents import SessionSettings
 
 from actonce import ConfigError, Conversation, current_context
 from actonce.integrations.histories import import_list, read_list, unbundled
+
+log = logging.getLogger("actonce.handlers")
 
 DEFAULT_NAME = "history"
 
@@ -87,10 +90,24 @@ async def import_history(load: Callable[[], Any], *, name: str = DEFAULT_NAME) -
     """Begin the conversation's `ConversationSession` with items from elsewhere. Call it in every turn, before the run.
 
     Args:
-        load: sync or async, such as the `get_items` of another session. It is not called once a turn has succeeded.
+        load: sync or async, such as the `get_items` of another session. It returns the items, their JSON text or None,
+            and is not called once a turn has succeeded.
         name: the session's.
     """
-    await import_list(name, load, list)
+    await import_list(name, load, _checked)
+
+
+def _checked(items: list[Any]) -> list[Any]:
+    parts = [item for item in items if isinstance(item, dict)]
+    answered = {item.get("call_id") for item in parts if item.get("type") == "function_call_output"}
+    for item in parts:
+        if item.get("type") == "function_call" and item.get("call_id") not in answered:
+            log.warning(
+                "the imported history has a call of tool %r without a result, which is neither run nor shown to the "
+                "model: add its function_call_output if it has run",
+                item.get("name"),
+            )
+    return items
 
 
 def is_foreign(session: object) -> bool:

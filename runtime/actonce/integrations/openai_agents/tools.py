@@ -12,9 +12,10 @@ from agents.tool import _FunctionToolInvocationResult as Invocation
 
 from actonce import ConfigError, Step
 from actonce.integrations.effects import effect, is_effect, tool_call
-from actonce.integrations.openai_agents.run_context import snapshot
+from actonce.integrations.openai_agents.run_context import NO_CHANGES, snapshot
 from actonce.integrations.openai_agents.scopes import Scope, entered
 from actonce.integrations.openai_agents.tool_outputs import dump_output, load_output
+from actonce.integrations.openai_agents.usage import counting_usage, restore_usage
 from actonce.integrations.openai_agents.values import to_text
 from actonce.integrations.twins import state_of
 
@@ -66,26 +67,43 @@ async def recorded_invocation(
             f"after a takeover: mark {scope.recording_tool!r} with @unrecorded, or use Agent.as_tool"
         )
     is_container = tool._is_agent_tool or getattr(tool, _UNRECORDED, False)
+    state = scope.state_of(tool_context.context)
     if scope.recording_tool is not None or (is_container and not is_listed):
         inner = replace(scope, keys=keys, is_reserved=tool._is_agent_tool, keeps_events=True)
-        with entered(inner), tool_call(keys.key):
+        watching = state.unrecorded(keys.key) if scope.recording_tool is None else state.watching_effects()
+        with entered(inner), tool_call(keys.key), watching:
             return await (invoke() if is_container else _inner_invocation(scope, keys.key, invoke, tool, tool_context))
 
+    notes: dict[str, Any] = {}
+    has_run = False
+
     async def call_tool() -> str:
-        before = snapshot(tool_context.context)
+        before = snapshot(tool_context.context) if state.has_earlier_release() else None
         observation = scope.context.observe("tool", lambda: json.loads(tool_context.tool_arguments or "{}"))
         with entered(replace(scope, keys=keys, recording_tool=tool.name)), observation:
             invocation = await invoke()
-        changes = scope.changes.since(before, tool_context.context)
-        return to_text(_dump(invocation, tool, tool_context) | {"context": changes})
+        changes = NO_CHANGES if before is None else scope.changes.since(before, tool_context.context)
+        return to_text(_dump(invocation, tool, tool_context) | {"context": changes, "has_state": True})
 
-    with tool_call(keys.key):
-        function = effect(name=tool.name)(call_tool) if is_listed else call_tool
-        text = await scope.context.step(Step(f"tool {tool.name}", key=keys.key, returns=str | None), function)
+    async def body() -> str | None:
+        nonlocal has_run
+        has_run = True
+        with counting_usage(tool_context, notes):
+            if not is_listed:
+                return await call_tool()
+            with state.watching_effects(are_given_it=getattr(tool, "__wrapped__", None) is not None):
+                return await effect(name=tool.name)(call_tool)()
+
+    try:
+        with tool_call(keys.key):
+            text = await state.step(Step(f"tool {tool.name}", key=keys.key, returns=str | None), body, notes)
+    finally:
+        if not has_run:
+            restore_usage(tool_context, notes)
     if text is None:  # an operator has resolved the effect's doubt
         return Invocation("The call was made, but its result is unknown.", is_sdk_generated_error=True)
     record = json.loads(text)
-    scope.changes.apply(record["context"], tool_context.context)
+    scope.changes.apply(record["context"], tool_context.context, is_restored="has_state" in record)
     return _load(record, tool, tool_context)
 
 
@@ -99,7 +117,12 @@ async def _inner_invocation(
     async def call_tool() -> str | None:
         nonlocal live
         before = state_of(tool_context.context, function)
-        live = await invoke()
+        watched = scope.state_of(tool_context.context).watch.snapshot()
+        notes: dict[str, Any] = {}
+        with counting_usage(tool_context, notes):
+            live = await invoke()
+        if notes or watched.changes():
+            return None
         record = _dump(live, tool, tool_context)
         keeps_type = type(load_output(record["output"], tool=tool)) is type(live.output)
         return to_text(record) if keeps_type and state_of(tool_context.context, function) == before else None

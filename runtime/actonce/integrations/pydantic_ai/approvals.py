@@ -14,7 +14,7 @@ from actonce import ConfigError, Duration, WaitTimeout, current_context
 from actonce.integrations.approvals import ApprovalRequest, Approver, ask
 from actonce.integrations.pydantic_ai import events
 from actonce.integrations.pydantic_ai.loops import on_handler_loop
-from actonce.integrations.pydantic_ai.waits import is_durable, next_name
+from actonce.integrations.pydantic_ai.waits import is_durable, keep_arguments, next_name
 
 
 @dataclass
@@ -43,13 +43,17 @@ class Approvals(AbstractCapability[Any]):
         return requests.build_results(approvals=decisions) if decisions else None
 
     async def _answer(self, run: RunContext[Any], call: ToolCallPart) -> Any:
-        request = partial(ApprovalRequest, tool=call.tool_name, arguments=call.args_as_json_str(), item=call)
+        request = partial(ApprovalRequest, tool=call.tool_name, item=call)
         if current_context() is None:
-            return await ask(self.approve, request(signal=f"approval:{call.tool_call_id}"))
+            return await ask(
+                self.approve, request(arguments=call.args_as_json_str(), signal=f"approval:{call.tool_call_id}")
+            )
         if not is_durable(run):
             raise ConfigError("a rerun could apply an approval to another call: give the agent ActonceDurability()")
-        signal = _announce(run, call)
-        return await on_handler_loop(lambda _: ask(self.approve, request(signal=signal)))
+        signal = await _announce(run, call)
+        return await on_handler_loop(
+            lambda _: ask(self.approve, request(arguments=call.args_as_json_str(), signal=signal))
+        )
 
 
 async def by_signals(
@@ -62,15 +66,16 @@ async def by_signals(
 
 
 async def _decide(run: RunContext[Any], call: ToolCallPart, limit: Duration | None) -> bool | ToolDenied:
-    signal = _announce(run, call)
+    signal = await _announce(run, call)
     try:
         return _decision(await on_handler_loop(lambda ctx: ctx.wait_for(signal, timeout=limit)))
     except WaitTimeout:
         return ToolDenied("Nobody approved this tool call in time.")
 
 
-def _announce(run: RunContext[Any], call: ToolCallPart) -> str:
+async def _announce(run: RunContext[Any], call: ToolCallPart) -> str:
     """Name the call's signal, and tell the readers of the task's stream."""
+    await keep_arguments(run, call)
     signal = next_name(run, "approval", call_id=call.tool_call_id)
     events.emit_approval(call, signal)
     return signal

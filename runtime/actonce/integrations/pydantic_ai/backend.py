@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
 from typing import Any
 
+from pydantic_ai import FunctionToolset
 from pydantic_ai.durable_exec import (
     BoundDurableOperation,
     DurableOperation,
@@ -21,6 +23,7 @@ from actonce.integrations.pydantic_ai.inner_runs import run_substep
 from actonce.integrations.pydantic_ai.keys import current_attempt, outer_call, running_context, shortened
 from actonce.integrations.pydantic_ai.loops import bound_to_this_loop, on_handler_loop
 from actonce.integrations.pydantic_ai.observed import observe, response_in
+from actonce.integrations.pydantic_ai.state import ToolChanges, deps_of, share_usage
 
 NAME_BYTES_MAX = 160
 
@@ -33,6 +36,8 @@ class _Invocation:
 
     params: Any
     is_model_call: bool
+    changes: ToolChanges | None
+    """Of a tool or a validator that is given the `RunContext`."""
 
 
 class _BoundOperation:
@@ -43,8 +48,23 @@ class _BoundOperation:
         self.operation = bound.operation
 
     async def __call__(self, params: Any, *, config: object | None = None) -> Any:
-        invocation = _Invocation(params=params, is_model_call=self.operation.config_role == "model")
-        return await self._bound(params, config=invocation)
+        changes = None
+        if hasattr(params, "tool_args") and _takes_context(params):
+            changes = ToolChanges(params.ctx)
+            params = replace(params, ctx=replace(params.ctx, usage=changes.usage))
+        invocation = _Invocation(params=params, is_model_call=self.operation.config_role == "model", changes=changes)
+        try:
+            return await self._bound(params, config=invocation)
+        finally:
+            share_usage()
+
+
+def _takes_context(params: Any) -> bool:
+    toolset: Any = getattr(getattr(params, "tool", None), "toolset", None)
+    tool = toolset.tools.get(params.name) if isinstance(toolset, FunctionToolset) else None
+    if tool is not None:
+        return bool(tool.takes_ctx or tool.args_validator)
+    return getattr(toolset, "process_tool_call", True) is not None  # the user's only code in a call of an MCP tool
 
 
 class StepBackend(JournalCallableOperationBackend[Any]):
@@ -83,21 +103,43 @@ class StepBackend(JournalCallableOperationBackend[Any]):
             return await body()
         params = config.params
         run = params.run_context if hasattr(params, "run_context") else params.ctx
+        deps_of(run).watch.check()
+        changes = config.changes
+        has_run = False
+
+        async def recording() -> Any:
+            nonlocal has_run
+            has_run = True
+            with nullcontext() if changes is None else changes.recording():
+                return await body()
+
         if running_context().in_step:
             outer = outer_call(run)
             if outer is None or not (config.is_model_call or hasattr(params, "tool_args")):
-                return await body()
-            return await run_substep(name, body, outer_call=outer, run=run, params=params)
+                return await recording()
+            return await run_substep(name, recording, outer_call=outer, run=run, params=params, changes=changes)
         call_id = None
         if is_event:  # the results of parallel tools come in any order
             name = f"{name}:{params.event.event_kind}"
             call_id = getattr(params.event, "tool_call_id", None)
         key = current_attempt().next_key(run, name, call_id=call_id)
-        # A model's connection pool is shared by all tasks, so it must stay on one loop: that of async handlers.
-        return await run_step(name, key, body if config.is_model_call else bound_to_this_loop(body), params=params)
+        if config.is_model_call:
+            # A model's connection pool is shared by all tasks, so it must stay on one loop: that of async handlers.
+            return await run_step(name, key, body, params=params, state=deps_of(run) if self._records_events else None)
+        if changes is None:
+            state = None if hasattr(params, "tool_args") else deps_of(run)
+            return await run_step(name, key, bound_to_this_loop(body), params=params, state=state)
+        try:
+            bound = bound_to_this_loop(recording)
+            return await run_step(name, key, bound, params=params, state=deps_of(run), notes=changes.notes)
+        finally:
+            if not has_run:
+                changes.restore()
 
 
-async def run_step(name: str, key: str, body: Body, *, params: Any = None) -> Any:
+async def run_step(
+    name: str, key: str, body: Body, *, params: Any = None, state: Any = None, notes: dict[str, Any] | None = None
+) -> Any:
     """The recorded result of this step, or else that of `body`, which runs on the handler loop."""
     step = Step(shortened(name, NAME_BYTES_MAX), key=key, returns=Any)
     has_run = False
@@ -111,6 +153,8 @@ async def run_step(name: str, key: str, body: Body, *, params: Any = None) -> An
         return result
 
     try:
-        return await on_handler_loop(lambda ctx: ctx.step(step, call))
+        if state is None:
+            return await on_handler_loop(lambda ctx: ctx.step(step, call))
+        return await on_handler_loop(lambda _: state.step(step, call, {} if notes is None else notes))
     finally:
         record_durable_unit(executed=has_run)

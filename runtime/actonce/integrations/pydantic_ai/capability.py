@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import nullcontext
 from functools import partial
 from typing import Any
 
@@ -36,6 +37,7 @@ from actonce.integrations.pydantic_ai.history import DEFAULT_NAME, with_history
 from actonce.integrations.pydantic_ai.keys import current_attempt, executing
 from actonce.integrations.pydantic_ai.loops import is_ordered
 from actonce.integrations.pydantic_ai.metered import MeteredModel
+from actonce.integrations.pydantic_ai.state import deps_of
 from actonce.integrations.pydantic_ai.streamed_runs import is_streamed_by_handler
 
 UNNAMED = "agent"
@@ -169,8 +171,11 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
         durably = partial(super().wrap_run, ctx, handler=handler)
         if not self.in_durable_unit:
             await current_attempt().identify(ctx)
-        with replay_scope(), waits.waits_of(ctx):
-            return await (durably() if self._history is None else with_history(self._history, ctx, durably))
+        state = deps_of(ctx)
+        with replay_scope(), waits.waits_of(ctx), state.watching_effects() if self.in_durable_unit else nullcontext():
+            result = await (durably() if self._history is None else with_history(self._history, ctx, durably))
+        state.watch.check()
+        return result
 
     # Models
 
@@ -208,7 +213,8 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
             result = await execute()
         else:
             key = current_attempt().next_key(ctx, "tool", call_id=call.tool_call_id)
-            with executing(ctx, key), tool_call(key):
+            rerun = deps_of(ctx).unrecorded(key) if tool_def.durable is False else nullcontext()
+            with executing(ctx, key), tool_call(key), rerun:
                 result = await execute()
         if self._streams:
             events.emit_tool_result(call)
@@ -218,6 +224,10 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
         self, ctx: RunContext[Any], *, requests: DeferredToolRequests
     ) -> DeferredToolResults | None:
         """Wait for the approvals that no other capability has given."""
-        if self._approvals is False or not requests.approvals or not self.in_durable_context:
+        if not requests.approvals or not self.in_durable_context:
+            return None
+        if self._approvals is False:
+            for call in requests.approvals:
+                await waits.keep_arguments(ctx, call)
             return None
         return await by_signals(ctx, requests, None if self._approvals is True else self._approvals)

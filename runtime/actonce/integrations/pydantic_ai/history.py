@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
-from pydantic_ai import AgentRunResult, ModelMessage, ModelMessagesTypeAdapter, RunContext
+from pydantic_ai import AgentRunResult, ModelMessage, ModelMessagesTypeAdapter, RunContext, UserError
 
 from actonce import ConfigError
 from actonce.integrations.histories import bundled, import_list, read_list, unbundled
@@ -31,7 +32,8 @@ async def import_history(load: Callable[[], Any], *, name: str = DEFAULT_NAME) -
     """Begin the conversation's history with messages from elsewhere. Call it in every turn, before the run.
 
     Args:
-        load: sync or async, and returns `ModelMessage` objects. It is not called once a turn has succeeded.
+        load: sync or async, and returns `ModelMessage` objects, their JSON text or None. It is not called once a turn
+            has succeeded.
         name: as in `history="NAME"`.
     """
     await import_list(name, load, lambda messages: _dump(ModelMessagesTypeAdapter.validate_python(messages)))
@@ -63,11 +65,28 @@ async def with_history(
             stored = unbundled(context.conversation.list(name))
             run.messages.extend(ModelMessagesTypeAdapter.validate_python(stored))
             loaded = _dump(run.messages)  # another version of PydanticAI may have stored other fields
-            result = await handler()
+            with _explaining_open_calls(name, run.messages):
+                result = await handler()
             _replace(name, old=loaded, new=_dump(result.all_messages()))
     finally:
         del users[name]
     return result
+
+
+@contextmanager
+def _explaining_open_calls(name: str, stored: list[ModelMessage]) -> Iterator[None]:
+    """The import cannot refuse such a history, because a run without a prompt may continue it."""
+    tools = [call.tool_name for last in stored[-1:] for call in getattr(last, "tool_calls", ())]
+    try:
+        yield
+    except UserError as error:
+        if tools and "unprocessed tool calls" in str(error):  # PydanticAI raises this error, whichever a hook raises
+            error.args = (
+                f"the history {name!r} ends in unprocessed tool calls ({', '.join(tools)}), so it takes no new prompt: "
+                "give import_history the result of pydantic_ai.messages.repair_messages(messages), or answer them "
+                "with deferred_tool_results=",
+            )
+        raise
 
 
 def _check_given(name: str, given: list[ModelMessage]) -> None:

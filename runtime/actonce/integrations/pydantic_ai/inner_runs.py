@@ -15,6 +15,7 @@ from pydantic_ai import FunctionToolset, RunContext
 from actonce.integrations.pydantic_ai.keys import current_attempt, digest
 from actonce.integrations.pydantic_ai.loops import bound_to_this_loop, on_handler_loop
 from actonce.integrations.pydantic_ai.observed import observe, response_in
+from actonce.integrations.pydantic_ai.state import ToolChanges, deps_of
 from actonce.integrations.twins import state_of, traits_of
 
 _ANY = TypeAdapter[Any](Any, config=ConfigDict(ser_json_bytes="base64"))
@@ -22,7 +23,13 @@ _PART_FIELDS = ("content", "tool_name", "args")
 
 
 async def run_substep(
-    name: str, body: Callable[[], Awaitable[Any]], *, outer_call: str, run: RunContext[Any], params: Any
+    name: str,
+    body: Callable[[], Awaitable[Any]],
+    *,
+    outer_call: str,
+    run: RunContext[Any],
+    params: Any,
+    changes: ToolChanges | None,
 ) -> Any:
     """The recorded result of this call, or else that of `body`. A tool that changes what it is given is not skipped."""
     place = digest([outer_call, name, _input_of(run, params)])
@@ -32,9 +39,12 @@ async def run_substep(
 
     async def call() -> str | None:
         before = state_of(run.deps, function)
+        snapshot = deps_of(run).watch.snapshot()
         with observe(params) as observation:
             live.append(await body())
             observation.returned(response_in(params, live[0]))
+        if snapshot.changes() or (changes is not None and changes.notes):
+            return None
         return json.dumps(live[0]) if state_of(run.deps, function) == before else None
 
     bound = bound_to_this_loop(call)

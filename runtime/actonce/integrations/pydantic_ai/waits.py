@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from datetime import timedelta
 from typing import Any
 
-from pydantic_ai import RunContext
+from pydantic import TypeAdapter
+from pydantic_ai import RunContext, ToolCallPart
 from pydantic_ai.external_events import ExternalEventError, ExternalEventWaiter
 
-from actonce import ConfigError, WaitTimeout
+from actonce import ConfigError, Step, WaitTimeout
 from actonce.integrations.pydantic_ai.backend import run_step
 from actonce.integrations.pydantic_ai.keys import current_attempt, running_context, shortened
 from actonce.integrations.pydantic_ai.loops import bound_to_this_loop, on_handler_loop
+from actonce.integrations.pydantic_ai.state import deps_of
 
 SIGNAL_BYTES_MAX = 100
 
+_JSON = TypeAdapter[Any](Any)
 _run: ContextVar[RunContext[Any]] = ContextVar("actonce_pydantic_ai_run")
 
 
@@ -58,19 +62,35 @@ class SignalWaiter(ExternalEventWaiter):
         timeout: timedelta | None,  # noqa: ASYNC109
     ) -> Any:
         """As in `ExternalEventWaiter`."""
-        signal = next_name(_run.get(), name.replace("@", "_"))
+        run = _run.get()
+        for call in (call for last in run.messages[-1:] for call in getattr(last, "tool_calls", ())):
+            await keep_arguments(run, call)
+        signal = next_name(run, name.replace("@", "_"))
         token = f"{signal}@{running_context().task}"
 
         async def call_ask() -> Any:
             return await ask(token)
 
-        answer = await run_step("ask", signal, bound_to_this_loop(call_ask))
+        answer = await run_step("ask", signal, bound_to_this_loop(call_ask), state=deps_of(run))
         if answer is not None:
             return answer
         try:
             return await on_handler_loop(lambda ctx: ctx.wait_for(signal, timeout=timeout))
         except WaitTimeout as error:
             raise ExternalEventError(f"No resolution arrived within {timeout}.") from error
+
+
+async def keep_arguments(run: RunContext[Any], call: ToolCallPart) -> None:
+    """A hook may write other arguments in a replay. The call then gets back those that were put up for approval."""
+
+    async def arguments() -> str:
+        return _JSON.dump_json(call.args).decode()
+
+    if not running_context().in_step:
+        step = Step("approval request", key=next_name(run, "call", call_id=call.tool_call_id))
+        shown = await on_handler_loop(lambda ctx: ctx.step(step, arguments))
+        if shown != await arguments():
+            call.args = json.loads(shown)
 
 
 def split_token(token: str) -> tuple[str, str]:

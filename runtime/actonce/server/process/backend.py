@@ -26,7 +26,7 @@ from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending
 from actonce.features.steps import identity
-from actonce.features.steps.arguments import Arguments
+from actonce.features.steps.arguments import Arguments, Changes, effect_changes
 from actonce.features.steps.calls import current_task, is_on_loop
 from actonce.features.steps.errors import is_control
 from actonce.features.steps.functions import inside, result_type
@@ -60,7 +60,7 @@ def _unchanged(value: Any) -> Any:
 class _ArgumentChanges:
     """Sends what a function has changed in its arguments, or makes those changes if the function is not called."""
 
-    def __init__(self, link: Link, arguments: Arguments) -> None:
+    def __init__(self, link: Link, arguments: Changes) -> None:
         self._link = link
         self._arguments = arguments
         self._was_called = False
@@ -234,7 +234,9 @@ class WorkerBackend:
             raise ConfigError(f"effect {options.name!r} needs a key in a thread that the handler started")
         returns = result_type(fn) if options.returns is None else options.returns
         pack = partial(_pack_receipt, options.name, returns)
-        changes = _ArgumentChanges(self._link, Arguments(fn, args, kwargs, self.run.spec.handler))
+        watch = effect_changes.get()
+        watched = watch([*args, *kwargs.values()]) if watch else Arguments(fn, args, kwargs, self.run.spec.handler)
+        changes = _ArgumentChanges(self._link, watched)
         callbacks = {Function.MAIN: Callback(fn=fn, args=args, kwargs=kwargs, pack=pack, on_end=changes.send)}
         if options.lookup is not None:
             callbacks[Function.LOOKUP] = Callback(fn=options.lookup, pack=partial(_pack_found, options.name, returns))
