@@ -16,6 +16,7 @@ import tempfile
 import time
 from pathlib import Path
 
+from tests.matrix.channel import check_channel
 from tests.matrix.story import tell
 from tests.matrix.synapse import DEFAULT_MESSAGES, FAST, Unavailable, homeserver
 
@@ -50,6 +51,7 @@ async def run(folder: Path, options: argparse.Namespace) -> int:
             facts = {"devices": devices, **story.facts, "violations": len(story.violations)}
             print(json.dumps({**facts, "seconds": round(time.monotonic() - began, 1)}), flush=True)
             violations += len(story.violations)
+        await check_channel(folder, synapse)
     return violations
 
 
