@@ -16,12 +16,13 @@ from actonce.channels.attachments import Attachment
 from actonce.channels.files import FILE_BYTES_MAX, File, download
 from actonce.channels.flows import on_loop, result_of, run_flow
 from actonce.channels.indicators import Indicators, Typing
-from actonce.channels.markdown import markdown_parts
+from actonce.channels.markdown.replay import parts_for_task
 from actonce.channels.merging import as_predicate, taking
 from actonce.channels.messages import Message, as_message, well_formed
 from actonce.channels.reception import Reception
 from actonce.channels.sink import ChatSink
 from actonce.channels.splitting import split_text
+from actonce.channels.typed_answers import TypedAnswers
 from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge, WaitTimeout
 from actonce.core.naming import Key, key_text
 from actonce.features.sources.listeners import SourceContext
@@ -53,6 +54,7 @@ class Channel(ABC):
         self.sink = sink
         self._agent = agent
         self._access = Access(allow, name=name, id_pattern=self._id_pattern)
+        self._answers = TypedAnswers(kind=name, sink=sink)
         agent.sink(name, sink)
 
     @abstractmethod
@@ -171,7 +173,7 @@ class Channel(ABC):
         if markup and markdown:
             raise ConfigError("a text is either markup or markdown")
         if markdown:
-            parts = markdown_parts(_checked_text(text), self.sink.dialect, limit=self.sink.size_max)
+            parts = parts_for_task(ctx, self.name, _checked_text(text), self.sink.dialect, limit=self.sink.size_max)
         else:
             parts = self._split(_checked_text(text), markup=markup)
         form = {"markup": True, "from_markdown": True} if markdown else {"markup": markup}
@@ -213,6 +215,7 @@ class Channel(ABC):
 
         Await it in an async handler. The first valid click counts, and the sender of any other is told why not. A rerun
         of the handler gets the same choice. If it has another question, it asks that once the open one is answered.
+        A typed option counts too if it directly follows the question, in the conversation of the turn that asks.
 
         Args:
             to: the message that prompts the question, or the id of a chat.
@@ -272,7 +275,7 @@ class Channel(ABC):
         if not any(users):
             raise ConfigError("nobody could answer this question: give the ids of those who may as who=")
         if markdown:
-            parts = markdown_parts(_checked_text(text), self.sink.dialect, limit=questions.PART_MAX)
+            parts = parts_for_task(ctx, self.name, _checked_text(text), self.sink.dialect, limit=questions.PART_MAX)
         else:
             parts = split_text(
                 _checked_text(text), limit=questions.PART_MAX, size=partial(self.sink.size, markup=False)

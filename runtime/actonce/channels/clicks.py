@@ -59,7 +59,7 @@ class Click:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Asked:
+class Asked:
     """What the state says of a question."""
 
     record: bytes
@@ -90,10 +90,10 @@ class Clicks:
         if isinstance(outcome, Refusal):
             reason, text = outcome.value
             self._reception.ignore(reason)
-            await _best_effort(click.respond(text))
+            await best_effort(click.respond(text))
         else:
-            await _best_effort(click.respond(None))
-            await _best_effort(self._sink.edit(click.message, outcome))
+            await best_effort(click.respond(None))
+            await best_effort(self._sink.edit(click.message, outcome))
 
     async def _judge(self, click: Click) -> Refusal | Post:
         """The refusal, or the question's message as it looks once answered."""
@@ -104,7 +104,7 @@ class Clicks:
         name = signal_name(button.question)
         task = await self._task_at(button.address)
         services = services_of(self._ctx)
-        asked: _Asked | Refusal = await services.ask(lambda reply: reply(_look_up(services, task, button.question)))
+        asked: Asked | Refusal = await services.ask(lambda reply: reply(look_up(services, task, button.question)))
         if isinstance(asked, Refusal):
             return asked
         question = msgspec.convert(await load_value(self._ctx, asked.record), Question)
@@ -113,15 +113,13 @@ class Clicks:
         if button.option >= len(question.options) or button.question != question.id(button.question[:RANDOM_CHARS]):
             return Refusal.CLOSED
         choice = question.options[button.option]
-        answer = pack_value({"choice": choice, "sender": click.sender})
+        answer = pack_answer(choice, click.sender)
         if not asked.is_open and answer != asked.answer:
             return Refusal.CLOSED
         send = partial(services.signals.send, task=task, name=name, value=answer, key=asked.signal_key)
         stored: bool | ActonceError = await services.ask(lambda reply: send(reply=reply))
         raise_if_error(stored)
-        shown = self._sink.dialect.escape(choice) if question.is_markdown else choice
-        text = f"{question.parts[-1]}\n\n\N{RIGHTWARDS ARROW} {shown}"
-        return Post(chat=click.chat, text=text, markup=question.is_markdown, from_markdown=question.is_markdown)
+        return answered(self._sink, question, choice, chat=click.chat)
 
     async def _task_at(self, address: str) -> str:
         if address.startswith("/"):
@@ -129,7 +127,18 @@ class Clicks:
         return await find_open_task(self._ctx, address) or ""
 
 
-def _look_up(services: SourceServices, task: str, question: str) -> _Asked | Refusal:
+def pack_answer(choice: str, sender: str) -> bytes:
+    return pack_value({"choice": choice, "sender": sender})
+
+
+def answered(sink: ChatSink, question: Question, choice: str, *, chat: str) -> Post:
+    """The question's message, with the choice in place of the buttons."""
+    shown = sink.dialect.escape(choice) if question.is_markdown else choice
+    text = f"{question.parts[-1]}\n\n\N{RIGHTWARDS ARROW} {shown}"
+    return Post(chat=chat, text=text, markup=question.is_markdown, from_markdown=question.is_markdown)
+
+
+def look_up(services: SourceServices, task: str, question: str) -> Asked | Refusal:
     """On the engine thread. A question is open from its record on: its wait may begin only after a takeover."""
     name = signal_name(question)
     label = keyed_name(record_step(question))
@@ -145,7 +154,7 @@ def _look_up(services: SourceServices, task: str, question: str) -> _Asked | Ref
     is_late = any(0 < one.until_ms < (services.world.wall() + DEADLINE_MARGIN_S) * 1000 for one in waits)
     waits_again = bool(waits) and state.current_wait is not None  # after `dead retry` of a timeout
     consumed = {step.result for step in endings}
-    return _Asked(
+    return Asked(
         record=record,
         is_open=not is_late and (waits_again or not endings) and state.done is None and state.cancel is None,
         signal_key=f"click {state.reopen.epoch}" if state.reopen is not None else "click",
@@ -153,10 +162,10 @@ def _look_up(services: SourceServices, task: str, question: str) -> _Asked | Ref
     )
 
 
-async def _best_effort(request: Awaitable[object]) -> None:
+async def best_effort(request: Awaitable[object]) -> None:
     """It fails if another replica has made it, or if the service has stopped waiting for it."""
     try:
         with anyio.move_on_after(RESPONSE_S):
             await request
     except SinkError as error:
-        log.debug("the response to a click failed: %a", told(error))
+        log.debug("the response to an answer failed: %a", told(error))

@@ -32,6 +32,7 @@ from actonce.channels.api import Api
 from actonce.channels.channel import POLL_PERIOD_S
 from actonce.channels.messages import Message, Place
 from actonce.channels.reception import Reception
+from actonce.channels.typed_answers import TypedAnswers
 from actonce.core.errors import SinkError, SinkRefused, printable
 from actonce.features.sources.listeners import SourceContext
 from actonce.model.agent import Agent
@@ -85,7 +86,7 @@ class _Delivery:
 
 
 def declare_follower(
-    agent: Agent, make_service: Callable[[SourceContext], LiveService], *, name: str, guard: str
+    agent: Agent, make_service: Callable[[SourceContext], LiveService], *, answers: TypedAnswers, name: str, guard: str
 ) -> None:
     """Declare the listener that connects and the poll that submits."""
     followers: dict[str, Follower] = {}  # by replica: several may run one agent in one process
@@ -104,6 +105,7 @@ def declare_follower(
         follower = followers[ctx.replica]
         polled = await follower.poll(cursor, replica=ctx.replica, retention_s=ctx.retention_s)
         items = [_item(one) for one in await follower.service.complete([item[1] for item in polled.items])]
+        await answers.handle(ctx, items)
         follower.service.reception.store_malformed(ctx)
         return polled._replace(items=items)
 

@@ -10,7 +10,7 @@ import anyio
 from actonce.channels.api import Api, RateLimited, Rejected
 from actonce.channels.files import FILE_BYTES_MAX
 from actonce.channels.markdown import Dialect
-from actonce.channels.messages import Post, read_post
+from actonce.channels.messages import Message, Post, read_post
 from actonce.channels.splitting import utf16_length
 from actonce.core.errors import SinkRefused, SinkUnknown
 from actonce.core.limit_headers import COOL_S_MAX
@@ -49,6 +49,10 @@ class ChatSink(ABC):
     async def edit(self, message: str, post: Post) -> None:
         """Replace the text of a message, and remove its buttons. A repeat changes nothing, so it is no effect."""
         raise SinkRefused(f"{self.api.service} cannot edit a message", permanent=True)
+
+    async def is_followed_by(self, post: str, message: Message) -> bool:
+        """Whether a message is certainly the next after the post with this id, and no reply to another."""
+        return False
 
     def size(self, text: str, *, markup: bool) -> int:
         """How much of `size_max` the text takes."""

@@ -50,6 +50,8 @@ def serve(channel: Channel) -> None:
         if message.text == "/forget":
             return await offer_to_forget(channel, ctx, message)
         history = ctx.conversation.list("history")
+        if not history and message.thread_start is not None:
+            history.append(message.thread_start.text)
         history.append(" ".join([message.text, *await describe_files(channel, ctx, message)]))
         text = await ctx.step("model", ask_model, history.last(20))
         await channel.reply(ctx, message, text, markdown=True)

@@ -39,7 +39,8 @@ def test_where_a_text_is_cut(text, parts):
 
 @pytest.mark.parametrize(("name", "library"), [("telegram", "telegram"), ("slack", "aiohttp"), ("discord", "aiohttp")])
 def test_a_missing_extra_names_the_install_command(name, library, monkeypatch):
-    monkeypatch.delitem(sys.modules, f"actonce.channels.{name}", raising=False)
+    for loaded in [one for one in sys.modules if one.startswith(f"actonce.channels.{name}")]:
+        monkeypatch.delitem(sys.modules, loaded)
     monkeypatch.setitem(sys.modules, library, None)
     with pytest.raises(ImportError, match=rf"pip install '\.\[{name}\]'"):
         importlib.import_module(f"actonce.channels.{name}")

@@ -67,7 +67,7 @@ class Discord(Channel):
         return DISCORD.escape(text)
 
     def _declare_source(self, *, guard: str) -> None:
-        declare_follower(self._agent, self._source, name=self.name, guard=guard)
+        declare_follower(self._agent, self._source, answers=self._answers, name=self.name, guard=guard)
 
     def _source(self, ctx: SourceContext) -> DiscordSource:
         reception = self._reception(ctx)

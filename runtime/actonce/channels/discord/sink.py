@@ -13,7 +13,7 @@ from actonce.channels.access import Recent
 from actonce.channels.api import Api, Rejected
 from actonce.channels.discord.client import HttpClient, checked_id
 from actonce.channels.markdown import DISCORD
-from actonce.channels.messages import Post
+from actonce.channels.messages import Message, Post
 from actonce.channels.sink import ChatSink
 from actonce.core.sink import Gate
 from actonce_crdt import Json
@@ -52,6 +52,12 @@ class DiscordSink(ChatSink):
         """As `ChatSink.edit`."""
         path = f"/channels/{checked_id(post.chat)}/messages/{checked_id(message)}"
         await HttpClient(self.api, self._token).call("PATCH", path, json=self._content(post))
+
+    async def is_followed_by(self, post: str, message: Message) -> bool:
+        """As `ChatSink.is_followed_by`."""
+        later = await HttpClient(self.api, self._token).logs_from(checked_id(message.chat), 1, after=post)
+        replied = (message.raw.get("message_reference") or {}).get("message_id", post)
+        return [raw["id"] for raw in later] == [message.id] and replied == post
 
     async def _send(self, post: Post, key: str, gate: Gate) -> Json:
         try:

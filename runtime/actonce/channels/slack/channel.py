@@ -80,7 +80,7 @@ class Slack(Channel):
     def _declare_source(self, *, guard: str) -> None:
         if len(self._tokens) < 2:
             raise ConfigError("to receive from Slack, turn on Socket Mode and give its token as app_token='xapp-...'")
-        declare_follower(self._agent, self._source, name=self.name, guard=guard)
+        declare_follower(self._agent, self._source, answers=self._answers, name=self.name, guard=guard)
 
     def _source(self, ctx: SourceContext) -> SlackSource:
         reception = self._reception(ctx)

@@ -9,7 +9,7 @@ from typing import Any
 
 from actonce.channels.api import Api, RateLimited, Rejected
 from actonce.channels.markdown import SLACK
-from actonce.channels.messages import Place, Post, read_post
+from actonce.channels.messages import Message, Place, Post, read_post
 from actonce.channels.sink import ChatSink
 from actonce.channels.slack.client import WebClient, read_history, upload
 from actonce.core.errors import SinkRefused, SinkUnknown
@@ -78,6 +78,13 @@ class SlackSink(ChatSink):
         await WebClient(self.api, self._token).chat_update(
             channel=post.chat, ts=message, text=text, blocks=[self._section(post)], parse="none", link_names=False
         )
+
+    async def is_followed_by(self, post: str, message: Message) -> bool:
+        """As `ChatSink.is_followed_by`."""
+        place = Place(message.chat, message.thread)
+        history = read_history(WebClient(self.api, self._token), place, after_s=float(post))
+        later = [raw["ts"] async for raw in history if float(raw["ts"]) > float(post)]
+        return min(later, key=float, default=None) == message.id
 
     async def _send(self, post: Post, key: str, gate: Gate) -> Json:
         client = WebClient(self.api, self._token, gate=gate)

@@ -84,9 +84,8 @@ class Telegram(Channel):
 
     async def _poll(self, ctx: SourceContext, cursor: dict[str, int] | None) -> Polled:
         reception = self._reception(ctx)
-        return await TelegramSource(self._bot, reception, Clicks(reception, kind=self.name, sink=self.sink)).poll(
-            cursor
-        )
+        clicks = Clicks(reception, kind=self.name, sink=self.sink)
+        return await TelegramSource(self._bot, reception, clicks, self._answers).poll(cursor)
 
     async def _fetch(self, attachment: Attachment, bytes_max: int) -> bytes:
         return await self._bot.download(attachment.id, bytes_max)

@@ -8,7 +8,7 @@ import msgspec
 
 from actonce.channels.api import Rejected
 from actonce.channels.markdown import TELEGRAM
-from actonce.channels.messages import Post
+from actonce.channels.messages import Message, Post
 from actonce.channels.sink import ChatSink
 from actonce.channels.telegram.client import BotApi
 from actonce.channels.telegram.updates import DIRECT, EPHEMERAL_ID, PRIVATE
@@ -60,6 +60,12 @@ class TelegramSink(ChatSink):
             await self._bot.call("editEphemeralMessageText", arguments | target)
         else:
             await self._bot.call("editMessageText", arguments | {"message_id": int(message)})
+
+    async def is_followed_by(self, post: str, message: Message) -> bool:
+        """As `ChatSink.is_followed_by`. There is no history, so only consecutive ids prove it."""
+        replied = str(message.raw.get("reply_to_message", {}).get("message_id", post))  # in a topic, its start
+        is_next = post != "0" and message.id == str(int(post) + 1)
+        return is_next and replied in (post, message.thread) and "external_reply" not in message.raw
 
     async def _send(self, post: Post, key: str, gate: Gate) -> Json:
         try:

@@ -13,6 +13,7 @@ from actonce.channels.messages import Message
 from actonce.channels.reception import Ignored, Reception
 from actonce.channels.telegram.client import BotApi
 from actonce.channels.telegram.updates import message_id, read_message
+from actonce.channels.typed_answers import TypedAnswers
 from actonce.features.sources.state import read_field, write_field
 from actonce.model.sources import Item, Polled
 
@@ -22,10 +23,11 @@ LONG_POLL_S = 20
 class TelegramSource:
     """One call of the poll."""
 
-    def __init__(self, bot: BotApi, reception: Reception, clicks: Clicks) -> None:
+    def __init__(self, bot: BotApi, reception: Reception, clicks: Clicks, answers: TypedAnswers) -> None:
         self._bot = bot
         self._reception = reception
         self._clicks = clicks
+        self._answers = answers
         self._ctx = reception.ctx
         self._former_chats = f"{self._ctx.name}-former-chats"
         """Names a map in memory, from the id of a supergroup to the one that it had as a group."""
@@ -52,6 +54,7 @@ class TelegramSource:
                 group.start_soon(self._clicks.handle, click)
         self._reception.store_malformed(self._ctx)
         items = [Item(f"{self._bot.id}:{one.chat}:{one.id}", one) for one in messages]
+        await self._answers.handle(self._ctx, items)
         return Polled(items, {self._bot.id: offset}, more=True)
 
     async def _get_updates(self, offset: int | None) -> Any:

@@ -1,0 +1,197 @@
+"""Reacts to messages that would queue in silence behind a question with buttons.
+
+A click names its question, and a typed "yes" does not. So it counts only where it can mean nothing else. Either way it
+is stored as a finished turn: it must not run once the question is gone, even if the service delivers it again.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+
+import anyio
+import msgspec
+
+from actonce.channels.access import Recent
+from actonce.channels.clicks import RESPONSE_S, Asked, Refusal, answered, best_effort, look_up, pack_answer
+from actonce.channels.messages import Message
+from actonce.channels.questions import Question, signal_name
+from actonce.channels.sink import ChatSink
+from actonce.channels.words import OWN_WORDS, OWN_WORDS_MAX, normal
+from actonce.core.errors import ActonceError, SinkError, told
+from actonce.core.values.payloads import pack_payload
+from actonce.features.conversations.messages import MESSAGE
+from actonce.features.sources.listeners import SourceContext, SourceServices, services_of
+from actonce.features.sources.state import load_value
+from actonce.model.sources import Item
+from actonce.sinks.sink import no_gate
+from actonce.tasks.inbox import task_id
+from actonce.tasks.readiness import Terms
+from actonce.tasks.turn_terms import with_source_conversation
+from actonce_crdt import Done, Json, Receipt, pack_value, stamp_wall_s
+
+log = logging.getLogger("actonce.sources")
+
+READING_S = 2.0
+"""A quicker answer was written before its sender had read the question. Services tell the time to a second."""
+USE_BUTTONS = "Please answer the open question with its buttons."
+SYNONYMS = {"y": "yes", "approve": "yes", "n": "no", "deny": "no"}
+POST_KEY = re.compile(r"question:([\w-]{12}):(\d+)", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Open:
+    """A question that has no answer yet."""
+
+    task: str
+    id: str
+    asked: Asked
+    receipts: dict[int, Receipt]
+    """Of its posts, by the number of the part."""
+
+
+class TypedAnswers:
+    """Looks at the messages of a channel's poll before they become tasks."""
+
+    def __init__(self, *, kind: str, sink: ChatSink) -> None:
+        self._kind = kind
+        self._sink = sink
+        self._told = Recent()
+
+    async def handle(self, ctx: SourceContext, items: Iterable[Item]) -> None:
+        """The poll still returns all items. An answer is known by its key then, and is stored with the batch."""
+        chats: dict[str, list[Item]] = {}
+        for item in items:
+            chats.setdefault(item.payload.chat, []).append(item)
+        async with anyio.create_task_group() as group:
+            for in_order in chats.values():
+                group.start_soon(self._handle_chat, ctx, in_order)
+
+    async def _handle_chat(self, ctx: SourceContext, items: list[Item]) -> None:
+        agent = services_of(ctx).agent
+        for item in items:
+            try:
+                terms = with_source_conversation(Terms(), agent, self._kind, pack_payload("the message", item.payload))
+                if terms.interrupts:
+                    return
+                if terms.conversation:
+                    await self._react(ctx, task_id(self._kind, item.key), item.payload, terms.conversation)
+            except ActonceError as error:
+                log.warning("%s: a message was not checked for an answer: %a", self._kind, told(error))
+
+    async def _react(self, ctx: SourceContext, task: str, message: Message, conversation: str) -> None:
+        services = services_of(ctx)
+        find = partial(_open_questions, services, task, conversation)
+        found: list[_Open] = await services.ask(lambda reply: reply(find()))
+        loaded = [(one, msgspec.convert(await load_value(ctx, one.asked.record), Question)) for one in found]
+        here = [(one, question) for one, question in loaded if _is_in_place(message, question)]
+        theirs = [(one, question) for one, question in here if message.sender in question.who]
+        if not theirs:
+            if any(_option(message, question) for _, question in here):
+                await self._tell_once(here[0][0], task, message, Refusal.STRANGER.value[1])
+            return
+        opened, question = theirs[0]
+        if (choice := _option(message, question)) is None:
+            await self._tell_once(opened, task, message, USE_BUTTONS)
+            return
+        receipt = opened.receipts.get(len(question.parts)) if len(here) == 1 else None
+        post = None if receipt is None else await self._post_answered_by(ctx, message, receipt)
+
+        def store(reply: Callable[[bool | ActonceError], None]) -> None:
+            is_unchanged = find() == found
+            _store_finished(services, task, self._kind, message, conversation)
+            if post is None or not is_unchanged:
+                reply(False)
+                return
+            value = pack_answer(choice, message.sender)
+            name = signal_name(opened.id)
+            services.signals.send(task=opened.task, name=name, value=value, key=opened.asked.signal_key, reply=reply)
+
+        if await services.ask(store) is True and post is not None:
+            await best_effort(self._sink.edit(post, answered(self._sink, question, choice, chat=message.chat)))
+        else:
+            await self._tell(task, message, USE_BUTTONS)
+
+    async def _post_answered_by(self, ctx: SourceContext, message: Message, receipt: Receipt) -> str | None:
+        """The id of a post, if the message directly follows it and its sender has had time to read it."""
+        post_age_s = services_of(ctx).world.wall() - stamp_wall_s(receipt.stamp)
+        now_s = self._sink.api.service_time_s()
+        if now_s is None or post_age_s - max(0.0, now_s - message.sent_s) < READING_S:
+            return None
+        match await load_value(ctx, receipt.receipt):
+            case {"chat": message.chat, "id": str(post)}:
+                with anyio.move_on_after(RESPONSE_S), suppress(SinkError):
+                    return post if await self._sink.is_followed_by(post, message) else None
+        return None
+
+    async def _tell_once(self, question: _Open, task: str, message: Message, text: str) -> None:
+        if self._told.add((question.id, message.sender)):
+            await self._tell(task, message, text)
+
+    async def _tell(self, task: str, message: Message, text: str) -> None:
+        """Like the response to a click, this is no effect: a crash may lose or repeat it."""
+        body: Json = {"chat": message.chat, "thread": message.thread, "reply_to": message.id, "text": text}
+        await best_effort(self._sink.publish(body, f"hint {task}", 0, no_gate))
+
+
+def _is_in_place(message: Message, question: Question) -> bool:
+    return (message.chat, message.thread) == (question.chat, question.thread)
+
+
+def _option(message: Message, question: Question) -> str | None:
+    """The one option that the message consists of."""
+    words = normal(message.raw.get(OWN_WORDS, message.text))
+    exact = [one for one in question.options if normal(one) == words]
+    alike = [one for one in question.options if SYNONYMS.get(normal(one), normal(one)) == SYNONYMS.get(words, words)]
+    named = exact or alike
+    has_more = message.attachments or "\n" in message.text.strip()  # as a forward has
+    return named[0] if words and len(named) == 1 and not has_more else None
+
+
+def _open_questions(services: SourceServices, message: str, conversation: str) -> list[_Open]:
+    """On the engine thread. None for a known message. Those that a `ctx.next_message` supersedes are left out."""
+    ledger = services.ledger
+    turns = {task: ledger.task(task) for task in services.turns.turns(conversation)}
+    if not turns or ledger.task(message).task is not None:
+        return []
+    waits = [(task, one) for task, state in turns.items() if state.waiting for one in state.waiting.waits]
+    listening = {task: one.since_ms for task, one in waits if one.source == MESSAGE}
+    earlier = {one.name for _, one in waits if one.since_ms < max(listening.values(), default=0)}
+    return [
+        question
+        for task, state in turns.items()
+        if state.epoch and task not in listening and not services.turns.interrupter_of(state)
+        for question in _asked_by(services, task)
+        if signal_name(question.id) not in earlier
+    ]
+
+
+def _asked_by(services: SourceServices, task: str) -> Iterator[_Open]:
+    view = services.ledger.view_of(task)
+    posted: dict[str, dict[int, Receipt]] = {}
+    for key in view.effects_of(task):
+        if found := POST_KEY.search(key.removeprefix(task)):
+            receipts = posted.setdefault(found[1], {})
+            if (receipt := view.effects[key].receipt) is not None:
+                receipts[int(found[2])] = receipt
+    reopen = services.ledger.task(task).reopen
+    signalled = {one.name for one in view.signals_of(task) if reopen is None or one.stamp > reopen.stamp}
+    for question, receipts in posted.items():
+        asked = look_up(services, task, question)
+        if isinstance(asked, Asked) and asked.is_open and signal_name(question) not in signalled:
+            yield _Open(task=task, id=question, asked=asked, receipts=receipts)
+
+
+def _store_finished(services: SourceServices, task: str, kind: str, message: Message, conversation: str) -> None:
+    """On the engine thread. The payload is cut down so that it needs no blob."""
+    ledger = services.ledger
+    if ledger.task(task).task is None:
+        payload = pack_payload("the message", replace(message, text=message.text[:OWN_WORDS_MAX], raw={}))
+        services.inbox.add(task, kind, payload, Terms(conversation=conversation))
+        ledger.write(
+            Done(key=task, stamp=ledger.stamp(), author=ledger.name, epoch=1, ok=True, result=pack_value(None))
+        )
