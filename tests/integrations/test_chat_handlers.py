@@ -6,7 +6,10 @@ from contextlib import asynccontextmanager
 
 import httpx
 import pytest
+from tests.integrations.model_server import INPUT_TOKENS, ModelServer
+from tests.integrations.model_server import say as model_says
 from tests.integrations.test_channel_approvals import langgraph, openai_agents, pydantic_ai
+from tests.marks import require
 
 from actonce import Agent, Replica
 from actonce.server.large_values import USER_CODE_THREADS, LargeValues
@@ -63,6 +66,38 @@ async def test_the_approvals_of_an_adapter_need_no_mapping(framework, tmp_path):
     async with chatting(agent, tmp_path) as say:
         assert (await say("what?")).endswith(question)
         assert await say("yes") == "1"
+
+
+async def test_the_usage_of_each_adapter_counts_once(tmp_path, monkeypatch):
+    agents, pydantic, graphs, chain = map(require, ("agents", "pydantic_ai", "langgraph.graph", "langchain_openai"))
+    from actonce.integrations.langgraph import durable
+    from actonce.integrations.openai_agents import run
+    from actonce.integrations.pydantic_ai import ActonceDurability
+
+    agent = Agent("bot")
+    agent.chat("reply", history="client")
+
+    @agent.task("reply", retries=0)
+    async def reply(ctx, message):
+        async with require("openai").AsyncOpenAI() as client:
+            assistant = agents.Agent(name="a", model=agents.OpenAIChatCompletionsModel("m", client))
+            await run(assistant, "hi", run_config=agents.RunConfig(tracing_disabled=True))
+        async with pydantic.Agent("openai-chat:m", capabilities=[ActonceDurability()]) as assistant:
+            await assistant.run("hi")
+        builder = graphs.StateGraph(graphs.MessagesState).add_edge(graphs.START, "model")
+        builder.add_node("model", lambda state: {"messages": [chain.ChatOpenAI(model="m").invoke(state["messages"])]})
+        await durable(builder.compile()).ainvoke({"messages": message["messages"]})
+
+    with ModelServer(lambda request: model_says("ok")) as model:
+        for name, value in model.environment().items():
+            monkeypatch.setenv(name, value)
+        async with (
+            Replica(agent, name="a", data=tmp_path, listen="127.0.0.1:0", new=True) as replica,
+            httpx.AsyncClient(base_url=f"http://{replica.address}", trust_env=False, timeout=90) as http,
+        ):
+            body = {"model": "reply", "messages": [{"role": "user", "content": "hi"}]}
+            response = await http.post("/v1/chat/completions", json=body)
+    assert response.json()["usage"]["prompt_tokens"] == 3 * INPUT_TOKENS
 
 
 async def test_a_sync_handler_in_a_worker_process_asks(tmp_path):

@@ -112,7 +112,6 @@ REQUESTS = [
     request("POST /ag-ui/echo", {"threadId": "ada", "runId": "1", "messages": [SAID]}),
     request("POST /ag-ui/chat", {"threadId": "c", "runId": "2", "messages": [], "resume": [RESUME]}),
     request("GET /chat-reminders/chat/c"),
-    request("POST /v1/responses", {"model": "echo"}),
     request("POST /ai-sdk/echo", {"id": "ada", "messages": [{"id": "1", "role": "user", "parts": UI_PARTS}]}),
     request("GET /ai-sdk/echo/ada/stream"),
     request("POST /ai-sdk/echo/ada/stop", {}),

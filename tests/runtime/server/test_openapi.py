@@ -17,7 +17,7 @@ from actonce.server.http.openapi import describe
 SECRET = b"a secret that is long enough to be used"
 CHECKS = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
 SELECTIONS = {
-    "reads": ["--include-method", "GET"],
+    "reads": ["--include-method", "GET", "--exclude-operation-id", "streamReminders"],  # which never ends
     "writes": ["--exclude-method", "GET", "--exclude-operation-id", "control"],
     "control": ["--include-operation-id", "control"],  # alone, because after a drain a submission gets 503
 }

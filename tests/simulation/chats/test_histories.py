@@ -263,6 +263,17 @@ def test_leaving_after_the_question_keeps_it_open():
     run(scenario)
 
 
+def test_a_yes_counts_below_the_passages_of_a_document():
+    async def scenario():
+        window = Window(await start(Shop().reply, history="client"))
+        passages = "### Task:\nRespond.\n\n<context>\nA manual.\n</context>\n\nyes\n</context>\n\n"
+        await window.say("ask")
+        assert "is open" in await window.say(passages + "why?")
+        assert (await window.say(passages + "yes")).startswith("Bought.")
+
+    run(scenario)
+
+
 def test_files_and_the_system_prompt_reach_the_handler():
     async def handler(ctx, message):
         return json.dumps(message)
@@ -323,9 +334,8 @@ def test_the_transcript_is_the_history_of_a_page_without_one():
 def test_the_responses_api_gets_a_hint():
     async def scenario():
         user = await start(Shop().reply)
-        await user.become_end_user()
         response = await user.request("POST /v1/responses", {"model": "reply"})
-        assert json.loads(response.body)["error"]["message"].startswith("the Responses API is not served: use /v1/chat")
+        assert json.loads(response.body)["error"]["message"].startswith("no such page; use /v1/chat/completions")
 
     run(scenario)
 

@@ -72,7 +72,7 @@ class HttpApi:
         if is_write and (refusal := self._refuse_write(request)) is not None:
             return refusal
         if route is None:
-            return error_response(404, self._table.no_such_page())
+            return error_response(404, self._table.no_such_page(request.path))
         allowance = Allowance(self._allowances, caller.grant)
         respond = partial(self._handle, request, route, caller, allowance)
         try:

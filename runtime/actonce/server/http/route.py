@@ -47,6 +47,8 @@ class ErrorShape:
 
     type: Any
     make: Callable[[int, str, str | None], object]
+    hint: str = ""
+    """For an unknown path, in place of the list of all routes."""
 
     def body(self, refusal: HttpResponse) -> bytes:
         """In place of the body of one of our own refusals."""
@@ -69,7 +71,7 @@ class Route:
     """
 
     line: str
-    """Such as `GET /result/{task}`. A placeholder at the end takes the rest of the path, with any slashes."""
+    """Such as `GET /result/{task}`. The last placeholder may hold slashes."""
     scope: str | tuple[str, ...] | None
     """The scope that the caller needs, several of which it needs one, `ANY_TOKEN` or `NO_TOKEN`."""
     answer: str | Mapping[int, Answer]
@@ -117,7 +119,7 @@ class Route:
     @cached_property
     def pattern(self) -> re.Pattern[str]:
         """Matches its paths, with a group for each placeholder."""
-        with_rest = re.sub(r"{(\w+)}$", r"(?P<\1>.*)", self.path.replace(".", r"\."))
+        with_rest = re.sub(r"{(\w+)}(?!.*{)", r"(?P<\1>.*)", self.path.replace(".", r"\."))
         return re.compile(_PLACEHOLDER.sub(r"(?P<\1>[^/]*)", with_rest), re.DOTALL)
 
 
@@ -150,8 +152,10 @@ class RouteTable:
         shape = self._shapes.get(_family("", request.path)) if response.status >= 400 else None
         return response if shape is None else replace(response, body=shape.body(response))
 
-    def no_such_page(self) -> str:
+    def no_such_page(self, path: str = "") -> str:
         """The message for an unknown path. Clients recognize its first words."""
+        if (shape := self._shapes.get(_family("", path))) is not None and shape.hint:
+            return f"no such page; {shape.hint}"
         paths: dict[str, list[str]] = {}
         for route in self.routes:
             if route.is_listed:

@@ -68,12 +68,17 @@ def about_task(task):
 
 
 def about_conversation(kind, key):
+    ui_message = {"id": "1", "role": "user", "parts": [{"type": "text", "text": "yes"}]}
     return [
         request(f"GET /chat/{kind}/{key}"),
         request(f"POST /chat/{kind}/{key}", {"text": "yes"}),
         completion("yes", kind, user=key),
         completion("yes", kind, {"x-conversation-id": key}, user="ada", stream=True),
         ag_ui_run(kind, key),
+        request(f"POST /ai-sdk/{kind}", {"id": key, "messages": [ui_message]}),
+        request(f"GET /ai-sdk/{kind}/{key}/stream"),
+        request(f"POST /ai-sdk/{kind}/{key}/stop", {}),
+        request(f"GET /chat-reminders/{kind}/{key}"),
     ]
 
 
@@ -167,7 +172,7 @@ def test_every_route_that_opts_in_has_a_request_here_that_the_right_token_may_ma
             assert status in (200, 202) or (status == 501 and not HAS_AG_UI), (seed, text)
             assert "staff" not in text
         turns = (await shop.get("GET /chat/reply/ada", token=token))["turns"]
-        assert [turn["state"] for turn in turns] == ["stopped", "done", "done", "done"]
+        assert [turn["state"] for turn in turns] == ["stopped", "done", "done", "done", "done"]
 
     run(scenario)
 

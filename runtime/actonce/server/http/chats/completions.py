@@ -130,7 +130,12 @@ def _error(status: int, reason: str, code: str | None) -> OpenAiError:
     return OpenAiError(error=OpenAiErrorDetails(message=reason, type=kind, param=None, code=code))
 
 
-ERRORS = ErrorShape(OpenAiError, _error)
+ERRORS = ErrorShape(
+    OpenAiError,
+    _error,
+    hint="use /v1/chat/completions, since the Responses API is not served "
+    "(in Vercel's AI SDK openai.chat(MODEL), in LangChain use_responses_api=False)",
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -56,7 +56,7 @@ class Said(NamedTuple):
     @property
     def verdict(self) -> bool | None:
         """None unless it is a plain yes or no."""
-        return None if self.files else _VERDICTS.get(self.text.strip().rstrip(".!").casefold())
+        return None if self.files else _VERDICTS.get(as_typed(self.text).strip().rstrip(".!").casefold())
 
     @property
     def reference(self) -> str | None:
@@ -97,9 +97,15 @@ class Utterance:
         return self.last_answer.reference if self.last_answer is not None else None
 
 
+def as_typed(text: str) -> str:
+    """Without the passages that Open WebUI puts before the last message of a chat with documents."""
+    return text.rpartition("\n</context>\n\n")[2] if text.startswith("### Task:\n") else text
+
+
 def fingerprint_of(scope: object, messages: Sequence[Said]) -> str:
     """Equal for equal messages. For texts, replicas of release 0.3.0 compute the same."""
-    return digest(scope, [[one.text, *one.files] if one.files else one.text for one in messages], size=8)
+    typed = [[as_typed(text), *files] if files else as_typed(text) for _, text, files in messages]
+    return digest(scope, typed, size=8)
 
 
 def how_to_reply(key: str) -> str:
@@ -135,5 +141,5 @@ def for_model(messages: Sequence[Said]) -> list[dict[str, Any]]:
 
 
 def _without_own_lines(answer: str) -> str:
-    answer = answer.rpartition(RESTART_NOTICE)[2].removeprefix(ACTED_NOTICE).removeprefix(BUSY_NOTICE)
-    return _OWN_LINES.sub("", answer).strip()
+    """A notice stays: a model that saw its message unanswered would carry that out."""
+    return _OWN_LINES.sub("", answer.rpartition(RESTART_NOTICE)[2]).strip()

@@ -20,7 +20,7 @@ from actonce.engine.status.steps import paced
 from actonce.features.chats.events import PARAGRAPH
 from actonce.server.http.chats.conversation import RECENT_TURNS, Conversation, Message, TurnRow
 from actonce.server.http.chats.following import TurnFollower
-from actonce.server.http.chats.messages import ACTED_NOTICE, BUSY_NOTICE, Said, Utterance, fingerprint_of
+from actonce.server.http.chats.messages import ACTED_NOTICE, BUSY_NOTICE, Said, Utterance, as_typed, fingerprint_of
 from actonce_crdt import same_value
 
 TWINS_MAX = 20
@@ -116,7 +116,7 @@ async def _stop_withdrawn_turn(chat: Conversation, said: Utterance) -> None:
         return
     if any(question.key == said.reference for question in current.pending):
         return
-    if await chat.text_of(current) not in (one.text for one in said.history if one.role == "user"):
+    if as_typed(await chat.text_of(current) or "") not in (one.text for one in said.history if one.role == "user"):
         await chat.call.command(partial(chat.call.commands.cancel, current.task))
 
 
@@ -128,13 +128,16 @@ async def _compare_with_transcript(chat: Conversation, said: Utterance) -> list[
     sent = _texts_of_turns(said.history)
     if not sent and not said.is_whole:
         return []
+    text = as_typed(said.message.text)
     for limit in (1, RECENT_TURNS):  # the latest turn settles nearly every request
         rows = [row for row in (await chat.transcript(limit=limit))["turns"] if row["text"] is not None]
-        if rows and sent and rows[-1]["text"] == sent[-1] != said.message.text:
+        for row in rows:
+            row["text"] = as_typed(row["text"] or "")
+        if rows and sent and rows[-1]["text"] == sent[-1] != text:
             return []
     twins = []
     for row in rows[_end_of_history(said, sent, rows) :]:
-        is_same = row["text"] == said.message.text
+        is_same = row["text"] == text
         if is_same:
             twins.append(chat.turn(row["task"]))
         if row["state"] not in _UNSUCCESSFUL:
@@ -147,7 +150,7 @@ async def _compare_with_transcript(chat: Conversation, said: Utterance) -> list[
 def _texts_of_turns(history: Sequence[Said]) -> list[str]:
     """The user's messages, without the replies to approvals."""
     return [
-        one.text
+        as_typed(one.text)
         for before, one in pairwise([Said("", ""), *history])
         if one.role == "user" and (one.verdict is None or before.reference is None)
     ]

@@ -19,7 +19,7 @@ from actonce.server.http.chats.following import TurnFollower
 from actonce.server.http.chats.messages import Said, Utterance, chat_mark, fingerprint_of, marked_chat
 from actonce.server.http.reach import own_conversation
 from actonce.server.http.responses import Refused, error_response, json_response
-from actonce.server.http.route import ANY_TOKEN, Answer, Parameter, Route
+from actonce.server.http.route import Answer, Parameter, Route
 from actonce.server.http.routes.chats import READS_CHATS, WRITES_CHATS, ChatKind
 from actonce.server.http.routes.tasks import CROWDED
 from actonce.server.http.streams import HEADERS
@@ -60,13 +60,6 @@ async def list_models(call: Call) -> ModelList:
 async def get_model(call: Call, kind: ChatKind) -> Model:
     """Get a chat as an OpenAI model."""
     return _model(find_chat(call, kind).kind)
-
-
-@Route("POST /v1/responses", scope=ANY_TOKEN, reach=own_conversation, answer={}, large_body=True, is_listed=False)
-async def create_response(call: Call) -> HttpResponse:
-    """Point a client of OpenAI's Responses API to chat completions."""
-    hint = "in Vercel's AI SDK openai.chat(MODEL), in LangChain use_responses_api=False"
-    return error_response(404, f"the Responses API is not served: use /v1/chat/completions ({hint})")
 
 
 def _is_named_by_user(call: Call, body: CompletionRequest) -> bool:
