@@ -69,6 +69,7 @@ IMPORT_NAMES = {
 # Folders and files whose tests sleep in virtual time.
 VIRTUAL_TIME = (
     "tests/integrations/test_state_",
+    "tests/integrations/test_langgraph_changes.py",
     "tests/integrations/test_langgraph_crashes.py",
     "tests/simulation",
     "tests/runtime/testing",

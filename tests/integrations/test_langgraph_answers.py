@@ -205,6 +205,38 @@ def test_parallel_tools_get_their_own_answers_from_later_turns(shop):
     assert shop.task.result() == ["", "for 1", "for 2"]
 
 
+@pytest.mark.parametrize("step", [1, 2])
+def test_the_answer_of_an_earlier_turn_is_not_used_again(shop, step):
+    pay = task(lambda euros: interrupt(euros) and shop.pay(euros), name="pay")
+
+    def node(state):
+        for euros in (4, 40, 400):
+            pay(euros).result()
+
+    shop.start(graph_of(node), waits=False)
+    shop.answer(True)
+    shop.bot.crash(at=f"after step#{step}")
+    shop.answer(False)
+    assert (shop.shown, shop.paid) == ([4, 40, 400], [4])
+
+
+@pytest.mark.parametrize(("edit", "paid"), [("seen", []), ("400", ["400"])])
+def test_an_update_of_the_state_explains_only_its_own_values(shop, run_agent, edit, paid):
+    graph = durable(graph_of(shop.refund))
+    turns = [
+        lambda: graph.invoke({"messages": []}),
+        lambda: graph.update_state(None, {"messages": [edit]}),
+        lambda: graph.invoke(Command(resume=True)),
+    ]
+    agent = Agent("shop")
+    agent.task("chat", retries=0)(lambda ctx, index: bool(turns[index]()))
+    bot = run_agent(agent)
+    for index in range(3):
+        bot.submit("chat", index, conversation="ada").result()
+        shop.euros = "400"
+    assert shop.paid == paid
+
+
 def test_a_plain_graph_is_not_checked():
     prices = itertools.count()
     graph = graph_of(lambda state: {"messages": [interrupt(value=next(prices))]}, checkpointer=InMemorySaver())
@@ -221,7 +253,7 @@ def test_only_the_clock_and_the_answers_edits_may_differ():
         ({"a": {1, 9}, "b": Decimal(4)}, {"b": Decimal(4), "a": {9, 1}}),
         (AIMessage("draft", id="1"), AIMessage("draft", id="2")),
         ([now, f"at {datetime.now()}", time.time()], [now - day, f"at {datetime.now() - day}", time.time() - 9000]),
-        ("pay 7", "pay 40"),
+        ({"euros": 7}, {"euros": 40}),
     ]
     different = [
         (now + 2 * day, now + day),
@@ -230,9 +262,9 @@ def test_only_the_clock_and_the_answers_edits_may_differ():
         (Decimal(400), Decimal(40)),
         ("pay 7 to eve", "pay 40 to bo"),
         ("pay 7 to bo from ada", "pay 40 to ada from bo"),
-        (-40, 40),
+        (400, 40),
     ]
-    assert [pair for pair in same + different if is_as_shown(*pair, edits=[7])] == same
+    assert [pair for pair in same + different if is_as_shown(*pair, edits=[7, "never 400"])] == same
 
 
 @pytest.mark.parametrize(
@@ -275,6 +307,13 @@ def test_a_breakpoint_asks_about_each_tool_call(shop, form):
     assert list(shop.asked.values()) == [("pay", {"euros": 1}), ("pay", {"euros": 2})]
     assert shop.task.result() == ["hi", "", "The user denied this call. Too much.", "paid 2", "done"]
     assert shop.paid == [2]
+
+
+def test_a_breakpoint_inside_a_tool_is_refused(shop):
+    inner = assistant(ToolNode([shop.pay]))
+    shop.start(graph_of(in_a_tool(lambda: inner.invoke({"messages": []}))), first=calls(1))
+    with pytest.raises(TaskFailed, match="approve= cannot show"):
+        shop.task.result()
 
 
 def test_a_denied_node_ends_the_run_and_leaves_no_open_call(shop):

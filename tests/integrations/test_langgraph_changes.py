@@ -100,6 +100,10 @@ PLACES = {
 }
 
 
+STOPS = {"failed effects": "EffectInDoubt", "tasks": "during a @task", "caller of tasks": "during a @task"}
+"""The note of a failed effect is a step during that effect."""
+
+
 def report(state):
     interrupt("order?")
     stored = [item.key * item.value["count"] for item in get_store().search(("names",))]
@@ -124,8 +128,26 @@ def handler_of(builder, *, is_sync=False):
 @pytest.mark.parametrize("is_sync", [False, pytest.param(True, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("place", PLACES)
 def test_the_context_the_state_and_the_store_are_restored(place, is_sync):
-    doubt = "EffectInDoubt" if place == "failed effects" else None  # their note is a step during the effect
-    assert crash_everywhere(handler_of(PLACES[place](), is_sync=is_sync), may_stop=doubt)[0] == [["a", "b"]] * 4
+    assert (
+        crash_everywhere(handler_of(PLACES[place](), is_sync=is_sync), may_stop=STOPS.get(place))[0] == [["a", "b"]] * 4
+    )
+
+
+def test_a_node_does_not_see_the_changes_of_its_subgraph_before_it_calls_that():
+    inner = chain(lambda state: change("a"), lambda state: change("b")).compile()
+    builder = chain(lambda state: None if get_runtime().context.items else inner.invoke(state))
+    assert crash_everywhere(handler_of(builder))[0] == [["a", "b"]] * 4
+
+
+def test_the_own_context_of_an_inner_graph_is_restored():
+    inner = chain(*[lambda state: get_runtime().context.items.append("a")] * 2).compile()
+
+    def node(state):
+        inner.invoke({"files": []}, context=(basket := Basket()))
+        return {"files": basket.items}
+
+    graph = durable(chain(node).add_node(node).add_edge(START, "node").compile())
+    assert crash_everywhere(lambda ctx, _: graph.invoke({"files": []})["files"])[0] == ["a"] * 4
 
 
 def overlapping(*more):
@@ -144,7 +166,11 @@ def overlapping(*more):
 
 def test_overlapping_changes_are_recorded_together(monkeypatch):
     assert crash_everywhere(handler_of(overlapping()))[0] == [["a", "b"]] * 4
-    monkeypatch.setattr(mutations.Mutations, "finish", lambda self, *_: list(map(self._close, list(self._groups))))
+    monkeypatch.setattr(
+        mutations.Mutations,
+        "finish",
+        lambda self, *_, **options: [self._close(name, set()) for name in list(self._groups)],
+    )
     with pytest.raises(AssertionError, match="'a', 'a', 'b'"):
         crash_everywhere(handler_of(overlapping()))
 
@@ -152,7 +178,7 @@ def test_overlapping_changes_are_recorded_together(monkeypatch):
 def test_a_rerun_stops_if_a_subgraph_has_gone_on_from_an_unrecorded_change():
     handler = handler_of(overlapping(lambda state: None))
     assert crash_everywhere(handler, may_stop="changed in place")[0] == [["a", "b"]] * 4
-    with pytest.raises(AssertionError, match="return the value in the graph's state"):
+    with pytest.raises(AssertionError, match="return the value instead"):
         crash_everywhere(handler)
 
 
@@ -167,7 +193,9 @@ def test_a_change_that_cannot_be_stored_stops_only_a_rerun(caplog):
     assert "context.items holds" in str(turn(handler, crash_at="before return")[0][0])
 
 
-def test_state_that_is_changed_in_place_is_restored():
+def test_state_that_is_changed_in_place_is_restored(caplog):
+    mutations._warn_once.cache_clear()
+
     def returning(state):
         state["notes"].append("c")
         return {"notes": state["notes"]}
@@ -190,6 +218,7 @@ def test_state_that_is_changed_in_place_is_restored():
         return state["notes"] + state["log"]
 
     assert crash_everywhere(handler)[0] == list("abcxy")
+    assert caplog.text.count("in place") == caplog.text.count("the state's 'notes' in place") == 1
 
 
 def test_an_effect_writes_through_the_config_of_its_node():

@@ -52,10 +52,11 @@ def test_tools_and_inner_models_stay_private():
     def work(state):
         secret.invoke("?", {"tags": ["nostream"]})
         secret.with_structured_output({"title": "Route", "type": "object", "properties": {}}).invoke("?")
+        secret.invoke("?", response_format={"type": "json_object"})
         look = tool("look", description="Looks.")(lambda: secret.invoke("?").text)
         return {"messages": [look.invoke({"type": "tool_call", "name": "look", "args": {}, "id": "1"})]}
 
-    builder = chain(echo=lambda state: state, work=work, answer=lambda state: {"messages": [("ai", "Shipped.")]})
+    builder = chain(echo=lambda state: state, work=work, answer=saying("Shipped."))
     assert crash_everywhere(handler_of(builder))[:2] == (["Earlier.", "secret", "Shipped."], "Shipped.")
 
 
@@ -66,6 +67,12 @@ def test_a_node_that_resumes_does_not_say_its_text_again():
         return update
 
     assert crash_everywhere(handler_of(chain(confirm=confirm, end=saying("Done."))))[1] == "May I?Done."
+
+
+def test_a_rerun_keeps_the_order_of_a_node_and_its_subgraph():
+    inner = chain(one=saying("One."), two=saying("Two.")).compile()
+    builder = chain(outer=lambda state: inner.invoke(saying("Intro.")(state)))
+    assert crash_everywhere(handler_of(builder))[1] == "Intro.One.Two."
 
 
 def test_parallel_models_take_turns(run_agent):

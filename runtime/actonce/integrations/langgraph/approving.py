@@ -34,9 +34,13 @@ class Questions:
         self._interrupts = [
             (one, _requests(run, one.id, one, _asked_by(run, one, nodes.get(one.id, "")))) for one in state.interrupts
         ]
+        stops = list(breakpoints_in(graph, state))
+        if stops and not run.context.patched("langgraph-breakpoints"):  # release 0.3.0 has left them to the handler
+            stops = []
+        for stop in stops:
+            stop.check_visible(run.thread.checkpoints)
         self._breakpoints = [
-            (one, _requests(run, f"breakpoint {number}", one.state, _asked_at(one)))
-            for number, one in enumerate(breakpoints_in(graph, state))
+            (one, _requests(run, f"breakpoint {number}", one.state, _asked_at(one))) for number, one in enumerate(stops)
         ]
         self._requests = [request for _, requests in (*self._interrupts, *self._breakpoints) for request in requests]
 
@@ -56,9 +60,9 @@ class Questions:
             verdicts = [answers[request.signal] for request in requests]
             if any(isinstance(verdict, Command) for verdict in verdicts):
                 raise ConfigError(f"the breakpoint before {stop.node!r} takes no value: return True, False or a reason")
-            for task in stop.tool_tasks:
-                self._run.verdicts[task] = list(zip(stop.calls, verdicts, strict=True))
-            if not stop.tool_tasks and verdicts[0] is not True:
+            if stop.is_for_tools:
+                self._run.verdicts |= {task: list(zip(stop.calls, verdicts, strict=True)) for task in stop.tasks}
+            elif verdicts[0] is not True:
                 return self._end(verdicts[0])
         resume = {
             interrupt.id: _resume_value(interrupt, [answers[request.signal] for request in requests])
@@ -121,7 +125,7 @@ def _asked_by(run: Run, interrupt: Interrupt[Any], node: str) -> list[tuple[str,
 
 def _asked_at(stop: Breakpoint) -> list[tuple[str, Any]]:
     """The rest of the state may be private, so only `request.item` has it."""
-    if stop.tool_tasks:
+    if stop.is_for_tools:
         return [(call["name"], call["args"]) for call in stop.calls]
     return [(stop.node, [{"name": call["name"], "args": call["args"]} for call in stop.calls] or {})]
 

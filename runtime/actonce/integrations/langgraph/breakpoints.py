@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -10,6 +10,8 @@ from langchain_core.messages import AIMessage, ToolMessage
 from langchain_core.runnables import RunnableBinding, RunnableWithFallbacks
 from langgraph.prebuilt import ToolNode
 from langgraph.types import StateSnapshot
+
+from actonce import ConfigError
 
 DENIED = "The user denied this call."
 
@@ -22,8 +24,17 @@ class Breakpoint:
     state: StateSnapshot
     calls: list[Any]
     """The tool calls that have no result yet."""
-    tool_tasks: list[str]
-    """The ids of the tasks of the `ToolNode`s, which can leave out single calls."""
+    tasks: list[str]
+    is_for_tools: bool = False
+    """A `ToolNode` can leave out single calls."""
+
+    def check_visible(self, namespaces: Iterable[str]) -> None:
+        """Raise `ConfigError` if the node has begun, and has stopped in a graph whose state LangGraph cannot find."""
+        if any(task in namespace for namespace in namespaces for task in self.tasks):
+            raise ConfigError(
+                f"a graph inside the node {self.node!r} has a breakpoint that approve= cannot show: "
+                "ask there with interrupt() or HumanInTheLoopMiddleware"
+            )
 
 
 def breakpoints_in(graph: Any, state: StateSnapshot) -> Iterator[Breakpoint]:
@@ -39,8 +50,8 @@ def breakpoints_in(graph: Any, state: StateSnapshot) -> Iterator[Breakpoint]:
     calls = open_calls(state)
     tools = [name for name in due if calls and _is_tool_node(graph.nodes[name].bound)]
     if tools:
-        yield Breakpoint(tools[0], state, calls, [task for name in tools for task in due.pop(name)])
-    yield from (Breakpoint(name, state, calls, []) for name in due)
+        yield Breakpoint(tools[0], state, calls, [task for name in tools for task in due.pop(name)], is_for_tools=True)
+    yield from (Breakpoint(name, state, calls, due[name]) for name in due)
 
 
 def open_calls(state: StateSnapshot) -> list[Any]:

@@ -13,23 +13,23 @@ from langchain_core.runnables import RunnableConfig
 from langgraph.types import Command
 
 from actonce.integrations.langgraph.calls import enclosing_work, tasks_in
-from actonce.integrations.langgraph.checkpointer import UNTRACKED
 from actonce.integrations.langgraph.journal import SEALED
+from actonce.integrations.langgraph.resuming import UNTRACKED
 from actonce.integrations.langgraph.run import Run
 
 NAMESPACE = "langgraph_checkpoint_ns"
 _USAGE = "usage"
 
 
-def updates_in(output: Any) -> Iterator[tuple[Any, Any]]:
+def _updates_in(output: Any) -> Iterator[tuple[Any, Any]]:
     """The keys of the state that a node has returned, with their values."""
     if isinstance(output, Command):
-        yield from updates_in(output.update)
+        yield from _updates_in(output.update)
     elif isinstance(output, dict):
         yield from output.items()
     elif isinstance(output, list | tuple):
         for one in output:
-            yield from updates_in(one)
+            yield from _updates_in(one)
 
 
 class TaskWatcher(BaseCallbackHandler):
@@ -73,7 +73,7 @@ class TaskWatcher(BaseCallbackHandler):
             graph, task = self._tasks.pop(run_id)
             with self._run.session.lock:
                 self._run.mutations.end(task)
-            for key, value in updates_in(outputs):
+            for key, value in _updates_in(outputs):
                 if key in self._untracked:
                     with suppress(TypeError):
                         self._run.notes.add(UNTRACKED, (graph, task, key, value), until=(task,))

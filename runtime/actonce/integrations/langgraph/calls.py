@@ -48,6 +48,11 @@ def enclosing_work() -> tuple[str, ...]:
     return tuple(filter(None, [*tasks_in(options.get("checkpoint_ns", "")), *calls]))
 
 
+def is_in_call() -> bool:
+    """Whether this code runs in a tool call or an effect."""
+    return bool(_enclosing_calls.get())
+
+
 def put_in_store(run: Run, put: StorePut) -> None:
     """Write to the store for the work that runs here."""
     for call in _enclosing_calls.get():
@@ -120,6 +125,8 @@ class NodeCall:
         assert self._record is not None
         assert self._record.result is not None
         self.repeat_interrupts(self._record.answers)
+        with self._run.session.lock:
+            self._run.mutations.skip({self.key})
         if self._record.writes is not None:
             self.sender(self._run.session.values.load(self._record.writes, self._run.serde))
         return self._run.session.values.load(self._record.result, self._run.serde)

@@ -23,19 +23,12 @@ from actonce.integrations.langgraph.failures import without_url_keys
 from actonce.integrations.langgraph.journal import left
 from actonce.integrations.langgraph.owners import Owner
 from actonce.integrations.langgraph.records import Checkpoint, Drop, Leaf, Ref, ThreadRecord, Writes
-from actonce.integrations.langgraph.run import RUN_KEY, Run, current_run
+from actonce.integrations.langgraph.resuming import CALLERS, COMMAND_TASK, INTERRUPT, RETURN, prepare_graph
+from actonce.integrations.langgraph.run import RUN_KEY, current_run
 from actonce.integrations.langgraph.session import Session, current_session
 from actonce.integrations.langgraph.thread import ERROR, Thread
 
-COMMAND_TASK = "00000000-0000-0000-0000-000000000000"
-"""The task id under which LangGraph stores the writes of a `Command` input."""
 START_PATH = "~__pregel_pull, __start__"
-INTERRUPT = "__interrupt__"
-UNTRACKED = "untracked"
-"""The kind of note that holds a write to an `UntrackedValue`."""
-_CALLERS = "callers"
-"""That of a `@task` which has written to the state. LangGraph drops such writes when it skips the calling node."""
-RETURN = "__return__"
 DELTA_COUNTERS: Final = "counters_since_delta_snapshot"
 
 
@@ -78,8 +71,8 @@ class Checkpointer(BaseCheckpointSaver[int]):
             root = options.get("checkpoint_map", {}).get("")
             found = thread.find(namespace, options.get("checkpoint_id"), root=root)
             loaded = None if found is None else self._load(session, found)
-            if loaded is not None and (run := current_run()) and run.thread is thread:
-                _restore_unstored(run, namespace, loaded)
+            if (run := current_run()) and run.thread is thread:
+                prepare_graph(run, options, loaded)
             return loaded
 
     def list(
@@ -227,11 +220,11 @@ class Checkpointer(BaseCheckpointSaver[int]):
             run.add(record, until=(task,))
             run.act_on_answers()
             if RETURN in channels and any(not channel.startswith("__") for channel in channels):
-                run.notes.add(_CALLERS, (task, run.mutations.enclosing(task)), until=(task,))
+                run.notes.add(CALLERS, (task, run.mutations.enclosing(task)), until=(task,))
             if RETURN in channels and not record.namespace:
                 run.add_returned(task, dict(writes)[RETURN])
             checkpoints = [record.checkpoint, *options.get("checkpoint_map", {}).values()]
-            run.mutations.finish(task, checkpoints)
+            run.mutations.finish(task, checkpoints, written=channels)
             run.journal.release([task, *checkpoints])
             run.is_flush_due |= not (run.has_free_start and path == START_PATH and not record.namespace)
 
@@ -384,22 +377,6 @@ def _add(session: Session, records: Sequence[ThreadRecord]) -> None:
                 run.add(record)
         if run is None:
             session.save()
-
-
-def _restore_unstored(run: Run, namespace: str, loaded: CheckpointTuple) -> None:
-    """Add what an uninterrupted run would still have in RAM. LangGraph applies a `Command`'s writes before any task."""
-    run.mutations.load_checkpoint(namespace, loaded.checkpoint)
-    writes = loaded.pending_writes
-    finished = {task for task, channel, _ in writes if channel not in WRITES_IDX_MAP}
-    nodes = finished - {task for task, channel, _ in writes if channel == RETURN}
-    heirs = {task: node for task, callers in run.notes.recovered(_CALLERS) for node in nodes.intersection(callers)}
-    writes += [(heirs[task], key, value) for task, key, value in writes if task in heirs and not key.startswith("__")]
-    values = {
-        (task if task in finished else COMMAND_TASK, key): value
-        for graph, task, key, value in run.notes.recovered(UNTRACKED)
-        if graph == namespace
-    }
-    writes.extend((task, key, value) for (task, key), value in values.items())
 
 
 def _add_checkpoint(checkpoint: Checkpoint, data: CheckpointData, metadata: CheckpointMetadata) -> None:

@@ -18,8 +18,8 @@ from langgraph.types import Interrupt, interrupt
 
 from actonce import ConfigError, NonRetryable
 from actonce.integrations.langgraph.calls import REPEATED, RESUME, current_node, number_call, tasks_in, unstored_graph
-from actonce.integrations.langgraph.checkpointer import COMMAND_TASK, INTERRUPT
 from actonce.integrations.langgraph.records import Writes
+from actonce.integrations.langgraph.resuming import COMMAND_TASK, INTERRUPT
 from actonce.integrations.langgraph.run import Run, graphs_in
 from actonce.integrations.langgraph.shown import is_as_shown
 
@@ -65,19 +65,33 @@ def _ask(original: Callable[..., Any], value: Any, **options: Any) -> Any:
 
 
 def _was_shown(run: Run, config: RunnableConfig, value: Any, number: int) -> bool:
-    """True also without a record of the question: an imported thread has only its last, and an updated state none."""
-    asked = _questions_of(run, config)
-    if not asked or number < min(asked):
-        return True
+    """True also for an answer that the app gave ahead, and for the earlier ones of an imported thread."""
     root = config["configurable"]["checkpoint_map"][""]
-    edits = [
-        run.session.values.load(ref, run.serde)
-        for record in run.thread.task_writes("", root, COMMAND_TASK)
-        for _, channel, ref in record.writes
-        if channel != RESUME
-    ]
+    edits = list(run.thread.task_writes("", root, COMMAND_TASK))
+    if asked := _questions_of(run, config):
+        if number < min(asked):
+            return True
+        shown = asked.get(number, [])
+    else:
+        earlier = _before_updates(run, root)
+        shown = [one for record in earlier for ones in _questions_in(run, [record]).values() for one in ones]
+        edits += earlier
+        if not shown:
+            return True
+    written = [run.session.values.load(ref, run.serde) for one in edits for index, _, ref in one.writes if index >= 0]
     stored = run.serde.loads_typed(run.serde.dumps_typed(Interrupt(value))).value
-    return any(is_as_shown(stored, one.value, edits=edits) for one in asked.get(number, ()))
+    return any(is_as_shown(stored, one.value, edits=written) for one in shown)
+
+
+def _before_updates(run: Run, checkpoint_id: str) -> list[Writes]:
+    """`update_state` makes a checkpoint with new tasks. The questions, and its own writes, stay with the parent."""
+    checkpoint = run.thread.checkpoints[""].get(checkpoint_id)
+    if checkpoint is None or checkpoint.parent is None:
+        return []
+    if run.serde.loads_typed((checkpoint.metadata.format, checkpoint.metadata.data)).get("source") != "update":
+        return []
+    run.thread.find("", checkpoint.parent, root=None)
+    return _before_updates(run, checkpoint.parent) + run.thread.writes_after("", checkpoint.parent)
 
 
 def has_asked(run: Run, config: RunnableConfig) -> bool:

@@ -21,11 +21,11 @@ from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.langgraph import failures
 from actonce.integrations.langgraph.approving import Questions
 from actonce.integrations.langgraph.callbacks import TaskWatcher, restore_usage
-from actonce.integrations.langgraph.checkpointer import INTERRUPT
 from actonce.integrations.langgraph.importing import Import
 from actonce.integrations.langgraph.node_effects import perform_effect
 from actonce.integrations.langgraph.quota import Charges
 from actonce.integrations.langgraph.records import Checkpoint, Record
+from actonce.integrations.langgraph.resuming import INTERRUPT
 from actonce.integrations.langgraph.run import RUN_KEY, Run, Verdicts
 from actonce.integrations.langgraph.session import current_session
 from actonce.integrations.langgraph.streams import EventTap, check_log_stream, event_handler
@@ -205,6 +205,7 @@ class Invocation:
         whole = merge_configs(graph.config, self._outer_config, self._config)
         context = self._options["context"]
         run.mutations.watch(given_objects(run.context, context, whole["configurable"]), is_over=run.is_over)
+        run.mutations.skip(run.thread.finished_tasks(""))
         handlers = [TaskWatcher(run, graph._untracked), *restore_usage(run, whole)]
         if self._speakers:
             handlers.append(TextStream(run, self._speakers, self._said))

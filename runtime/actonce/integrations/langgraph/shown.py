@@ -6,9 +6,8 @@ import dataclasses
 import pickle
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
-from difflib import SequenceMatcher
 from typing import Any
 
 from langchain_core.messages import BaseMessage
@@ -16,25 +15,32 @@ from langchain_core.messages import BaseMessage
 CLOCK_LAG_S = 60
 """How long before its `interrupt` a node may have read the clock."""
 _TIMESTAMP = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:\d\d)?|\b\d{10}\.\d+)")
-_TOKEN = re.compile(r"\w+|\W")
-_WORD = re.compile(r"\w+")
 
 
 def is_as_shown(value: Any, shown: Any, *, edits: list[Any]) -> bool:
-    """Whether the two differ at most in the current time, or in what the answer itself has written to the state."""
-    new = _TIMESTAMP.split(_text(value))
+    """Whether the two differ at most in the current time, and in whole values that the app has written since."""
+    return _matches(value, shown, {_text(part) for edit in edits for part in _parts(edit)})
+
+
+def _matches(value: Any, shown: Any, written: set[str]) -> bool:
+    text = _text(value)
+    if text in written:
+        return True
+    if isinstance(value, dict) and isinstance(shown, dict) and value.keys() == shown.keys():
+        return all(_matches(value[key], shown[key], written) for key in value)
+    new = _TIMESTAMP.split(text)
     old = _TIMESTAMP.split(_text(shown))
-    if new[::2] == old[::2]:
-        return all(mine == theirs or _is_now(mine) for mine, theirs in zip(new[1::2], old[1::2], strict=True))
-    return bool(edits) and _is_edited(_text(value), _text(shown), _words(_text(edits)))
+    times = zip(new[1::2], old[1::2], strict=True)
+    return new[::2] == old[::2] and all(mine == theirs or _is_now(mine) for mine, theirs in times)
 
 
-def _is_edited(new: str, old: str, written: set[str]) -> bool:
-    """Whether every difference consists of these words."""
-    tokens = _TOKEN.findall(new)
-    steps = SequenceMatcher(a=_TOKEN.findall(old), b=tokens).get_opcodes()
-    differences = [_words(" ".join(tokens[start:end])) for kind, _, _, start, end in steps if kind != "equal"]
-    return all(words and words <= written for words in differences)
+def _parts(value: Any) -> Iterator[Any]:
+    yield value
+    if isinstance(value, BaseMessage):
+        value = [value.content, getattr(value, "tool_calls", ())]
+    if isinstance(value, dict | list | tuple):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _parts(item)
 
 
 def _is_now(timestamp: str) -> bool:
@@ -45,10 +51,6 @@ def _is_now(timestamp: str) -> bool:
     except (ValueError, OverflowError):
         return False
     return any(0 <= time.time() - reading <= CLOCK_LAG_S for reading in readings)
-
-
-def _words(text: str) -> set[str]:
-    return set(_WORD.findall(text))
 
 
 def _text(value: Any) -> str:

@@ -1,19 +1,17 @@
-"""`stream=True`: emits what a graph says to its user, and nothing that happens inside a tool."""
+"""`stream=True`: emits what a graph's models say to its user, and nothing that happens inside a tool."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 from uuid import UUID
 
 from langchain_core.callbacks import BaseCallbackHandler
-from langchain_core.messages import AIMessage, convert_to_messages
-from langgraph.constants import TAG_HIDDEN, TAG_NOSTREAM
+from langgraph.constants import TAG_NOSTREAM
 
-from actonce.integrations.langgraph.callbacks import NAMESPACE, updates_in
-from actonce.integrations.langgraph.calls import tasks_in
+from actonce.integrations.langgraph.callbacks import NAMESPACE
+from actonce.integrations.langgraph.calls import is_in_call, tasks_in
 from actonce.integrations.langgraph.journal import SEALED
 from actonce.integrations.langgraph.run import Run
 
@@ -48,7 +46,6 @@ class TextStream(BaseCallbackHandler):
         self._said = said
         self._private: set[UUID | None] = set()
         self._models: dict[UUID, str] = {}
-        self._inputs: dict[UUID, tuple[str, set[str | None]]] = {}
         self._queue: dict[object, _Message] = {}
         for task, message_id, text in run.notes.recovered(_SAID):
             said.append((task, message_id, text))
@@ -61,31 +58,18 @@ class TextStream(BaseCallbackHandler):
 
     on_retriever_start = on_tool_start
 
-    def on_chain_start(self, serialized: Any, inputs: Any, *, run_id: UUID, **options: Any) -> None:
-        """Note the messages that a node is given, since it may return them."""
-        if task := self._speaker(run_id, options):
-            is_node = options.get("name") == options["metadata"].get("langgraph_node")
-            if is_node and TAG_HIDDEN not in (options.get("tags") or ()):
-                given = inputs.get("messages") if isinstance(inputs, dict) else getattr(inputs, "messages", None)
-                self._inputs[run_id] = (task, {one.id or one.text for one in _answers_in(given)})
-
-    def on_chain_end(self, outputs: Any, *, run_id: UUID, **options: Any) -> None:
-        """A node that has streamed nothing may return an answer of its own."""
-        task, given = self._inputs.pop(run_id, ("", set()))
-        with self._run.session.lock:
-            if task and not any(speaker.startswith(task) for speaker, _, _ in self._said):
-                returned = [
-                    one for key, value in updates_in(outputs) if key == "messages" for one in _answers_in(value)
-                ]
-                for message in returned[-1:]:
-                    is_said = any(message.text == text for _, _, text in self._said)
-                    if not message.tool_calls and not is_said and (message.id or message.text) not in given:
-                        self._finish(run_id, task, message)
+    def on_chain_start(self, *_: Any, run_id: UUID, parent_run_id: UUID | None = None, **options: Any) -> None:
+        """That holds at any depth."""
+        if parent_run_id in self._private:
+            self._private.add(run_id)
 
     def on_chat_model_start(self, *_: Any, run_id: UUID, **options: Any) -> None:
-        """Structured output is data for the graph."""
-        is_structured = "ls_structured_output_format" in (options.get("options") or {})
-        if not is_structured and (task := self._speaker(run_id, options)):
+        """Decide whether it speaks to the user."""
+        task = (options.get("metadata") or {}).get(NAMESPACE, "")
+        names = {part.partition(":")[0] for part in task.split("|")}
+        is_named = isinstance(self._nodes, bool) or not names.isdisjoint(self._nodes)
+        is_inner = options.get("parent_run_id") in self._private or is_in_call()
+        if is_named and not is_inner and not _is_structured(options) and TAG_NOSTREAM not in (options["tags"] or ()):
             self._models[run_id] = task
 
     def on_llm_new_token(self, token: Any, *, run_id: UUID, chunk: Any = None, **options: Any) -> None:
@@ -110,22 +94,16 @@ class TextStream(BaseCallbackHandler):
                 self._queue[run_id] = _Message(whole="")
                 self._send()
 
-    def _speaker(self, run_id: UUID, options: dict[str, Any]) -> str:
-        """The namespace of the task in which this runs, if it speaks to the user."""
-        if options.get("parent_run_id") in self._private or TAG_NOSTREAM in (options.get("tags") or ()):
-            self._private.add(run_id)
-            return ""
-        task: str = (options.get("metadata") or {}).get(NAMESPACE, "")
-        names = {part.partition(":")[0] for part in task.split("|")}
-        return task if isinstance(self._nodes, bool) or not names.isdisjoint(self._nodes) else ""
-
     def _is_new(self, task: str, message: Any) -> bool:
         return bool(message.text) and (task, message.id, message.text) not in self._said
 
     def _finish(self, run_id: UUID, task: str, message: Any) -> None:
         text = str(message.text)
         self._said.append((task, message.id, text))
-        self._run.notes.add(_SAID, self._said[-1], until=(SEALED, *tasks_in(task)))
+        *outer, own = tasks_in(task)
+        for caller in outer:  # what it has said before must not come later in a rerun
+            self._run.journal.rename(f"said in {caller}", own)
+        self._run.notes.add(_SAID, self._said[-1], until=(SEALED, *outer, own, f"said in {own}"))
         self._queue.setdefault(run_id, _Message([text])).whole = text
         self._send()
 
@@ -145,9 +123,7 @@ class TextStream(BaseCallbackHandler):
         self._run.call_inside(self._run.context.emit, event)
 
 
-def _answers_in(messages: Any) -> list[Any]:
-    """The key `messages` may hold anything."""
-    with suppress(NotImplementedError, ValueError, TypeError, KeyError):
-        converted = convert_to_messages(messages if isinstance(messages, list) else [messages])
-        return [one for one in converted if isinstance(one, AIMessage) and one.text]
-    return []
+def _is_structured(options: dict[str, Any]) -> bool:
+    """Whether the answer is data for the graph."""
+    parameters = options.get("invocation_params") or {}
+    return "ls_structured_output_format" in (options.get("options") or {}) or bool(parameters.get("response_format"))

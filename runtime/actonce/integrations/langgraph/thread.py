@@ -130,7 +130,16 @@ class Thread:
 
     def task_writes(self, namespace: str, checkpoint: str, task: str) -> list[Writes]:
         """What each execution of a task has written, oldest first."""
-        return [record for record in self._writes.get((namespace, checkpoint), ()) if record.task == task]
+        return [record for record in self.writes_after(namespace, checkpoint) if record.task == task]
+
+    def writes_after(self, namespace: str, checkpoint: str) -> list[Writes]:
+        """Those of all tasks, oldest first."""
+        return self._writes.get((namespace, checkpoint), [])
+
+    def finished_tasks(self, namespace: str) -> set[str]:
+        """Those of a graph that have an output."""
+        records = [record for one in self.checkpoints[namespace] for record in self.writes_after(namespace, one)]
+        return {record.task for record in records if any(index >= 0 for index, _, _ in record.writes)}
 
     def failures(self, root_checkpoint: str, task: str) -> int:
         """The number of runs in which this task of the root graph has ended with an error."""

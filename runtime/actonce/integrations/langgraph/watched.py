@@ -19,8 +19,11 @@ _END = object()
 class GivenObject:
     """The context of a run, or a value in its `configurable`."""
 
-    def __init__(self, context: Context, name: str, value: object) -> None:
+    def __init__(self, context: Context, name: str, value: object, *, owner: str = "") -> None:
         self.name = name
+        self.value = value
+        self.owner = owner
+        """The work that has given it to a subgraph, if the handler has not."""
         self._state = context.run_state(value, name=name, cure=_CURE)
         self._watch = self._state.watch
         self._before = self._watch.snapshot()
@@ -72,7 +75,7 @@ class StateValues:
 
 
 def _parts_of(value: Any) -> list[Any]:
-    """All that it holds, but only the fields of a message, since a history is long and is compared for each node."""
+    """All that it holds, but for a message's metadata, since a history is long and is compared for each node."""
     parts: list[Any] = []
     seen = set()
     pending = [value]
@@ -83,7 +86,7 @@ def _parts_of(value: Any) -> list[Any]:
         seen.add(id(one))
         if BaseMessage in type(one).__mro__:
             parts += vars(one).values()
-            pending += vars(one).get("tool_calls", ())
+            pending += filter(None, map(vars(one).get, ("content", "additional_kwargs", "tool_calls")))
         else:
             inner = _items_of(one)
             parts += (*inner, _END)
