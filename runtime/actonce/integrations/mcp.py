@@ -18,7 +18,6 @@ import anyio
 
 from actonce import ActonceError, Client, ConfigError, NoSuchTask, __version__, to_json
 from actonce.integrations.extras import needs_extra
-from actonce.model.schedule import unless_blank
 
 with needs_extra("mcp"):
     from mcp.server.mcpserver import MCPServer
@@ -230,12 +229,12 @@ class _Tools:
         tz: Annotated[str | None, Field(description='The time zone, such as "Europe/Berlin".')] = None,
         missed: Annotated[
             Literal["skip", "once", "all"] | None,
-            BeforeValidator(unless_blank),
+            BeforeValidator(_unless_empty),
             Field(description="Which missed times run after an outage or pause."),
         ] = None,
         overlap: Annotated[
             Literal["skip", "queue", "allow"] | None,
-            BeforeValidator(unless_blank),
+            BeforeValidator(_unless_empty),
             Field(description="What a run does while the previous is unfinished."),
         ] = "skip",
         conversation: ConversationId = None,
@@ -276,6 +275,10 @@ class _Tools:
         if explanation is None:
             raise NoSuchTask(f"no replica knows the task {task!r}: use the id that `submit` returned")
         return explanation
+
+
+def _unless_empty(value: object) -> object:
+    return value or None
 
 
 def _value_or_text(value: Json, text: str | None, *, name: str) -> Json:

@@ -191,7 +191,7 @@ def unless_blank(value: _Value) -> _Value | None:
 
 
 def read_cron(line: object, tz: object, *, is_strict: bool = False) -> Cron:
-    """A misleading step or zone is refused if `is_strict`. Otherwise it is logged, so that a deployed agent starts.
+    """A misleading step is refused if `is_strict`. Otherwise it is logged, so that a deployed agent starts.
 
     Raises:
         ConfigError: not a cron line, one that can never fire, or not a time zone; the message says which.
@@ -219,22 +219,19 @@ def read_cron(line: object, tz: object, *, is_strict: bool = False) -> Cron:
         raise ConfigError(f"cron line {line!r} can never fire") from None
     try:
         check_steps(cron.line)
-        check_one_region(tz)
     except ConfigError as error:
         if is_strict:
             raise
         log.warning("%s", error)
+    check_one_region(tz)
     return cron
 
 
 def check_one_region(tz: object, at: int | None = None) -> None:
-    """
-    Raises:
-        ConfigError: the abbreviation names regions whose clocks differ, at this time if one is given.
-    """
+    """Warn if an abbreviation names regions whose clocks differ, at this time if one is given. MST is right in one."""
     meanings = {zone if at is None else datetime.fromtimestamp(at, zone).utcoffset() for zone in regions_of(tz)}
     if len(meanings) > 1:
-        raise ConfigError(f"{tz!r} may be meant with or without daylight saving time: {zone_advice(tz)}")
+        log.warning("%r is read without daylight saving time: %s", tz, zone_advice(tz))
 
 
 def read_zone(tz: object) -> tzinfo:
