@@ -242,7 +242,7 @@ def test_an_attempt_has_the_conventional_attributes():
         await lab.form()
         await lab.submit_with("chat")
         (span,) = named(await lab.finish(), "attempt chat")
-        names = ("gen_ai.agent.name", "gen_ai.conversation.id", "messaging.destination.name", "messaging.message.id")
-        assert [span.attributes[name] for name in names] == ["kevin", "chat/ada", "chat", "chat/k"]
+        names = ("gen_ai.agent.name", "messaging.destination.name", "messaging.message.id")
+        assert [span.attributes[name] for name in names] == ["kevin", "chat", "chat/k"]
 
     run(scenario)

@@ -91,7 +91,6 @@ class ObservedAttempt(_Operation):
             "messaging.operation.name": "attempt",
             "messaging.destination.name": run.spec.kind,
             "messaging.message.id": run.task,
-            **({"gen_ai.conversation.id": run.conversation} if run.conversation else {}),
         }
 
     def _outcome(self) -> Outcome:
