@@ -60,7 +60,7 @@ class Footprint:
     written: set[bytes] = field(default_factory=set)
     """The `digests` of its writes when it was last unloaded."""
     was_stopped: bool = False
-    """It last gave way before its handler had returned."""
+    """It last gave way before its handler had returned, and will read its lists anew."""
     epoch: int = 0
     """Of the note with the fields above."""
 
@@ -111,8 +111,8 @@ class Footprint:
     def is_disturbed_by(self, write: Write) -> bool:
         """Whether the turn could tell if another one committed this write to their conversation."""
         is_trim = isinstance(write, Wipe) and bool(write.upto)
-        is_hidden = write.name in self.ends and (is_trim or is_append(write))
-        return not is_hidden and overlaps(part_of(write), self.used)
+        is_harmless = (write.name in self.ends or self.was_stopped) and (is_trim or is_append(write))
+        return not is_harmless and overlaps(part_of(write), self.used)
 
     def rewritten(self, writes: Iterable[Write]) -> set[str]:
         """The lists in which this run replaces items."""

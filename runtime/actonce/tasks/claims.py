@@ -174,7 +174,7 @@ class Claims:
             self.awaited.put(task, state.task.after)
             is_asleep = self.sleepers.holds(task, state)
             if state.turn is not None and self._turns.place(task) is not None:
-                self.changed(self._turns.set_asleep(task, is_asleep))
+                self.changed(self._turns.set_asleep(task, is_asleep or self.sleepers.only_waits(task, state)))
             is_behind = state.turn is not None and self._is_behind(task, state, state.task.kind)
             is_limited = self.groups.update(task, state, is_asleep=is_asleep, is_behind=is_behind)
             if is_asleep:

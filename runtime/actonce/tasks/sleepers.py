@@ -16,6 +16,7 @@ from actonce.core.events import Event, Port
 from actonce.core.world import World
 from actonce.storage.ledger import Ledger
 from actonce.tasks.alarms import Alarms
+from actonce.tasks.turn_passing import OTHER_TURNS, asked_at
 from actonce_crdt import Condition, TaskState
 
 DEPLOY = "deploy"
@@ -91,6 +92,11 @@ class Sleepers:
             self._alarms.put(task, min(deadlines))
         return True
 
+    def only_waits(self, task: str, state: TaskState) -> bool:
+        """Whether an open task would be a sleeper, had it not been unloaded early for other turns."""
+        waits = state.suspended.waits if state.suspended is not None and state.cancel is None else []
+        return bool(waits) and not any(self._has_ended(task, one) for one in waits if one.source != OTHER_TURNS)
+
     def _has_ended(self, task: str, condition: Condition) -> bool:
         is_due = 0 < condition.until_ms <= self._world.wall() * 1000
         return is_due or self.wake_check.get().is_ready(task, condition)
@@ -124,7 +130,7 @@ class Sleepers:
 
     def recheck(self, task: str) -> None:
         """Something that this task may wait for has changed."""
-        if task in self.asleep:
+        if task in self.asleep or (task in self.awake and asked_at(self._ledger.task(task), [OTHER_TURNS])):
             self._rescan([task])
 
     def tick(self) -> None:

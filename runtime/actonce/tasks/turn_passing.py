@@ -15,13 +15,15 @@ PASSING_VERSION = 4
 """The first mesh version in which a reminder passes a turn. An older replica would choose another head."""
 EARLIER_TURN = "turn"
 """The type of the wait of a reminder that has given way."""
+OTHER_TURNS = "other turns"
+"""The type of a further wait of a turn that was unloaded early. It is replayed as soon as no other turn can run."""
 AWAITS_MESSAGE = "message"
 QUESTIONS = (AWAITS_SIGNAL, AWAITS_MESSAGE)
 
 
 def has_given_way(state: TaskState) -> bool:
     """Whether its latest wait was for the turns that it had passed."""
-    return state.waiting is not None and any(one.source == EARLIER_TURN for one in state.waiting.waits)
+    return bool(asked_at(state, [EARLIER_TURN]))
 
 
 def asked_at(state: TaskState, sources: Container[str] = QUESTIONS) -> int:
@@ -38,11 +40,20 @@ def choose_head(party: Mapping[str, TaskState], *, asleep: Container[str], remin
     """
     if claimed := [task for task, state in party.items() if state.suspended is None]:
         return max(claimed, key=lambda task: _claim_strength(party[task]))
+    return next_in_line(party, asleep=asleep, reminder=reminder) or _resting_head(party)
+
+
+def next_in_line(party: Mapping[str, TaskState], *, asleep: Container[str], reminder: str | None) -> str | None:
+    """The turn that has something to do, if all of the party are unloaded."""
     first = next(iter(party))
     waiting = [task for task, state in party.items() if task == first or not has_given_way(state)]
     if woken := [task for task in waiting if task not in asleep]:
         return woken[0]
-    return reminder if reminder is not None and all(asked_at(party[task]) for task in waiting) else first
+    return reminder if all(asked_at(party[task]) for task in waiting) else None
+
+
+def _resting_head(party: Mapping[str, TaskState]) -> str:
+    return next((task for task, state in party.items() if asked_at(state, [OTHER_TURNS])), next(iter(party)))
 
 
 def _claim_strength(state: TaskState) -> tuple[int, int]:

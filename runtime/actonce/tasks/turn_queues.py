@@ -23,7 +23,14 @@ from actonce.model.run import is_reminder
 from actonce.storage.ledger import Ledger
 from actonce.storage.retention import to_stamp
 from actonce.tasks.readiness import Terms, failed_before, waits
-from actonce.tasks.turn_passing import AWAITS_MESSAGE, PASSING_VERSION, asked_at, choose_head, has_given_way
+from actonce.tasks.turn_passing import (
+    AWAITS_MESSAGE,
+    PASSING_VERSION,
+    asked_at,
+    choose_head,
+    has_given_way,
+    next_in_line,
+)
 from actonce_crdt import TaskState, Turn
 from actonce_crdt.stamps import STAMP_MAX
 
@@ -202,12 +209,12 @@ class TurnQueues:
 
     def heads_to_unload(self) -> Iterator[str]:
         """The heads that wait in RAM, while another turn would run if they were unloaded."""
-        for conversation, reminders in list(self._reminders.items()):
+        for conversation in list(self._reminders):
             head = self.head(conversation) or ""
             state = self._ledger.task(head)
-            if state.current_wait is not None and state.suspended is None:
-                party = self.party(conversation)
-                if len(party) > 1 or (party and asked_at(state) and reminders - {head}):
+            if state.current_wait is not None and state.suspended is None and (party := self.party(conversation)):
+                asleep = {head, *self._queues[conversation].asleep}
+                if next_in_line(party, asleep=asleep, reminder=self._next_reminder(conversation)):
                     yield head
 
     def place(self, task: str) -> Place | None:
@@ -329,7 +336,7 @@ class TurnQueues:
         return self._move(task, conversation, None)
 
     def set_asleep(self, task: str, is_asleep: bool) -> list[str]:
-        """Call it after `update` for an unfinished turn."""
+        """Call it after `update` for an unfinished turn, with `Sleepers.only_waits`."""
         conversation = self.resident[task]
         asleep = self._queues[conversation].asleep
         if is_asleep:

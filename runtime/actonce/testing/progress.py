@@ -41,6 +41,8 @@ def _dormant(engine: Engine) -> Iterator[OpenTask]:
 def _waits(engine: Engine, task: str) -> bool:
     state = engine.ledger.task(task)
     if (run := engine.executor.running.get(task)) is not None:
+        if engine.waits.will_unload(task) and task in engine.turns.heads_to_unload():
+            return False
         return not run.revoked and bool(engine.executor.idle_waits(run) or engine.doubts.of(task))
     if state.task is None or state.task.kind not in engine.agent.tasks:
         return True

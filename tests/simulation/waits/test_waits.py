@@ -735,7 +735,7 @@ def floor_has_no_pages(patch):
 
 
 def gathered_tasks_expire(patch):
-    patch.setattr(service.Waits, "_needs", lambda self, run: [])
+    patch.setattr(service.Waits, "needs", lambda self, run: [])
 
 
 def lock_forgets_the_unloading(patch):

@@ -9,7 +9,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.status.results import WaitRow
 from actonce.features.waits.service import SLEEP
 from actonce.tasks.sleepers import DEPLOY
-from actonce.tasks.turn_passing import EARLIER_TURN
+from actonce.tasks.turn_passing import EARLIER_TURN, OTHER_TURNS
 from actonce_crdt import Condition, Signal, TaskState, Waiting
 
 
@@ -18,7 +18,10 @@ def conditions(engine: Engine, state: TaskState) -> list[Condition]:
     waiting = state.current_wait
     if waiting is None or state.cancel is not None:
         return []
-    return [] if waiting.unloaded and not engine.claims.sleepers.is_asleep(waiting.key, state) else waiting.waits
+    sleepers = engine.claims.sleepers
+    if waiting.unloaded and not sleepers.is_asleep(waiting.key, state) and not sleepers.only_waits(waiting.key, state):
+        return []
+    return [one for one in waiting.waits if one.source != OTHER_TURNS]
 
 
 def rows(engine: Engine, state: TaskState) -> list[WaitRow]:

@@ -21,7 +21,7 @@ from actonce.model.writes import Put, Wipe, Write, only_adds
 from actonce.storage.ledger import Ledger
 from actonce.tasks.turn_passing import EARLIER_TURN, PASSING_VERSION
 from actonce.tasks.turn_queues import TurnQueues
-from actonce_crdt import Note, Step, place
+from actonce_crdt import Note, Step, place, read_note
 
 REMOVED_MAX = 1_000
 """List items that one outcome keeps for another turn."""
@@ -94,12 +94,15 @@ class Passing:
         """Whether a handler that has returned may not commit its writes now."""
         if not run.is_reminder:
             return False
+        passed = self._queues.passed_by(run.task)
+        if passed and any(read_note(step)[0] is Note.ERASES for step in self._ledger.state.steps_of(run.task)):
+            return True
         ends = run.footprint.ends
         writes = [write for write in run.writes if is_scoped(write.name)]
         try:
             if any(self._end_of(name) > ends[name] for name in run.footprint.rewritten(writes) & ends.keys()):
                 return True
-            return any(self._disturbs(writes, self._footprint(task)) for task in self._queues.passed_by(run.task))
+            return any(self._disturbs(writes, self._footprint(task)) for task in passed)
         except ArchiveDamaged:
             return True
 

@@ -21,6 +21,7 @@ from actonce.features.steps.api import inside
 from actonce.features.steps.functions import skippable
 from actonce.features.steps.operations import Divergence
 from actonce.features.steps.reads import Reads
+from actonce.features.steps.recorded import MEMORY
 from actonce.features.steps.replay import Replay
 from actonce.model.footprint import last_member_at, position_of
 from actonce.model.merges import Merge
@@ -171,7 +172,8 @@ class Transaction:
         """Replace what this handler has read at a place, or what is there now if it has read nothing."""
         if self.replay is not None and shape in "rm" and self.replay.reads.is_stale(name, f"{shape}:{member}"):
             with self.replay.checking():  # it would undo the write of another task
-                raise Divergence(f"{name!r} has changed in memory during a wait: read it again before you write it")
+                cure = "read it again before you write it"
+                raise Divergence(f"{local_name(name)!r} has changed in memory during a wait: {cure}")
         key = place(shape, name, member)
         expires_ms = 0 if ttl is None else int(min(COUNT_MAX, (self._wall() + parse_duration_s(ttl)) * 1000))
         current = self.stored(shape, name, member)
@@ -335,6 +337,10 @@ class Transaction:
         return [shape for shape in shapes if shape != "r" or self.read("r", name)]
 
     def _wipe_name(self, name: str) -> None:
+        is_exposed = self._run.is_reminder and is_scoped(name) and name not in self._run.footprint.ends
+        if is_exposed and self.replay is not None and MEMORY in self.replay.history.pins:
+            with self.replay.checking():  # it has read recorded values, and would delete newer ones
+                raise Divergence(f"{local_name(name)!r} may have changed during a wait: use ctx.conversation.reserve")
         own = [key for key, write in self._writes.items() if write.name == name and not isinstance(write, Revision)]
         self._wipe(self.memory.plan_wipe(name, upto=self._view_ends_at(name)), drop=own)
         self._run.footprint.shortened.add(name)

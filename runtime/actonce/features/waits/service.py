@@ -26,7 +26,7 @@ from actonce.tasks.barrier import Barrier
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.executor import Executor
 from actonce.tasks.sleepers import DEPLOY, Sleepers
-from actonce.tasks.turn_passing import EARLIER_TURN
+from actonce.tasks.turn_passing import EARLIER_TURN, OTHER_TURNS
 from actonce_crdt import AFTER_MAX, BlobRef, Condition, Json, Step, Waiting, pack_value
 
 WAITS_VERSION = 2
@@ -109,6 +109,8 @@ class _Loaded:
     decided: dict[str, Wakeup | None] = field(default_factory=dict)
     """Outcomes that are not recorded yet, by the name of their step."""
     timer: Cancel | None = None
+    began_ms: float = 0.0
+    """When this run came to its latest wait."""
     is_replicated: bool = False
     """Every member has read all that the run had read or written when its latest wait began."""
 
@@ -184,6 +186,7 @@ class Waits:
         loaded.parked.add(wait)
         self._executor.park(run)
         self._publish(loaded)
+        loaded.began_ms = self._wall_ms()
         loaded.is_replicated = False
         self._barrier.when_all_read(run, partial(self._replicated, loaded))
         self._restart_timer(loaded)
@@ -245,10 +248,19 @@ class Waits:
         return self._executor.idle_waits(loaded.run) == len(loaded.blocked)
 
     def unload_now(self, task: str) -> None:
-        """Unload a handler ahead of its time, if it certainly does nothing but wait."""
+        """Unload a handler ahead of its time, so that another turn can run.
+
+        Its branches may be working unseen, so then it is replayed afterwards. Each replay first gets as long as the
+        wait had lasted before it, or frequent reminders would never let that work end.
+        """
         loaded = self._loaded.get(task)
-        if loaded is not None and not _has_branches(loaded) and not loaded.timed:
+        if loaded is None or not loaded.blocked or loaded.timed:
+            return
+        lasted_ms = loaded.began_ms - max(wait.since_ms for wait in loaded.blocked)
+        if not _has_branches(loaded):
             self._unload_if_idle(loaded)
+        elif self._wall_ms() - loaded.began_ms >= max(lasted_ms, CROWDED_S * 1000):
+            self._unload_if_idle(loaded, resumes=True)
 
     # Events
 
@@ -267,7 +279,7 @@ class Waits:
 
     def is_ready(self, task: str, condition: Condition) -> bool:
         """See `WakeSource.is_ready`."""
-        if condition.source == EARLIER_TURN:
+        if condition.source in (EARLIER_TURN, OTHER_TURNS):
             return True  # its queue keeps it waiting
         source = self.holds if condition.source == DEPLOY else self._sources.get(condition.source)
         return source is not None and source.is_ready(task, condition)
@@ -349,10 +361,13 @@ class Waits:
 
     # Publishing and unloading
 
-    def _publish(self, loaded: _Loaded, *, unloaded: bool = False) -> None:
+    def _publish(self, loaded: _Loaded, *, unloaded: bool = False, resumes: bool = False) -> None:
         """Write what the run waits for, unless the state says so already."""
         run = loaded.run
         conditions = tuple(tuple(self._condition(run, wait)) for wait in loaded.blocked)
+        if resumes:
+            further = Condition(source=OTHER_TURNS, name="", mark=0, since_ms=int(self._wall_ms()), until_ms=0)
+            conditions += (tuple(further),)
         known = self._ledger.task(run.task).current_wait
         if not unloaded and conditions == (known.conditions if known is not None else ()):
             return
@@ -414,7 +429,7 @@ class Waits:
         if not loaded.run.revoked:
             self._restart_timer(loaded)
 
-    def _unload_if_idle(self, loaded: _Loaded) -> None:
+    def _unload_if_idle(self, loaded: _Loaded, *, resumes: bool = False) -> None:
         run = loaded.run
         if not loaded.blocked or loaded.decided or not loaded.is_replicated or not self._gate.is_open(run):
             return
@@ -422,7 +437,7 @@ class Waits:
             self._steps.commit_errors_tentatively(run)
             self.unloading.emit(run)
             self._executor.unload(run)
-            self._publish(loaded, unloaded=True)
+            self._publish(loaded, unloaded=True, resumes=resumes)
             self._unloaded_at.append(self._world.now())
 
 

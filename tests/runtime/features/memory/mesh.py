@@ -40,7 +40,8 @@ class MemoryLab(Lab):
     def view(self, name: str = "a") -> MemoryView:
         """Memory as a handler on this replica would see it. Its writes go nowhere."""
         engine = self.engine(name)
-        return MemoryView(engine.memory, Run.__new__(Run), engine.world.wall)
+        run = Run("do/view", self.agent.tasks["do"], b"", epoch=1, attempt=1, claimed_at=0.0)
+        return MemoryView(engine.memory, run, engine.world.wall)
 
     async def archived(self, *names: str) -> None:
         """Run empty tasks until no memory is left in the documents of these replicas, or of all."""

@@ -114,6 +114,7 @@ def test_a_chain_of_single_reminders_obeys_the_rate():
 def test_occurrences_behind_a_waiting_turn_are_no_messages(overlap, runs):
     async def chat(ctx, message):
         await ctx.schedule("x", "remind", HI, every="1h", overlap=overlap)
+        await ctx.sleep("200m")  # which they do not pass
         return await ctx.next_message()
 
     with harness(chat) as test:

@@ -1,8 +1,10 @@
 """What handlers see when a reminder runs while a turn waits for a person."""
 
+import asyncio
+
 import pytest
 
-from actonce import Agent, FileSink, WaitTimeout
+from actonce import Agent, FileSink, TaskFailed, WaitTimeout
 
 ADA = ("chat", "ada")
 
@@ -11,7 +13,7 @@ ADA = ("chat", "ada")
 def begin(run_agent, tmp_path):
     """Starts a bot with an hourly reminder, the history [1, 2, 3], and an open turn."""
 
-    def start(turn, remind, kind="remind"):
+    def start(turn, remind, kind="remind", every="1h"):
         agent = Agent("bot")
         agent.sink("room", FileSink(tmp_path / "room.jsonl"))
         agent.task("remind", retries=0)(remind)
@@ -21,7 +23,7 @@ def begin(run_agent, tmp_path):
             if text == "prepare":
                 for number in (1, 2, 3):
                     history(ctx).append(number)
-                await ctx.schedule("tea", kind, "tea", every="1h")
+                await ctx.schedule("tea", kind, "tea", every=every)
             if text == "tea":
                 return await remind(ctx, text)
             return await turn(ctx) if text == "buy" else text
@@ -77,6 +79,20 @@ def test_a_sleeping_turn_is_not_passed(begin):
     assert bot.posts() == []
     bot.skip("2m")
     assert bot.posts() == ["tea"]
+
+
+def test_frequent_reminders_let_the_work_of_a_branch_end(begin):
+    async def buy(ctx):
+        async def ask():
+            await asyncio.sleep(70)
+            await ctx.post("room", "Buy?")
+
+        await asyncio.gather(ctx.wait_for("approval"), ask())
+
+    bot, turn = begin(buy, says, every="1m")
+    bot.skip("200s")
+    assert bot.posts()[:3] == ["tea", "tea", "Buy?"]
+    approve(turn)
 
 
 def test_the_turn_still_sees_what_reminders_have_trimmed(begin):
@@ -241,6 +257,24 @@ def test_both_ask_and_either_is_answered_first(begin, turn_first):
     assert (stored(bot), stored(bot, "count")) == (["buy", "bought", "tea"], 2)
 
 
+@pytest.mark.parametrize("in_step", [False, True])
+def test_a_reminder_stops_if_its_approved_rewrite_would_undo_the_turn(begin, in_step):
+    async def remind(ctx, text):
+        items = list(history(ctx))
+        summary = await ctx.step("summary", lambda: str(items)) if in_step else str(items)
+        await ctx.post("room", summary)
+        await ctx.wait_for("approval")
+        history(ctx).clear()
+        history(ctx).append(summary)
+
+    bot, turn = begin(asks, remind)
+    bot.skip("61m")
+    approve(turn)
+    with pytest.raises(TaskFailed, match="reserve"):
+        approve(bot.tasks("remind")[0])
+    assert stored(bot) == [1, 2, 3, "buy", "bought"]
+
+
 def test_a_message_answers_the_latest_question(begin):
     async def remind(ctx, text):
         return await ctx.next_message()
@@ -306,6 +340,27 @@ def test_an_erasure_takes_the_copies_of_trimmed_items(begin):
     bot.erase_conversation(*ADA)
     assert bot._replica.engine.ledger.view_of(turn.id).steps_of(turn.id) == []
     assert approve(bot.submit("chat", "buy")) == []
+
+
+@pytest.mark.parametrize("by_reminder", [False, True])
+def test_a_handlers_erasure_follows_the_turn_and_covers_both(begin, by_reminder):
+    async def buy(ctx):
+        await ctx.post("room", await asks(ctx))
+        if not by_reminder:
+            await ctx.erase_conversation()
+
+    async def remind(ctx, text):
+        await says(ctx, text)
+        if by_reminder:
+            await ctx.erase_conversation()
+
+    bot, turn = begin(buy, remind)
+    bot.skip("61m")
+    [reminder] = bot.tasks("remind")
+    turn.signal("approval", True)
+    bot.skip("1m")
+    assert bot.posts() == [[1, 2, 3], "tea", [1, 2, 3]]
+    assert (turn.state, reminder.state) == ("erased", "erased")
 
 
 def test_a_turn_that_has_used_too_much_to_note_is_not_disturbed(begin):

@@ -1,0 +1,87 @@
+"""A web chat shows what its reminders say, also while a turn waits for an approval."""
+
+import asyncio
+import json
+from contextlib import aclosing
+
+import pytest
+from tests.runtime.harness import Lab, run
+from tests.simulation.chats.chatting import SETTINGS, User, text_of
+
+from actonce import Agent
+
+
+async def start(kind, result, *, shares_a_value=False):
+    agent = Agent("shop")
+
+    @agent.task("remind", retries=0)
+    async def remind(ctx, message):
+        ctx.conversation["state" if shares_a_value else "other"] = "reminded"
+        if kind == "remind":
+            ctx.emit("for operators")
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    @agent.task("reply")
+    async def reply(ctx, message):
+        if not message:
+            return await remind(ctx, message)
+        ctx.conversation["state"] = "asked"
+        await ctx.schedule("tea", kind, {}, at=(await ctx.now()).timestamp() + 2)
+        return str(await ctx.wait_for("approval"))
+
+    agent.chat("reply")
+    user = User(Lab(agent, "ab", SETTINGS))
+    await user.lab.form()
+    await user.become_end_user()
+    user.avoid_owner(await waiting_turn(user))
+    return user
+
+
+async def waiting_turn(user):
+    task = await user.send("buy")
+    await user.follow(task, until="approval")
+    return task
+
+
+async def next_reminder(user):
+    response = await user.request("GET /chat-reminders/reply/ada")
+    async with asyncio.timeout(4), aclosing(response.stream) as parts:
+        async for part in parts:
+            if part.startswith(b"data: ") and (row := json.loads(part[6:]))["state"] == "done":
+                return row
+    return None
+
+
+@pytest.mark.parametrize("shares_a_value", [False, True])
+@pytest.mark.parametrize("kind", ["reply", "remind"])
+def test_a_reminder_is_shown_while_the_question_stays_open(kind, shares_a_value):
+    async def scenario():
+        user = await start(kind, "Tea!", shares_a_value=shares_a_value)
+        row = await next_reminder(user)
+        assert text_of(await user.follow(row["task"])) == row["answer"] == "Tea!"
+        turn, listed = await user.turns()
+        assert listed == row == await next_reminder(user)
+        answer = {"task": turn["task"], "name": "approval", "key": turn["approvals"][0]["key"], "value": True}
+        await user.ask("POST /signal", answer)
+        assert await user.lab.quiet()
+        await user.lab.lapse(1)
+        assert await user.turns("text", "answer") == [("buy", "True"), (None, "Tea!")]
+
+        await user.become_end_user(conversation="bob")
+        for path in ("/chat-reminders/reply/ada", f"/chat-stream/{row['task']}"):
+            assert (await user.request(f"GET {path}")).status == 403
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("result", [None, {"margin": 40}, ValueError("a secret")])
+def test_another_kind_shows_nothing_but_text(result):
+    async def scenario():
+        user = await start("remind", result)
+        with pytest.raises(TimeoutError):
+            await next_reminder(user)
+        assert await user.turns("text") == [("buy",)]
+
+    run(scenario)

@@ -1,0 +1,90 @@
+"""Reminders that pass a waiting turn, under faults: scenarios, planted bugs and seeds."""
+
+from dataclasses import replace
+
+import pytest
+from tests.runtime.harness import run
+from tests.simulation.conversations.passing import Waiting, answer_arrives_during_a_reminder, under_faults
+from tests.simulation.waits.waiting import put_to_disk
+
+from actonce.core.settings import EAGER_ARCHIVE
+from actonce.features.conversations.passing import Passing
+from actonce.features.memory.transaction import Transaction
+from actonce.tasks import turn_queues
+from actonce_crdt import VERSION
+
+SOON_DORMANT = replace(EAGER_ARCHIVE, unload_after_s=0.2)
+
+
+@pytest.mark.parametrize("wait", ["approval", "message"])
+def test_an_answer_waits_for_the_running_reminder(wait):
+    assert run(answer_arrives_during_a_reminder, "available", wait) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("guard", ["available", "majority", "fenced"])
+def test_the_owner_dies_during_the_reminder(guard):
+    assert run(lambda: answer_arrives_during_a_reminder(guard, "message", kills=True)) == []
+
+
+@pytest.mark.slow
+def test_a_dormant_turn_is_passed():
+    async def scenario():
+        lab = Waiting(settings=SOON_DORMANT)
+        await lab.form()
+        await lab.tell("1")
+        await lab.tell("buy", "approval")
+        for text in ("tea", "milk"):
+            await put_to_disk(lab, "chat/buy")
+            await lab.remind(text)
+            await lab.has_posted(text, 4)
+        lab.signal("b", "chat/buy", "approval")
+        assert (await lab.violations(), lab.items()) == ([], ["1", "tea", "milk", "buy"])
+
+    run(scenario)
+
+
+@pytest.mark.slow
+def test_a_reminder_passes_once_the_last_old_replica_is_upgraded():
+    async def scenario():
+        lab = Waiting(settings=SOON_DORMANT, version=3)
+        lab.nodes["b"].version = lab.nodes["c"].version = VERSION
+        await lab.form()
+        await lab.tell("buy", "approval")
+        await lab.remind("tea")
+        await lab.lapse(5)
+        assert lab.texts() == ["buy"]
+        lab.nodes["a"].version = VERSION
+        lab.restart("a")
+        await lab.has_posted("tea")
+        await lab.lapse(1)
+        lab.signal("b", "chat/buy", "approval")
+        assert (await lab.violations(), lab.items()) == ([], ["buy", "tea"])
+
+    run(scenario)
+
+
+def first_that_is_awake(party, *, asleep, reminder):
+    woken = (task for task, state in party.items() if task not in asleep and not turn_queues.has_given_way(state))
+    return next(woken, reminder or next(iter(party)))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("owner", "name", "bug", "finding"),
+    [
+        (Passing, "must_give_way", lambda self, run: False, "buy saw"),
+        (Passing, "_removals", lambda self, writes, other: iter(()), "buy saw"),
+        (Transaction, "_in_view", lambda self, name, items, reverse: items, "buy saw"),
+        (turn_queues, "choose_head", first_that_is_awake, "without the outcome of remind/"),
+    ],
+    ids=["commits at once", "trims the turn's view", "no view", "the answer displaces the reminder"],
+)
+def test_a_planted_bug_is_caught(owner, name, bug, finding, monkeypatch):
+    monkeypatch.setattr(owner, name, bug)
+    assert finding in str(run(answer_arrives_during_a_reminder))
+
+
+@pytest.mark.seeds(slow=[1, 2, 3], soak=range(4, 40))
+def test_seeds(seed):
+    assert run(under_faults, seed) == []
