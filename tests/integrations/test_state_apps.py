@@ -177,6 +177,19 @@ def test_a_supervisor_keeps_the_state_and_usage_of_its_agents(kit):
     assert result[:5] == [["a", "bb"], 2, ["3.00"], "bb|a|paid", 7]
 
 
+def test_an_inner_agent_with_deps_of_its_own_keeps_the_change_of_an_effect():
+    kit = Pydantic()
+    expert = kit.agent(["add a", "pay"], [kit.tool(add), kit.tool(pay)], name="expert")
+
+    async def ask(run) -> str:
+        basket = Basket()
+        await kit.delegate(run, expert, basket)
+        return basket.paid[0]
+
+    (result, _), _ = play(kit, shop(kit, ["ask"], kit.tool(ask)), "after effect pay")
+    assert (result[3], CALLS["pay"]) == ("1.50", 1)
+
+
 def test_a_data_analyst_keeps_its_frames(kit):
     pandas = require("pandas")
 

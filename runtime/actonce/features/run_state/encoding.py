@@ -35,7 +35,7 @@ from actonce.features.run_state.objects import (
 BYTES_MAX = 8 * 1024 * 1024
 """Of the changes that are recorded together."""
 
-_COLLECTIONS = {
+_COLLECTIONS: dict[str, Any] = {
     cls.__name__: cls
     for cls in (list, tuple, set, frozenset, bytearray, deque, dict, OrderedDict, Counter, defaultdict)
 }
@@ -220,7 +220,8 @@ def _search(name: str) -> type:
     classes: dict[int, type] = {}
     pending: list[type] = [object]
     while pending:
-        fresh = {id(cls): cls for cls in type.__subclasses__(pending.pop()) if id(cls) not in classes}
+        below: list[type] = type.__subclasses__(pending.pop())
+        fresh = {id(cls): cls for cls in below if id(cls) not in classes}
         classes |= fresh
         pending += fresh.values()
     qualname = name.partition(":")[2]

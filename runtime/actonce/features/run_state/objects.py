@@ -95,7 +95,7 @@ def _is_client(cls: type) -> bool:
     methods = ["__enter__", "__aenter__", "aclose"]
     if is_model(cls):
         return not is_of_app(cls.__module__) and any(_defines(cls, name) for name in methods)
-    if cls.__hash__ is None or _defines(cls, "__next__"):  # an image or a buffer can be closed too
+    if getattr(cls, "__hash__", None) is None or _defines(cls, "__next__"):  # an image or a buffer can be closed too
         return False
     if not _is_own(cls):
         methods += ["close", "dispose"]

@@ -79,12 +79,14 @@ class Snapshot:
             value = node.value
             if self._nodes.setdefault(id(value), node) is not node:
                 continue
-            kind = kind_of_root(value) if node.parent is top else kind_of(value)
-            if kind in (Kind.OBJECT, Kind.TABLE):
-                shared.claim(value)
-            if value not in shared and (content := content_of(value, kind)) is not None:
-                self._copies.append((value, kind, content))
-                pending += node.children(content)
+            with suppress(Exception):  # a proxy that refuses to be read is like any object that is not looked into
+                kind = kind_of_root(value) if node.parent is top else kind_of(value)
+                if kind in (Kind.OBJECT, Kind.TABLE):
+                    shared.claim(value)
+                if kind not in (Kind.CLIENT, Kind.OPAQUE) and value not in shared:
+                    content = content_of(value, kind)
+                    self._copies.append((value, kind, content))
+                    pending += node.children(content)
 
     def changes(self) -> list[Change]:
         """Those since the copy. A client that a call has opened is none: the next call opens its own."""

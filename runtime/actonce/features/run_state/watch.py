@@ -189,6 +189,9 @@ class EffectChanges:
         self._began_alone = len(watch.running) <= 1
         self._started = len(watch.started)
 
+    def __bool__(self) -> bool:
+        return any(one is not None for one in self._roots.values())
+
     def changes(self) -> bytes:
         """Beside another call, an effect that is given only data is not taken for the one that changed the state."""
         watch = self._watch

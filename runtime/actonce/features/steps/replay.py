@@ -41,6 +41,9 @@ PAUSE_S = 0.02
 POLL_S_MIN = 0.001
 POLL_S_MAX = 0.25
 
+SINCE_RECORDS = "actonce 0.4"
+"""The patch under which adapters make the steps that a task of an earlier release lacks. It needs no note."""
+
 
 class Replay:
     """Used on the handler loop, unless a method says otherwise."""
@@ -430,6 +433,8 @@ class Replay:
     def patched(self, name: str) -> bool:
         """See `Context.patched`. Any thread."""
         self.check()
+        if name == SINCE_RECORDS:
+            return not self.history.is_legacy
         if name not in self._patches:
             self._patches[name] = not self.is_behind()
             self._bridge.tell(

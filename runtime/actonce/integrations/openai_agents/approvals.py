@@ -60,9 +60,9 @@ async def _recorded_call(signal: str, call: str) -> str:
         return call
 
     context = current_context()
-    if not isinstance(context, Context) or context.in_step:
+    if not isinstance(context, Context) or context.in_step or not context.patched("actonce 0.4"):
         return call
-    return await context.step(Step("approval request", key=signal), given)
+    return str(await context.step(Step("approval request", key=signal), given))
 
 
 async def decide(result: Any, approve: Approver, *, signals: Signals, run: str) -> Any:

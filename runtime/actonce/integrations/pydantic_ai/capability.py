@@ -193,6 +193,13 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
 
     # Tools
 
+    async def before_tool_validate(
+        self, ctx: RunContext[Any], *, call: ToolCallPart, tool_def: ToolDefinition, args: Any
+    ) -> Any:
+        """Note the call for the waits of this run."""
+        waits.note_call(ctx, call)
+        return args
+
     async def wrap_tool_execute(
         self,
         ctx: RunContext[Any],

@@ -24,16 +24,26 @@ SIGNAL_BYTES_MAX = 100
 
 _JSON = TypeAdapter[Any](Any)
 _run: ContextVar[RunContext[Any]] = ContextVar("actonce_pydantic_ai_run")
+_calls: ContextVar[dict[int, dict[str, ToolCallPart]]] = ContextVar("actonce_pydantic_ai_calls")
+"""The run's tool calls, by the number of the model request and by id."""
 
 
 @contextmanager
 def waits_of(run: RunContext[Any]) -> Iterator[None]:
     """The block in which waits belong to this agent run."""
     token = _run.set(run)
+    calls = _calls.set({})
     try:
         yield
     finally:
+        _calls.reset(calls)
         _run.reset(token)
+
+
+def note_call(run: RunContext[Any], call: ToolCallPart) -> None:
+    """An external event may approve this call, and its waiter is not told which calls it is for."""
+    if is_durable(run):
+        _calls.get().setdefault(run.run_step, {})[call.tool_call_id] = call
 
 
 def is_durable(run: RunContext[Any]) -> bool:
@@ -63,7 +73,8 @@ class SignalWaiter(ExternalEventWaiter):
     ) -> Any:
         """As in `ExternalEventWaiter`."""
         run = _run.get()
-        for call in (call for last in run.messages[-1:] for call in getattr(last, "tool_calls", ())):
+        calls = _calls.get()
+        for call in list(calls[max(calls)].values()) if calls else ():
             await keep_arguments(run, call)
         signal = next_name(run, name.replace("@", "_"))
         token = f"{signal}@{running_context().task}"
@@ -86,7 +97,8 @@ async def keep_arguments(run: RunContext[Any], call: ToolCallPart) -> None:
     async def arguments() -> str:
         return _JSON.dump_json(call.args).decode()
 
-    if not running_context().in_step:
+    context = running_context()
+    if not context.in_step and context.patched("actonce 0.4"):
         step = Step("approval request", key=next_name(run, "call", call_id=call.tool_call_id))
         shown = await on_handler_loop(lambda ctx: ctx.step(step, arguments))
         if shown != await arguments():
