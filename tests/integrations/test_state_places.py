@@ -3,6 +3,8 @@
 import asyncio
 import itertools
 import json
+from contextlib import suppress
+from dataclasses import dataclass
 
 import pytest
 from tests.docs.pages import DOCS, blocks
@@ -13,6 +15,13 @@ from tests.marks import require
 import actonce
 
 pytestmark = pytest.mark.slow
+
+with suppress(ImportError):
+    from pydantic_ai import CustomEvent
+
+    @dataclass(kw_only=True)
+    class Progress(CustomEvent):
+        """PydanticAI knows only the events that exist before its first run."""
 
 
 def mark(run, place, result=None):
@@ -92,9 +101,14 @@ def test_an_event_handler_of_pydantic_ai():
         async for event in events:
             mark(run, event.event_kind)
 
+    async def report(run) -> str:
+        await run.emit(Progress())
+        return "ok"
+
     kit = Pydantic()
-    desk = kit.agent(["note a"], [kit.tool(note)], durability={"event_stream_handler": handle})
-    assert marks_of(kit, desk) >= {"part_start", "function_tool_result"}
+    tools = [kit.tool(note), kit.tool(report)]
+    desk = kit.agent(["note a", "report"], tools, durability={"event_stream_handler": handle})
+    assert marks_of(kit, desk) >= {"part_start", "custom", "function_tool_result"}
 
 
 def test_what_else_a_tool_of_pydantic_ai_changes():
@@ -105,6 +119,8 @@ def test_what_else_a_tool_of_pydantic_ai_changes():
         run.validation_context.append("seen")
         with pytest.raises(kit.lib.UserError):
             run.cancel()
+        with pytest.raises(kit.lib.UserError):
+            run.request_compaction()
         run.enqueue("and hurry")
         return "ok"
 
@@ -240,6 +256,26 @@ def test_the_places_of_the_openai_sdk():
         "tool guardrail",
     }
     assert marks_of(kit, desk, hooks=Hooks()) == skipped | rerun
+
+
+def test_the_filters_extractors_and_error_handlers_of_the_openai_sdk():
+    async def extract(result):
+        return mark(result.context_wrapper, "extractor", "found")
+
+    kit = OpenAI()
+    sdk = kit.lib
+    nothing = require("pydantic").create_model("Nothing")
+    ask = kit.agent([], [], name="expert").as_tool("ask", "Asks.", parameters=nothing, custom_output_extractor=extract)
+    closer = kit.agent(["note a"] * 4, [kit.tool(note)], name="closer")
+    handoff = sdk.handoff(closer, input_filter=lambda data: mark(data.run_context, "handoff filter", data))
+    marks = marks_of(
+        kit,
+        kit.agent(["ask", "transfer_to_closer"], [ask], handoffs=[handoff]),
+        run_config=sdk.RunConfig(call_model_input_filter=lambda data: mark(data, "model filter", data.model_data)),
+        error_handlers={"max_turns": lambda data: mark(data.context, "error handler", "gave up")},
+        max_turns=3,
+    )
+    assert marks == {"extractor", "handoff filter", "model filter", "tool a", "error handler"}
 
 
 def test_an_agent_as_a_tool_asks_for_approval():
