@@ -16,6 +16,7 @@ import ssl
 import struct
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from ipaddress import ip_address
 from typing import Any
 
 import h11
@@ -210,7 +211,7 @@ class _Backend(httpcore.AsyncNetworkBackend):
 
 
 async def _connect(host: str, port: int) -> _Stream:
-    return _Stream(*await asyncio.open_connection(host, port, limit=READ_AHEAD_BYTES, **all_addresses()))
+    return _Stream(*await asyncio.open_connection(host, port, limit=READ_AHEAD_BYTES, **all_addresses(host)))
 
 
 async def _open_tunnel(stream: _Stream, proxy: Proxy, host: str, port: int) -> None:
@@ -229,10 +230,15 @@ async def _open_tunnel(stream: _Stream, proxy: Proxy, host: str, port: int) -> N
         raise httpcore.ProxyError(f"the proxy {proxy.host} answered {event.status_code}")
 
 
-def all_addresses() -> dict[str, float]:
+def all_addresses(host: str) -> dict[str, float]:
     """Options of `create_connection`: an address that does not answer (IPv6 that leads nowhere) must not use up the
     time of the others. Only asyncio's own loops know how; uvloop refuses the option.
+
+    An IP address gets no such race, which leaves its socket to the garbage collector if it is cancelled as it connects.
     """
+    with suppress(ValueError):
+        ip_address(host)
+        return {}
     own = isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)
     return {"happy_eyeballs_delay": NEXT_ADDRESS_S} if own else {}
 

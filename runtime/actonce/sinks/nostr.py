@@ -145,7 +145,7 @@ class NostrSink:
     async def _connect(self) -> ClientConnection:
         options: dict[str, Any] = {"ssl": tls_context()} if self._uses_tls else {}
         if self._proxy is None:
-            options |= {"proxy": None, **all_addresses()}
+            options |= {"proxy": None, **all_addresses(parse_uri(self.url).host)}
         else:
             options["proxy"] = self._proxy.url
         return await connect(self.url, max_size=ANSWER_BYTES_MAX, open_timeout=None, **options)
