@@ -14,7 +14,7 @@ from pathlib import Path
 import click
 
 from actonce import SyncClient
-from actonce.cli.dev_addresses import addresses_from
+from actonce.cli.dev.addresses import addresses_from
 from actonce.lab.processes import WAIT_LIMIT_S, Child, free_port
 
 AGENT = """

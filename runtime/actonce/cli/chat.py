@@ -13,7 +13,7 @@ from actonce.cli.chat_client import RemoteChat, Row, choose_kind
 from actonce.cli.chat_screen import AnswerPrinter, Keyboard, note
 from actonce.cli.client import Client
 from actonce.cli.credentials import token_option
-from actonce.cli.dev_addresses import find_addresses
+from actonce.cli.dev.addresses import find_addresses
 from actonce.cli.failure import Failure
 from actonce.cli.options import secret_option
 from actonce.cli.tls_options import client_tls_options

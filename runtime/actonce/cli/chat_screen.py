@@ -7,8 +7,8 @@ from contextlib import suppress
 
 import click
 
+from actonce.cli.console import make_console
 from actonce.cli.stdin import stdin_lines
-from actonce.cli.terminal import make_console
 from actonce.core.controls import escape_controls
 
 

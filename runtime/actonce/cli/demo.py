@@ -17,9 +17,9 @@ from click.core import ParameterSource
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 from rich.text import Text
 
+from actonce.cli.console import make_console
 from actonce.cli.failure import Failure
 from actonce.cli.show import print_facts
-from actonce.cli.terminal import make_console
 from actonce.core.errors import ConfigError
 from actonce.lab.demo.chat.driver import run_chat_demo
 from actonce.lab.demo.chat.models import RemoteModel, ScriptedModel

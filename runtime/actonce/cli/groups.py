@@ -1,10 +1,10 @@
-"""The top-level command group, whose `--help` lists the commands under headings."""
+"""Commands whose `--help` lists their subcommands or options under headings."""
 
 from __future__ import annotations
 
 import importlib
 from collections.abc import Iterator, MutableMapping
-from typing import Any
+from typing import Any, ClassVar
 
 import click
 
@@ -20,7 +20,7 @@ class LazyCommands(MutableMapping[str, click.Command]):
 
     def declare(self, location: str) -> str:
         """Add the command at "module.name" in this package, and return its name."""
-        module, _, name = location.partition(".")
+        module, _, name = location.rpartition(".")
         self._commands[name] = module
         return name
 
@@ -50,11 +50,14 @@ class SectionedCommands(Commands):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self.commands = self._lazy = LazyCommands()
-        self._sections: dict[str, list[str]] = {}
+        self._sections: dict[str, dict[str, str]] = {}
 
-    def add_section(self, heading: str, *locations: str) -> None:
-        """Add commands, each given as "module.name", under a heading, which must start with a capital letter."""
-        self._sections[heading] = [self._lazy.declare(location) for location in locations]
+    def add_section(self, heading: str, *commands: tuple[str, str]) -> None:
+        """Add commands under a heading, which must start with a capital letter.
+
+        Each is given as "module.name" and the first line of its help, so that listing them imports none.
+        """
+        self._sections[heading] = {self._lazy.declare(location): summary for location, summary in commands}
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -73,7 +76,26 @@ class SectionedCommands(Commands):
         """
         width = max(map(len, self.commands))
         with formatter.section("Commands"):
-            for heading, names in self._sections.items():
+            for heading, summaries in self._sections.items():
                 formatter.write(f" {heading}:\n")
-                rows = [(f"{name:{width}}", self.commands[name].get_short_help_str(formatter.width)) for name in names]
-                formatter.write_dl(rows)
+                formatter.write_dl([(f"{name:{width}}", summary) for name, summary in summaries.items()])
+
+
+class SectionedOptions(click.Command):
+    """A command that lists its common options first, and all others as tuning."""
+
+    common: ClassVar[tuple[str, ...]]
+
+    def option_sections(self, ctx: click.Context) -> dict[str, list[click.Option]]:
+        """The options by heading."""
+        options = [option for option in self.get_params(ctx) if isinstance(option, click.Option)]
+        by_flag = {flag: option for option in options for flag in option.opts}
+        common = [by_flag[flag] for flag in (*self.common, "--help")]
+        return {"Common": common, "Tuning": [option for option in options if option not in common]}
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the sections as one block under "Options:", which scripts read as they do "Commands:"."""
+        with formatter.section("Options"):
+            for heading, options in self.option_sections(ctx).items():
+                formatter.write(f" {heading}:\n")
+                formatter.write_dl([row for option in options if (row := option.get_help_record(ctx))])

@@ -21,42 +21,54 @@ def commands() -> None:
 
 commands.add_section(
     "Run an agent",
-    "init.init",
-    "run.run",
-    "dev.dev",
-    "chat.chat",
-    "submit.submit",
-    "stream.stream",
-    "signal.signal",
-    "hook.hook",
-    "mcp.mcp",
+    ("init.init", "Write a small chat agent and its test."),
+    ("run.run", "Run one replica of an agent until Ctrl-C."),
+    ("dev.command.dev", "Run three local replicas that reload on save."),
+    ("chat.chat", "Talk to an agent in this terminal."),
+    ("submit.submit", "Submit a task of KIND with a JSON payload."),
+    ("stream.stream", "Print the events that TASK emits, until it ends."),
+    ("signal.signal", "Send a signal to a task."),
+    ("hook.hook", "Print the URL and authorization header of a webhook."),
+    ("mcp.mcp", "Serve the agent as MCP tools on stdio."),
 )
 commands.add_section(
     "Inspect",
-    "show.status",
-    "show.tasks",
-    "show.explain",
-    "show.posts",
-    "schedules.schedules",
-    "conversations.conversations",
-    "quota.quota",
-    "report.report",
-    "healthcheck.healthcheck",
+    ("show.status", "Show replicas, task counts and health warnings."),
+    ("show.tasks", "List tasks, newest first."),
+    ("show.explain", "Show the history of a task and why it waits."),
+    ("show.posts", "List effects, newest first."),
+    ("schedules.schedules", "List, create, pause and delete schedules."),
+    ("conversations.conversations", "List, read, export, delete and erase conversations."),
+    ("quota.quota", "Show quota limits, usage and permit holders."),
+    ("report.report", "Show duplicates and conflicts after a partition."),
+    ("healthcheck.healthcheck", "Exit with status 0 if a replica is ready, 1 if not."),
 )
-commands.add_section("Control", "control.pause", "control.drain", "control.stop", "control.resume", "dead.cancel")
+commands.add_section(
+    "Control",
+    ("control.pause", "Start no new tasks; let running ones finish."),
+    ("control.drain", "Accept no new tasks; finish the existing ones."),
+    ("control.stop", "Start no new tasks and cancel running ones."),
+    ("control.resume", "End a pause, drain or stop."),
+    ("dead.cancel", "Cancel a task."),
+)
 commands.add_section(
     "Repair and maintain",
-    "dead.dead",
-    "doubts.doubts",
-    "memory.memory",
-    "roster.roster",
-    "token.token",
-    "retire.retire",
-    "journal.journal",
-    "upgrade.upgrade",
+    ("dead.dead", "List, retry or drop failed tasks."),
+    ("doubts.doubts", "List and resolve in-doubt effects."),
+    ("memory.memory", "Read and edit the agent's shared memory."),
+    ("roster.roster", "Show or change the replicas that vote."),
+    ("token.token", "Create, mint, list and revoke access tokens."),
+    ("retire.retire", "Give up a replica that is gone for good."),
+    ("journal.journal", "Check, repair, back up or restore a journal."),
+    ("upgrade.upgrade", "Show the mesh version and who holds it back."),
 )
 commands.add_section(
-    "Try and test", "demo.demo", "feed.feed", "simulate.simulate", "check.check", "bench_commands.bench"
+    "Try and test",
+    ("demo.demo", "Run a local mesh under faults and count the results."),
+    ("feed.feed", "Run a test server that records and prints posts."),
+    ("simulate.simulate", "Test your handlers under simulated faults."),
+    ("check.check", "Replay the open tasks against new code, before a deploy."),
+    ("bench.command.bench", "Run benchmarks on this machine."),
 )
 
 

@@ -16,6 +16,7 @@ from click.core import ParameterSource
 from actonce.cli.credentials import warn
 from actonce.cli.dashboard_url import dashboard_url
 from actonce.cli.env_file import EnvFileCommand, env_file_option
+from actonce.cli.groups import SectionedOptions
 from actonce.cli.options import read_secret, secret_option
 from actonce.cli.screen import Screen, make_screen
 from actonce.cli.service_tls import override_lock, service_tls, service_tls_options
@@ -79,8 +80,28 @@ def parse_slots(_context: click.Context, _option: click.Parameter, text: str | N
     raise click.BadParameter(f"{text!r}: use auto, or a whole number of at least 1")
 
 
+class RunCommand(SectionedOptions, EnvFileCommand):
+    """Lists first the options that most deployments set."""
+
+    common = (
+        "--name",
+        "--data",
+        "--listen",
+        "--advertise",
+        "--join",
+        "--bootstrap-expect",
+        "--new",
+        "--secret-file",
+        "--env-file",
+        "--allow-origin",
+        "--slots",
+        "--preset",
+        "--log-level",
+    )
+
+
 @click.command(
-    cls=EnvFileCommand,
+    cls=RunCommand,
     epilog="""Example, the same on each of three hosts:
 
     \b
@@ -179,8 +200,7 @@ def parse_slots(_context: click.Context, _option: click.Parameter, text: str | N
     show_default=True,
     metavar="DURATION",
     help="How long a replica may be away and still bring back tasks that only it accepted; the same on all "
-    "replicas. Finished tasks are kept this much longer than their retention, and up to twice that. Lower it "
-    "above 150 tasks a minute.",
+    "replicas. Finished tasks stay in the archive about this much longer than their retention.",
 )
 @click.option(
     "--disk-reserve",
@@ -220,7 +240,8 @@ def parse_slots(_context: click.Context, _option: click.Parameter, text: str | N
     default=LAN.open_tasks_max,
     show_default=True,
     metavar="N",
-    help="Refuse new tasks while this many in the mesh have no outcome, apart from those in a long wait.",
+    help="Refuse new tasks while this many in the mesh have no outcome. Those in a long wait do not count, nor do "
+    "delayed tasks that have moved to disk.",
 )
 @click.option(
     "--max-waiting",

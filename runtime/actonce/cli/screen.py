@@ -16,8 +16,9 @@ from rich.live import Live
 from rich.logging import RichHandler
 from rich.text import Text
 
+from actonce.cli.console import make_console
 from actonce.cli.show import cell, on_terminal, status_page
-from actonce.cli.terminal import guarded_redirection, make_console
+from actonce.cli.terminal import guarded_redirection
 
 LOG_FORMAT = "%(asctime)s %(name)s: %(message)s"
 

@@ -14,9 +14,9 @@ from rich.table import Table
 from rich.text import Text
 
 from actonce.cli.client import Client, part
+from actonce.cli.console import make_console
 from actonce.cli.filters import filter_options, filter_query
 from actonce.cli.options import client_options
-from actonce.cli.terminal import make_console
 from actonce.engine.status.progress import progress_text
 from actonce.engine.status.states import EFFECT_STATES, TASK_STATES, WAIT_TYPES
 

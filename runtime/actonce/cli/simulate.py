@@ -12,9 +12,9 @@ from typing import Any
 import click
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
+from actonce.cli.console import make_console
 from actonce.cli.durations import DurationRange
 from actonce.cli.stopping import INTERRUPTED
-from actonce.cli.terminal import make_console
 from actonce.core.errors import ConfigError
 from actonce.core.naming import parse_duration_s
 from actonce.core.text_files import NotText, decode_file

@@ -15,8 +15,6 @@ from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from typing import Any, ClassVar, TextIO, cast
 
 import click
-from rich.console import Console, ConsoleOptions, RenderableType
-from rich.segment import Segment
 
 from actonce.core.controls import escape_all_but_styles, escape_controls
 
@@ -39,14 +37,6 @@ class _GuardedStream:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.unguarded, name)
-
-
-class _GuardedConsole(Console):
-    """Escapes all text that it renders. Styles and cursor movements travel beside the text, and pass."""
-
-    def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
-        for segment in super().render(renderable, options):
-            yield segment if segment.control else Segment(escape_controls(segment.text), segment.style)
 
 
 def guard_output() -> None:
@@ -81,17 +71,11 @@ def _guarded(stream: TextIO | None) -> TextIO | None:
     return cast(TextIO, _GuardedStream(stream))
 
 
-def _unguarded(stream: TextIO) -> TextIO:
+def unguarded(stream: TextIO) -> TextIO:
+    """The stream behind a guard."""
     return stream.unguarded if isinstance(stream, _GuardedStream) else stream
-
-
-def make_console(*, stderr: bool = False) -> Console:
-    """A console for tables and progress bars. Text is never read as markup or as emoji codes."""
-    return _GuardedConsole(
-        file=_unguarded(sys.stderr if stderr else sys.stdout), markup=False, emoji=False, highlight=False
-    )
 
 
 def print_document(text: str) -> None:
     """Print a stored text: escaped on a terminal, and unchanged where a program or a file receives it."""
-    click.echo(text, file=sys.stdout if sys.stdout.isatty() else _unguarded(sys.stdout))
+    click.echo(text, file=sys.stdout if sys.stdout.isatty() else unguarded(sys.stdout))

@@ -93,7 +93,7 @@ class Settings:
 
     forget_after_s: float = 2 * 86_400.0
     """How long a replica may be away and still deliver tasks that were submitted only to it. After that it is reported
-    as late. Finished tasks are kept this much longer than their retention, and up to twice that.
+    as late. Finished tasks stay in the archive about this much longer than their retention.
     """
 
     slots: int | Literal["auto"] = DEFAULT_SLOTS
@@ -146,8 +146,8 @@ class Settings:
     """
 
     open_tasks_max: int = 100_000
-    """New tasks are refused while this many tasks in the mesh have no outcome. Delayed tasks count; those
-    that were unloaded during a wait do not.
+    """New tasks are refused while this many tasks in the mesh have no outcome. Those that were unloaded during a
+    wait do not count, nor do delayed tasks that have moved to disk.
     """
 
     waiting_bytes_max: int = 128 * MIB

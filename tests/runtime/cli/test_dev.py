@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 from tests.processes import Process
 
-from actonce.cli.dev_processes import StartWarnings
+from actonce.cli.dev.processes import StartWarnings
 from actonce.cli.main import commands
 from actonce.lab.processes import free_port
 

@@ -8,9 +8,9 @@ import pytest
 from tests.processes import WAIT_S, Process
 
 from actonce import SyncClient
-from actonce.cli import dev_files
-from actonce.cli.dev_addresses import PORT_FILE, addresses_from, find_addresses, published
-from actonce.cli.dev_files import WatchedFiles, stamp_of
+from actonce.cli.dev import files as dev_files
+from actonce.cli.dev.addresses import PORT_FILE, addresses_from, find_addresses, published
+from actonce.cli.dev.files import WatchedFiles, stamp_of
 from actonce.lab.processes import free_port
 
 AGENT = """

@@ -6,7 +6,7 @@ import anyio
 import click.testing
 import pytest
 
-from actonce.cli.bench_speed import latency_rows
+from actonce.cli.bench.speed import latency_rows
 from actonce.cli.main import commands
 from actonce.lab.bench import partition
 from actonce.lab.bench.partition import Real, equal_from, run_real

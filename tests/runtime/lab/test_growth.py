@@ -11,7 +11,7 @@ from unittest.mock import MagicMock
 import click.testing
 import pytest
 
-from actonce.cli import bench_growth
+from actonce.cli.bench import growth as bench_growth
 from actonce.lab.bench import growth
 from actonce.lab.bench.growth import Footprint, line, run_growth, summarize
 from actonce.lab.bench.lasting import count_posts, largest_footprint, performance_of

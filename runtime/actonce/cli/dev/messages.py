@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from actonce.cli.dev_files import Stamp
+from actonce.cli.dev.files import Stamp
 
 
 @dataclass(frozen=True, slots=True)

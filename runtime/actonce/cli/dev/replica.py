@@ -1,4 +1,4 @@
-"""`python -m actonce.cli.dev_replica FD ENV_FILE`: one replica of `actonce dev`, which commands it through a socket.
+"""`python -m actonce.cli.dev.replica FD ENV_FILE`: one replica of `actonce dev`, which commands it through a socket.
 
 The system closes the other end however `actonce dev` ends, even by SIGKILL, so its replicas never outlive it for longer
 than they need to drain.
@@ -18,8 +18,8 @@ from typing import Any
 
 import click
 
-from actonce.cli.dev_imports import ImportWatch, installed_modules
-from actonce.cli.dev_messages import Failed, Load, Loaded, Prepare, Retire, Serve
+from actonce.cli.dev.imports import ImportWatch, installed_modules
+from actonce.cli.dev.messages import Failed, Load, Loaded, Prepare, Retire, Serve
 from actonce.cli.env_file import hide_values
 from actonce.cli.environment import tidy_environment
 from actonce.cli.run import Supervised, run
@@ -56,7 +56,7 @@ class Supervisor:
 
 
 def main(supervisor: Supervisor, env_file: str) -> None:
-    """Obey the commands of `dev_messages.py`, in their order."""
+    """Obey the commands of `messages.py`, in their order."""
     guard_output()
     own_modules = set(sys.modules)
     watch = ImportWatch(supervisor.report, env_file)

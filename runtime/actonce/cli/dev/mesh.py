@@ -18,9 +18,9 @@ from multiprocessing.connection import wait
 from pathlib import Path
 from types import FrameType
 
-from actonce.cli.dev_files import WatchedFiles, stamp_of
-from actonce.cli.dev_messages import Failed, Load, Loaded, Prepare, Retire, Serve
-from actonce.cli.dev_processes import OWN_PREFIX, ReplicaProcess, say
+from actonce.cli.dev.files import WatchedFiles, stamp_of
+from actonce.cli.dev.messages import Failed, Load, Loaded, Prepare, Retire, Serve
+from actonce.cli.dev.processes import OWN_PREFIX, ReplicaProcess, say
 from actonce.cli.stopping import INTERRUPTED
 from actonce.core.errors import ConfigError, ReplicaFailed
 from actonce.core.settings import LAN

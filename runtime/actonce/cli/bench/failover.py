@@ -1,4 +1,4 @@
-"""`actonce bench`: measurements that can be repeated anywhere."""
+"""`actonce bench failover`: how soon another replica takes over."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import click
 
 from actonce.cli.demo import make_narrator, read_rate
 from actonce.cli.durations import DurationRange
-from actonce.cli.failure import Commands, Failure
+from actonce.cli.failure import Failure
 from actonce.cli.show import print_facts
 from actonce.lab.bench.failover import Faults, run_failover
 from actonce.lab.bench.figures import Figures, machine
@@ -20,12 +20,7 @@ from actonce.lab.demo.driver import fresh_seed
 DIARIES_KEPT = "journals, logs and the handlers' diary are in"
 
 
-@click.group(cls=Commands, epilog="Example: actonce bench failover --kills 20")
-def bench() -> None:
-    """Run benchmarks on this machine."""
-
-
-@bench.command(epilog="Example, about four minutes: actonce bench failover --kills 100 --stops 10 --vanishes 10 --json")
+@click.command(epilog="Example, about four minutes: actonce bench failover --kills 100 --stops 10 --vanishes 10 --json")
 @click.option(
     "--kills",
     type=click.IntRange(0, 10_000),

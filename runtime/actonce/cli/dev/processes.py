@@ -14,8 +14,8 @@ from pathlib import Path
 
 import click
 
-from actonce.cli.dev_files import WatchedFiles
-from actonce.cli.dev_messages import Failed, Imported, Load, Loaded, Prepare, Retire, Serve, Written
+from actonce.cli.dev.files import WatchedFiles
+from actonce.cli.dev.messages import Failed, Imported, Load, Loaded, Prepare, Retire, Serve, Written
 from actonce.cli.screen import unread
 from actonce.cli.watching import AGE
 
@@ -58,7 +58,7 @@ class StartWarnings:
 
 
 class ReplicaProcess:
-    """One `dev_replica.py` in a session of its own, so that Ctrl-C reaches it only through us, and only once."""
+    """One `replica.py` in a session of its own, so that Ctrl-C reaches it only through us, and only once."""
 
     def __init__(self, name: str, environment: Mapping[str, str], env_file: Path | None, files: WatchedFiles) -> None:
         """`files` learns what the agent imports and writes."""
@@ -77,7 +77,7 @@ class ReplicaProcess:
         self._connection, theirs = Pipe()
         with theirs:
             self.process = subprocess.Popen(
-                [sys.executable, "-P", "-u", "-m", "actonce.cli.dev_replica", str(theirs.fileno()), env_file or ""],
+                [sys.executable, "-P", "-u", "-m", "actonce.cli.dev.replica", str(theirs.fileno()), env_file or ""],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,

@@ -11,14 +11,15 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from actonce.cli.dev_files import stamp_of
-from actonce.cli.dev_messages import Imported, Written
+import actonce
+from actonce.cli.dev.files import stamp_of
+from actonce.cli.dev.messages import Imported, Written
 
 INSTALLED = tuple(os.path.join(folder, "") for folder in (*site.getsitepackages(), site.getusersitepackages()))
 UNWATCHED = (
     *INSTALLED,
     os.path.join(sysconfig.get_path("stdlib"), ""),
-    os.path.join(os.path.dirname(os.path.dirname(__file__)), ""),
+    os.path.join(os.path.dirname(actonce.__file__), ""),
 )
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import click
 
-from actonce.cli.dev_addresses import DEFAULT_PORT, HOST, NAMES, addresses_from, published
-from actonce.cli.dev_mesh import LocalMesh, Plan
-from actonce.cli.dev_processes import OWN_PREFIX, say
+from actonce.cli.dev.addresses import DEFAULT_PORT, HOST, NAMES, addresses_from, published
+from actonce.cli.dev.mesh import LocalMesh, Plan
+from actonce.cli.dev.processes import OWN_PREFIX, say
 from actonce.cli.env_file import HELP, read_env_file
 from actonce.cli.environment import IGNORE, SHARED, variables_of
 from actonce.cli.options import read_secret, secret_option

@@ -1,0 +1,1 @@
+"""`actonce bench` and its subcommands."""

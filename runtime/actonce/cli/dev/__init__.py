@@ -1,0 +1,1 @@
+"""`actonce dev`: the command, its replica processes, and reloading."""
