@@ -13,7 +13,7 @@ from actonce.cli.options import client_options
 from actonce.cli.show import print_json, print_rows
 from actonce.cli.terminal import print_document
 from actonce.core.errors import ConfigError
-from actonce.engine.status.reporting import moment
+from actonce.core.times import moment
 
 
 @click.group(epilog="Example: actonce memory ls; actonce memory get mood; actonce memory history mood")

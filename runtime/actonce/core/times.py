@@ -161,3 +161,8 @@ def _in_zone(local: datetime, zone: tzinfo) -> datetime:
             f"the clocks of {zone} skip or repeat that time: give its offset, such as 2026-10-25T02:30:00+02:00"
         )
     return local.replace(tzinfo=zone)
+
+
+def moment(unix_s: float) -> str:
+    """A unix time as UTC text with milliseconds."""
+    return datetime.fromtimestamp(min(unix_s, LATEST_S), UTC).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3] + "Z"

@@ -437,7 +437,9 @@ class Queries:
         """A page of conversations, by id. `search` is the start of an id or a key."""
         engine = self._engine
         prefixes = conversations.id_prefixes(kind=kind, search=search, kinds=activity.kinds(engine))
-        return conversations.conversations(engine.memory, engine.turns, prefixes=prefixes, after=after, limit=limit)
+        return conversations.conversations(
+            engine.ledger, engine.memory, engine.turns, prefixes=prefixes, after=after, limit=limit
+        )
 
     def conversation(self, conversation: str, *, name: str | None, after: str) -> Steps[dict[str, Any] | None]:
         """A conversation with a page of its memory; None if it is unknown."""

@@ -15,6 +15,7 @@ from actonce.core.errors import ActonceError, ValueUnavailable, raise_if_error
 from actonce.core.settings import INLINE_BYTES_LIMIT
 from actonce.core.values.payloads import pack_payload
 from actonce.engine.status.blobs import Placeholder, show_value
+from actonce.engine.status.previews import LargeMessage, message_start
 from actonce_crdt import BlobRef, ValueInvalid, parse_ref, unpack_value
 
 REPORT_BYTES_MAX = 16 * 1024 * 1024
@@ -99,25 +100,28 @@ class LargeValues:
             ValueUnavailable: with `whole`, no reachable replica has one of the blobs.
         """
         budget = REPORT_BYTES_MAX
-        for container, key, ref in list(_placeholders(report)):
+        messages_last = sorted(_placeholders(report), key=lambda found: isinstance(found[2], LargeMessage))
+        for container, key, placeholder in messages_last:  # so that they take no budget from whole values
+            ref = placeholder.ref
             if whole:
                 container[key] = await self.read(ref.encode())
             elif ref.size <= min(budget, INLINE_BYTES_LIMIT):
                 packed = await self._load(ref, False)
                 if isinstance(packed, bytes):
-                    container[key] = show_value(packed)
+                    value = show_value(packed)
+                    container[key] = message_start(value) if isinstance(placeholder, LargeMessage) else value
                     budget -= ref.size
         return report
 
 
 def blob_bytes(report: object) -> int:
     """The total size of the values that a report has placeholders for."""
-    return sum(ref.size for _, _, ref in _placeholders(report))
+    return sum(placeholder.ref.size for _, _, placeholder in _placeholders(report))
 
 
-def _placeholders(node: Any) -> Iterator[tuple[Any, Any, BlobRef]]:
+def _placeholders(node: Any) -> Iterator[tuple[Any, Any, Placeholder]]:
     for key, child in node.items() if isinstance(node, dict) else enumerate(node) if isinstance(node, list) else ():
         if isinstance(child, Placeholder):
-            yield node, key, child.ref
+            yield node, key, child
         elif isinstance(child, dict | list):
             yield from _placeholders(child)

@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Any
 
+from actonce.core.times import moment
 from actonce.engine.status import memory as memory_report
 from actonce.engine.status.blobs import show_value
-from actonce.engine.status.reporting import moment
+from actonce.engine.status.previews import turn_preview
 from actonce.engine.status.steps import Steps
 from actonce.features.conversations.deletion import last_active_ms
 from actonce.features.conversations.failure_log import Failed, FailureLog
@@ -29,7 +30,7 @@ OVERVIEW_MEMBERS_MAX = 1_000
 
 
 def conversations(
-    memory: Memory, queues: TurnQueues, *, prefixes: Sequence[str], after: str, limit: int
+    ledger: Ledger, memory: Memory, queues: TurnQueues, *, prefixes: Sequence[str], after: str, limit: int
 ) -> Steps[list[dict[str, Any]]]:
     """The first `limit` conversations behind the id `after` that have memory or unfinished turns, by id.
 
@@ -40,7 +41,9 @@ def conversations(
         found.update((yield from _ids(memory, queues, prefix=prefix, after=after, limit=limit)))
     rows = []
     for conversation in sorted(found)[:limit]:
-        rows.append(_row(memory, queues, conversation))
+        row = _row(memory, queues, conversation)
+        turn = row["current_turn"] or row["last_turn"]
+        rows.append({**row, "message": turn_preview(ledger, ledger.task(turn))["message"] if turn else None})
         yield
     return rows
 

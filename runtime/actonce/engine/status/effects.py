@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from actonce.core.times import moment
 from actonce.engine.status.blobs import show_value
-from actonce.engine.status.reporting import moment
+from actonce.engine.status.previews import turn_preview
 from actonce.engine.status.results import DeadRow, DoubtRow
 from actonce.engine.status.states import effect_state, outcome_state
+from actonce.storage.ledger import Ledger
 from actonce_crdt import Done, EffectState, State, Task, stamp_wall_s
 
 HINTS = {
@@ -31,7 +33,7 @@ def doubt_row(key: str, effect: EffectState, waits: str = "") -> DoubtRow:
     }
 
 
-def dead_row(view: State, submission: Task, done: Done) -> DeadRow:
+def dead_row(ledger: Ledger, view: State, submission: Task, done: Done) -> DeadRow:
     """A dead letter with its unposted effects, from a state that holds the task."""
     task = submission.key
     known = view.tasks[task]
@@ -45,4 +47,5 @@ def dead_row(view: State, submission: Task, done: Done) -> DeadRow:
         "deaths": known.deaths,
         "error": show_value(done.result),
         "not_posted": {key: state for key, state in effects.items() if state != "posted"},
+        **turn_preview(ledger, known),
     }

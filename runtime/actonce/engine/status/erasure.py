@@ -6,10 +6,10 @@ import sys
 from typing import Any, TypedDict
 
 from actonce.core.errors import ArchiveDamaged
+from actonce.core.times import moment
 from actonce.engine.engine import Engine
 from actonce.engine.status import memory as memory_report
 from actonce.engine.status.paging import check_linked
-from actonce.engine.status.reporting import moment
 from actonce.engine.status.steps import Steps
 from actonce.engine.status.timeline import Timeline, timeline
 from actonce.features.memory.scopes import AFTER_SCOPES, local_name, scope_of

@@ -80,7 +80,7 @@ def dead(ledger: Ledger, census: Census, selection: Selection) -> Steps[Page[Dea
     def matches(view: State, task: str) -> Iterator[Match[DeadRow]]:
         known = view.tasks.get(task)
         if known is not None and known.task and known.done and outcome_state(known.done) in wanted:
-            yield Match(partial(dead_row, view, known.task, known.done))
+            yield Match(partial(dead_row, ledger, view, known.task, known.done))
 
     def may_match(group: Group) -> bool:
         return group.category is Category.ENDED and ended_state(ok=group.ok, how=group.how) in wanted

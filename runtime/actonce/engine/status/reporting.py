@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from functools import partial
 
 from actonce.core.ownership import Member, View, owner
 from actonce.core.placement import SPREAD, Placement
-from actonce.core.times import LATEST_S
+from actonce.core.times import moment
 from actonce.engine.engine import Engine
 from actonce.engine.status import (
     archive,
@@ -30,6 +29,7 @@ from actonce.engine.status.blobs import show_value
 from actonce.engine.status.diagnostics import traceback_at, without_diagnostics
 from actonce.engine.status.health import refusals, troubles
 from actonce.engine.status.overdue import overdue
+from actonce.engine.status.previews import turn_preview
 from actonce.engine.status.results import (
     AdmissionRow,
     Explanation,
@@ -317,6 +317,7 @@ def task_row(engine: Engine, submission: Task, state: TaskState) -> TaskRow:
         "result": show_value(state.done.result) if state.done else None,
         "waits": why or elections.waits(engine, state),
         "waiting_for": wait_report.rows(engine, state),
+        **turn_preview(engine.ledger, state),
     }
 
 
@@ -489,8 +490,3 @@ def _words(record: Record) -> Iterator[str]:
             yield "issued or confirmed a control command"
         case Unknown():
             yield f"wrote an entry that this version does not know: {record.code}"
-
-
-def moment(unix_s: float) -> str:
-    """A unix time as UTC text with milliseconds."""
-    return datetime.fromtimestamp(min(unix_s, LATEST_S), UTC).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3] + "Z"

@@ -239,7 +239,14 @@ class WaitRow(TypedDict):
     until_unix_s: float | None
 
 
-class TaskRow(TypedDict):
+class TurnPreview(TypedDict):
+    """The conversation of a turn, and the start of its message or the placeholder of a large value."""
+
+    conversation: str | None
+    message: str | dict[str, Any] | None
+
+
+class TaskRow(TurnPreview):
     """One task. `waits` is its wait reason."""
 
     task: str
@@ -255,7 +262,7 @@ class TaskRow(TypedDict):
     waiting_for: list[WaitRow]
 
 
-class DeadRow(TypedDict):
+class DeadRow(TurnPreview):
     """A dead letter, with the states of its effects that were not posted."""
 
     task: str

@@ -131,10 +131,16 @@ class ConversationRow(TypedDict):
     last_active: str | None
 
 
+class ListedConversation(ConversationRow):
+    """A conversation with the start of the message of its current or last turn."""
+
+    message: str | dict[str, Any] | None
+
+
 @Route(
     "GET /conversations",
     scope=Scope.READ,
-    answer={200: Answer("One page, by name.", list[ConversationRow])},
+    answer={200: Answer("One page, by name.", list[ListedConversation])},
     parameters=(Parameter("kind", "Only those of this kind."), SEARCH, AFTER, LIMIT),
 )
 async def list_conversations(call: Call) -> list[dict[str, Any]]:
@@ -143,7 +149,7 @@ async def list_conversations(call: Call) -> list[dict[str, Any]]:
     steps = call.queries.conversations(
         kind=query.get("kind"), after=query.get("after", ""), limit=read_limit(call), search=query.get("search", "")
     )
-    return await paced(steps)
+    return await call.values.fill_in(await paced(steps))
 
 
 class Conversation(ConversationRow):

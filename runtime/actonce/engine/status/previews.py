@@ -1,0 +1,51 @@
+"""What a listing shows of a turn, whose id is often a hash: its conversation and the start of its message.
+
+Nothing is stored for this, so an erasure has no further copy to remove. No function of the agent is called.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from actonce.engine.status.blobs import Placeholder, show_value
+from actonce.engine.status.results import TurnPreview
+from actonce.features.chats.events import as_text
+from actonce.storage.ledger import Ledger
+from actonce_crdt import TaskState, is_erased
+
+MESSAGE_CHARS_MAX = 120
+
+
+class LargeMessage(Placeholder):
+    """Stands for the `message_start` of a payload that is stored as a blob."""
+
+
+def turn_preview(ledger: Ledger, state: TaskState) -> TurnPreview:
+    """Empty for a task that is no turn, and for one that is erased or about to be."""
+    task = state.task
+    if (
+        task is None
+        or state.turn is None
+        or is_erased(state)
+        or (ledger.eraser.dirty and ledger.eraser.covers(task.key))
+    ):
+        return {"conversation": None, "message": None}
+    payload = show_value(task.payload)
+    message = LargeMessage(payload.ref) if isinstance(payload, Placeholder) else message_start(payload)
+    return {"conversation": state.turn.conversation, "message": message}
+
+
+def message_start(payload: Any) -> str | None:
+    """On one line: a string, the field `text`, or else JSON with the longest strings first."""
+    match payload:
+        case None:
+            return None
+        case str(text) | {"text": str(text)}:
+            pass
+        case dict():
+            fields = sorted(payload.items(), key=lambda field: -len(field[1]) if isinstance(field[1], str) else 0)
+            text = as_text(dict(fields))
+        case _:
+            text = as_text(payload)
+    line = " ".join(text.split(maxsplit=MESSAGE_CHARS_MAX))
+    return line if len(line) <= MESSAGE_CHARS_MAX else line[: MESSAGE_CHARS_MAX - 1] + "…"
