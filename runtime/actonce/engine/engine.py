@@ -241,13 +241,14 @@ class Engine(Parts):
             return
         self._beat_if_overdue()
         self.gate.until = self.membership.act_until()
-        self.erasures.pump(may_act=self.world.now() < self.gate.until)
+        self.erasures.confirm()  # before anything can start, since the last turn may have asked for an erasure
+        self.erasures.queue.pump()
         self.majority.tick()
         self.fenced.tick()
         self.executor.refresh()
         self.control.pump()
         self.corrector.pump()
-        self.schedule_changes.pump(may_act=self.world.now() < self.gate.until)
+        self.schedule_changes.queue.pump()
         if self.world.now() < self.gate.until:
             if not self.membership.vouches:
                 self.membership.vouches = True
@@ -256,7 +257,7 @@ class Engine(Parts):
             self.scheduler.scan()
             self.services.polls.scan()
             self.merges.scan()
-            self.deletions.pump()
+            self.deletions.queue.pump()
             self.cancellations.pump()
             self.claims.pump()
         if self.membership.settled_durably:
@@ -267,5 +268,6 @@ class Engine(Parts):
                 reply()
         self.barrier.pump()
         self.inbox.pump()
-        self.turn_intake.pump()
+        self.turn_intake.queue.pump(self.watchdog.refusal)
+        self.confirmations.pump()
         self.ledger.batch.pump()

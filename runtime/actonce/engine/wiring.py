@@ -105,6 +105,7 @@ from actonce.tasks.cancellations import Cancellations
 from actonce.tasks.children import Children
 from actonce.tasks.claims import Claims
 from actonce.tasks.commands import TaskCommands
+from actonce.tasks.confirmed import Confirmations
 from actonce.tasks.control import Control
 from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.dormancy import Dormancy
@@ -448,9 +449,10 @@ class Parts:
                 world=self.world, settings=self.settings, admission=self.admission, turns=self.turns
             ),
         )
-        self.turn_intake = TurnIntake(
-            world=self.world, ledger=self.ledger, membership=self.membership, guards=self.guards, watchdog=self.watchdog
+        self.confirmations = Confirmations(
+            now=self.world.now, ledger=self.ledger, membership=self.membership, guards=self.guards
         )
+        self.turn_intake = TurnIntake(ledger=self.ledger, confirmations=self.confirmations)
         self.intake = Intake(
             world=self.world, inbox=self.inbox, blobs=self.blobs, turns=self.turn_intake, watchdog=self.watchdog
         )
@@ -582,12 +584,12 @@ class Parts:
             inbox=self.inbox,
             waits=self.waits,
         )
-        self.chats = Chats(ledger=self.ledger, steps=self.steps, intake=self.turn_intake)
+        self.chats = Chats(ledger=self.ledger, steps=self.steps, confirmations=self.confirmations)
         self.tokens = Tokens(
-            wall=self.world.wall, ledger=self.ledger, readers=self.turn_intake, webhooks=self.agent.webhooks
+            wall=self.world.wall, ledger=self.ledger, confirmations=self.confirmations, webhooks=self.agent.webhooks
         )
         self.revocations = Revocations(
-            agent=self.agent, ledger=self.ledger, memory=self.memory, readers=self.turn_intake
+            agent=self.agent, ledger=self.ledger, memory=self.memory, confirmations=self.confirmations
         )
         self._build_erasure()
         self.services = self._build_services()
@@ -636,8 +638,7 @@ class Parts:
             schedules=self.schedules,
             steps=self.steps,
             barrier=self.barrier,
-            readers=self.turn_intake,
-            guards=self.guards,
+            confirmations=self.confirmations,
             limit_s=self.settings.submit_timeout_s,
         )
         self.due_schedules = DueSchedules(
@@ -677,7 +678,7 @@ class Parts:
             ledger=self.ledger,
             memory=self.memory,
             queues=self.turns,
-            intake=self.turn_intake,
+            confirmations=self.confirmations,
             claims=self.claims,
             guards=self.guards,
             commands=self.commands,
@@ -694,6 +695,7 @@ class Parts:
             store=self.memory.store,
             steps=self.steps,
             queues=self.turns,
+            confirmations=self.confirmations,
             running=self.executor.running,
             wall=partial(mesh_wall, self.world, self.membership),
         )

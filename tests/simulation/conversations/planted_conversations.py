@@ -11,6 +11,7 @@ from actonce.guards.guard import Guards
 from actonce.guards.turn_grants import TurnGrants
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claims import Claims
+from actonce.tasks.confirmed import Confirmations
 from actonce.tasks.turn_intake import TurnIntake
 from actonce.tasks.turn_queues import Stage, TurnQueues
 
@@ -25,7 +26,7 @@ def position_by_the_clock(patch):
 
 
 def acknowledged_by_one_peer(patch):
-    patch.setattr(TurnIntake, "when_read_by_all", lambda self, client, clock, reply: reply())
+    patch.setattr(Confirmations, "when_read_by_all", lambda self, client, clock, reply: reply())
 
 
 def repeat_acknowledged_at_once(patch):
@@ -33,12 +34,12 @@ def repeat_acknowledged_at_once(patch):
     patch.setattr(
         TurnIntake,
         "_acknowledge",
-        lambda self, task, turn: acknowledge(self, task, turn) if task.new else turn.reply(task),
+        lambda self, task, kind, reply: acknowledge(self, task, kind, reply) if task.new else reply(task),
     )
 
 
 def written_before_catching_up(patch):
-    patch.setattr(TurnIntake, "_may_write", lambda self: True)
+    patch.setattr(Confirmations, "may_write", lambda self: True)
 
 
 def claims_of_others_ignored(patch):

@@ -72,8 +72,10 @@ def minority_takes_turns(patch):
 def acknowledged_by_those_who_remain(patch):
     """Only the writing of a turn is checked."""
 
-    def acknowledge(self, submitted, turn):
-        self.when_read_by_all(self._ledger.client_id, self._ledger.durable_clock, lambda: turn.reply(submitted))
+    def acknowledge(self, submitted, kind, reply):
+        self._confirmations.when_read_by_all(
+            self._ledger.client_id, self._ledger.durable_clock, lambda: reply(submitted)
+        )
 
     patch.setattr(TurnIntake, "_acknowledge", acknowledge)
 

@@ -13,15 +13,15 @@ from actonce.features.waits.service import OpenWait
 from actonce.model.run import Run
 from actonce.storage.archive_rows import NO_CLIENT
 from actonce.storage.ledger import Ledger
-from actonce.tasks.turn_intake import TurnIntake
+from actonce.tasks.confirmed import Confirmations
 from actonce_crdt import Note
 
 
 class Chats:
     """Serves the chats of one replica."""
 
-    def __init__(self, *, ledger: Ledger, steps: Steps, intake: TurnIntake) -> None:
-        self._intake = intake
+    def __init__(self, *, ledger: Ledger, steps: Steps, confirmations: Confirmations) -> None:
+        self._confirmations = confirmations
         self._ledger = ledger
         self._steps = steps
         self._watchers: dict[str, list[Callable[[], None]]] = {}
@@ -48,7 +48,7 @@ class Chats:
         waiting = self._ledger.task(task).waiting
         for (client, clock), record in self._ledger.view_of(task).entries_of_task(task).items():
             if record == waiting and client != NO_CLIENT:
-                self._intake.when_read_by_all(client, clock + 1, reply)
+                self._confirmations.when_read_by_all(client, clock + 1, reply)
                 return
         reply()
 

@@ -7,7 +7,6 @@ any, on the replica that would start the next one.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -26,7 +25,7 @@ from actonce.model.writes import Put, Write
 from actonce.storage.ledger import Ledger
 from actonce.tasks.claims import Claims
 from actonce.tasks.commands import TaskCommands
-from actonce.tasks.turn_intake import TurnIntake
+from actonce.tasks.confirmed import Command, CommandQueue, Confirmations
 from actonce.tasks.turn_queues import CONVERSATIONS_VERSION, TurnQueues
 from actonce_crdt import CellState, place, unpack_value
 
@@ -50,13 +49,6 @@ class Deleted:
     """The number of its turns that were unfinished."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Command:
-    steps: Iterator[None]
-    reply: Callable[[ActonceError], None]
-    until: float
-
-
 def last_active_ms(state: CellState) -> int | None:
     """The time in a conversation's index entry, by the replicas' common clock; None if it has none."""
     times = (unpack_value(cell.value) for cell in state.values(0))
@@ -74,7 +66,7 @@ class Deletions:
         ledger: Ledger,
         memory: Memory,
         queues: TurnQueues,
-        intake: TurnIntake,
+        confirmations: Confirmations,
         claims: Claims,
         guards: Guards,
         commands: TaskCommands,
@@ -89,13 +81,13 @@ class Deletions:
         self._ledger = ledger
         self._memory = memory
         self._queues = queues
-        self._intake = intake
+        self._confirmations = confirmations
         self._claims = claims
         self._guards = guards
         self._task_commands = commands
         self._schedules = schedules
         self._wall = wall
-        self._commands: deque[_Command] = deque()
+        self.queue = CommandQueue(confirmations, per_pump=COMMANDS_PER_PUMP)
         self._sweeps = [
             self._sweep_forever(kind, spec.conversation_idle_s)
             for kind, spec in sorted(agent.tasks.items())
@@ -113,19 +105,9 @@ class Deletions:
             NotAMember: this replica is a follower.
         """
         self._ledger.check_writes()
-        self._commands.append(_Command(self._delete(conversation, reply), reply, self._world.now() + limit_s))
+        self.queue.add(self._delete(conversation, reply), reply, limit_s=limit_s)
 
-    def pump(self) -> None:
-        """Advance the commands. The caller has checked that we may act, so every acknowledged turn is known here."""
-        for _ in range(min(len(self._commands), COMMANDS_PER_PUMP)):
-            command = self._commands.popleft()
-            try:
-                if self._world.now() < command.until and next(command.steps, self) is not self:
-                    self._commands.append(command)
-            except ActonceError as error:
-                command.reply(error)
-
-    def _delete(self, conversation: str, reply: Callable[[Deleted], None]) -> Iterator[None]:
+    def _delete(self, conversation: str, reply: Callable[[Deleted], None]) -> Command:
         self._ledger.require_version(CONVERSATIONS_VERSION, "a conversation")
         turns = list(self._queues.turns(conversation))
         found = bool(turns or self._activity(conversation).values(0)) or self._schedules.has_any(conversation)
@@ -135,16 +117,16 @@ class Deletions:
             with suppress(NoSuchTask):
                 self._task_commands.cancel(task, nothing)
             if number % CANCELS_PER_STEP == 0:
-                yield
+                yield None
         for task in turns:
             while self._queues.place(task) is not None:
-                yield
+                yield None
         while any(map(is_hook, self._queues.turns(conversation))):  # of the cancelled turns
-            yield
+            yield None
         if turns:  # one may have made a schedule before it read its cancellation
             self._schedules.end_all(conversation)
         yield from self._wipe(conversation)
-        self._intake.when_read_by_all(self._ledger.client_id, self._ledger.next_clock, lambda: reply(deleted))
+        self._confirmations.when_read(lambda: reply(deleted))
 
     def _activity(self, conversation: str) -> CellState:
         return self._memory.store.cell(place("m", CONVERSATION_INDEX, conversation), partial=True)

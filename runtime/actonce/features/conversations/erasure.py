@@ -6,11 +6,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from actonce.core.errors import ActonceError, ConfigError, NeedsUpgrade
+from actonce.core.errors import ActonceError, ConfigError
 from actonce.core.events import Event
 from actonce.core.world import World
 from actonce.features.conversations.taking import results_of
@@ -26,6 +25,7 @@ from actonce.storage.ledger import Ledger
 from actonce.storage.retention import to_stamp
 from actonce.storage.scopes import CONVERSATION_INDEX, scope_of
 from actonce.tasks.children import check_run
+from actonce.tasks.confirmed import Command, CommandQueue, Confirmations
 from actonce.tasks.executor import Finished
 from actonce.tasks.turn_queues import TurnQueues
 from actonce_crdt import ERASURE_VERSION, LOOSE_EPOCH, Done, Erase, Note, Turn, place, read_note
@@ -33,16 +33,7 @@ from actonce_crdt.erasure.state import ERASE_PREFIX, join_erasures, revision, un
 
 REPLICAS_MAX = 256
 """The replicas that one erasure waits for. Those in play come first, and then those that wrote last."""
-
-
-@dataclass(slots=True)
-class _Command:
-    conversation: str
-    reply: Callable[[bool | ActonceError], None]
-    until: float
-    clock: int = 0
-    """What must be durable for its entry; 0 until that is written."""
-    found: bool = False
+COMMANDS_PER_PUMP = 256
 
 
 class Erasures:
@@ -58,6 +49,7 @@ class Erasures:
         store: MemoryStore,
         steps: Steps,
         queues: TurnQueues,
+        confirmations: Confirmations,
         running: Mapping[str, Run],
         wall: Callable[[], float],
     ) -> None:
@@ -75,7 +67,7 @@ class Erasures:
         self._running = running
         self._wall = wall
         self._name = ledger.name
-        self._commands: list[_Command] = []
+        self.queue = CommandQueue(confirmations, per_pump=COMMANDS_PER_PUMP)
         self._has_caught_up = False
         self.starting: Event[[str, str]] = Event()
         """We are about to erase this conversation, as this turn has asked, or else "".
@@ -92,35 +84,20 @@ class Erasures:
             NotAMember: this replica is a follower.
         """
         self._ledger.check_writes()
-        self._commands.append(_Command(conversation, reply, self._world.now() + limit_s))
+        self.queue.add(self._erase(conversation, reply), reply, limit_s=limit_s)
 
-    def pump(self, *, may_act: bool) -> None:
-        """Call it before anything can start, since the last turn may have asked for an erasure."""
+    def _erase(self, conversation: str, reply: Callable[[bool], None]) -> Command:
+        self._ledger.require_version(ERASURE_VERSION, "erasing a conversation")
+        found = self._is_known(conversation)
+        clock = self._start(conversation)
         self.confirm()
-        if self._commands:
-            commands = [command for command in self._commands if self._world.now() < command.until]
-            self._commands = []
-            for command in commands:
-                if not (may_act and self._advance(command)):
-                    self._commands.append(command)
+        while not self._is_confirmed(conversation) or self._ledger.durable_clock < clock:
+            yield None
+        reply(found)
 
-    def _advance(self, command: _Command) -> bool:
-        """Returns whether it is answered."""
-        if not command.clock:
-            try:
-                self._ledger.require_version(ERASURE_VERSION, "erasing a conversation")
-            except NeedsUpgrade as error:
-                command.reply(error)
-                return True
-            command.found = self._is_known(command.conversation)
-            command.clock = self._start(command.conversation)
-            self.confirm()
-        erasure = self._ledger.archive.erasure(scope_of(command.conversation))
-        is_read = erasure is not None and self._in_play().isdisjoint(unconfirmed(erasure))
-        if not is_read or self._ledger.durable_clock < command.clock:
-            return False
-        command.reply(command.found)
-        return True
+    def _is_confirmed(self, conversation: str) -> bool:
+        erasure = self._ledger.archive.erasure(scope_of(conversation))
+        return erasure is not None and self._in_play().isdisjoint(unconfirmed(erasure))
 
     def _is_known(self, conversation: str) -> bool:
         activity = self._store.cell(place("m", CONVERSATION_INDEX, conversation), partial=True)

@@ -1,32 +1,29 @@
 """When a change to a schedule is written, and when it is acknowledged.
 
-As for a turn (`tasks/turn_intake.py`), it is written only while this replica may act, and acknowledged once every
-member in play has read it. So each change follows all acknowledged ones, and whoever acts later knows it.
+It is a confirmed command (`tasks/confirmed.py`): it follows all acknowledged ones, and whoever acts later knows it.
 
 A replica has at most one unread change to a name. If it dies, its revision is then no higher than the next one.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from actonce.core.errors import ActonceError, NotSettled
+from actonce.core.errors import ActonceError
 from actonce.core.world import World
 from actonce.features.schedules.definitions import Definition, read_name
 from actonce.features.schedules.service import SCHEDULES_VERSION, Schedules
 from actonce.features.schedules.store import digest
 from actonce.features.steps.recorded import moment_of
 from actonce.features.steps.service import Steps
-from actonce.guards.guard import Guards
 from actonce.model.conversations import split_conversation
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.children import check_run
-from actonce.tasks.turn_intake import TurnIntake
+from actonce.tasks.confirmed import Command, CommandQueue, Confirmations
 from actonce_crdt import Note, pack_value, read_note, unpack_value
 
 COMMANDS_PER_PUMP = 32
@@ -68,12 +65,6 @@ def pausing(conversation: str, name: str, *, paused: bool) -> Change:
     return Change(conversation, name, lambda schedules: schedules.pause(conversation, name, paused=paused))
 
 
-class _Command(NamedTuple):
-    change: Change
-    reply: Reply
-    until: float
-
-
 class ScheduleChanges:
     """The changes that wait on one replica."""
 
@@ -85,23 +76,17 @@ class ScheduleChanges:
         schedules: Schedules,
         steps: Steps,
         barrier: ReplicationBarrier,
-        readers: TurnIntake,
-        guards: Guards,
+        confirmations: Confirmations,
         limit_s: float,
     ) -> None:
-        """
-        Args:
-            limit_s: after this long an unwritten command is dropped, so that it cannot undo its caller's next one.
-        """
         self._world = world
         self._ledger = ledger
         self._schedules = schedules
         self._steps = steps
         self._barrier = barrier
-        self._readers = readers
-        self._guards = guards
+        self._confirmations = confirmations
         self._limit_s = limit_s
-        self._commands: deque[_Command] = deque()
+        self.queue = CommandQueue(confirmations, per_pump=COMMANDS_PER_PUMP)
         self._unread: dict[str, list[Callable[[], None]]] = {}
         """The schedules with an unread change -> the changes that wait for it."""
 
@@ -118,7 +103,7 @@ class ScheduleChanges:
 
     def _when_read(self, reply: Callable[[], None]) -> None:
         ledger = self._ledger
-        ledger.when_durable(partial(self._readers.when_read_by_all, ledger.client_id, ledger.next_clock, reply))
+        ledger.when_durable(partial(self._confirmations.when_read_by_all, ledger.client_id, ledger.next_clock, reply))
 
     # From a handler
 
@@ -159,38 +144,18 @@ class ScheduleChanges:
             NotAMember: this replica is a follower.
         """
         self._ledger.check_writes()
-        self._commands.append(_Command(change, reply, self._world.now() + self._limit_s))
+        self.queue.add(self._carry_out(change, reply), reply, limit_s=self._limit_s)
 
-    def pump(self, *, may_act: bool) -> None:
-        """Carry out the commands."""
-        while self._commands and self._commands[0].until <= self._world.now():
-            self._commands.popleft()
-        for _ in range(min(len(self._commands), COMMANDS_PER_PUMP) if may_act else 0):
-            command = self._commands.popleft()
-            if command.change.schedule in self._unread:
-                self._unread[command.change.schedule].append(partial(self._commands.append, command))
-            elif self._world.now() < command.until:
-                try:
-                    self._carry_out(command.change, command.reply)
-                except ActonceError as error:
-                    command.reply(error)
-
-    def _carry_out(self, change: Change, reply: Reply) -> None:
+    def _carry_out(self, change: Change, reply: Reply) -> Command:
+        while change.schedule in self._unread:
+            yield self._unread[change.schedule]
         store = self._schedules.store
         old = store.get(change.conversation, change.schedule)
         kind = split_conversation(change.conversation)[0] if old is None else old.definition.kind
-        if (refusal := self._refusal(kind)) is not None:
+        if (refusal := self._confirmations.refusal(kind)) is not None:
             raise refusal
         before = self._ledger.next_clock
         answer = self._apply(change)
         if self._ledger.next_clock == before and old is not None:
             store.save(old, None)  # it repeats a change that perhaps only we have read
-        self._when_read(lambda: reply(self._refusal(kind) or answer))
-
-    def _refusal(self, kind: str) -> NotSettled | None:
-        if not self._guards.of(kind).is_cut_off():
-            return None
-        return NotSettled(
-            f"replica {self._ledger.name} is cut off from the replicas that may run {kind!r}: repeat the command, on "
-            "another replica or later"
-        )
+        self._when_read(lambda: reply(self._confirmations.refusal(kind) or answer))

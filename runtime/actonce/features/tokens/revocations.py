@@ -18,7 +18,7 @@ from actonce.model.agent import Agent
 from actonce.model.conversations import split_conversation
 from actonce.model.writes import Put
 from actonce.storage.ledger import Ledger
-from actonce.tasks.turn_intake import TurnIntake
+from actonce.tasks.confirmed import Confirmations
 from actonce_crdt import Cell, is_erased, pack_value, place, unpack_value
 
 REVOCATIONS_VERSION = 4
@@ -33,11 +33,11 @@ class Revocations:
     Reads raise `ArchiveDamaged` while the row of the conversation's field is being repaired.
     """
 
-    def __init__(self, *, agent: Agent, ledger: Ledger, memory: Memory, readers: TurnIntake) -> None:
+    def __init__(self, *, agent: Agent, ledger: Ledger, memory: Memory, confirmations: Confirmations) -> None:
         self._agent = agent
         self._ledger = ledger
         self._memory = memory
-        self._readers = readers
+        self._confirmations = confirmations
         self._watchers: dict[str, list[Callable[[], None]]] = {}
 
     # Reading
@@ -88,7 +88,9 @@ class Revocations:
         except ActonceError as error:
             reply(error)
             return
-        self._readers.when_read_by_all(self._ledger.client_id, self._write(conversation, ""), partial(reply, None))
+        self._confirmations.when_read_by_all(
+            self._ledger.client_id, self._write(conversation, ""), partial(reply, None)
+        )
 
     def erasing(self, conversation: str, asking: str) -> None:
         """Revoke the tokens with an erasure. A kind that this replica lacks may be a chat on another."""

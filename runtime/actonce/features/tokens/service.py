@@ -18,7 +18,7 @@ from actonce.core.auth.tokens import HOOK_SCOPE, Scope
 from actonce.core.errors import NoSuchTarget, PayloadInvalid, WrongState
 from actonce.core.naming import is_key_text
 from actonce.storage.ledger import Ledger
-from actonce.tasks.turn_intake import TurnIntake
+from actonce.tasks.confirmed import Confirmations
 from actonce_crdt import Token
 
 TOKENS_VERSION = 2
@@ -61,11 +61,11 @@ class Tokens:
     """The tokens of a mesh, as one replica knows them."""
 
     def __init__(
-        self, *, wall: Callable[[], float], ledger: Ledger, readers: TurnIntake, webhooks: Collection[str]
+        self, *, wall: Callable[[], float], ledger: Ledger, confirmations: Confirmations, webhooks: Collection[str]
     ) -> None:
         self._wall = wall
         self._ledger = ledger
-        self._readers = readers
+        self._confirmations = confirmations
         self._webhooks = webhooks
         self._watchers: dict[Callable[[], None], str] = {}
 
@@ -124,8 +124,8 @@ class Tokens:
                     revoked()
 
     def _write(self, entry: Token, reply: Callable[[None], None]) -> None:
-        clock = self._ledger.write(entry)
-        self._readers.when_read_by_all(self._ledger.client_id, clock, partial(reply, None))
+        self._ledger.write(entry)
+        self._confirmations.when_read(partial(reply, None))
 
     def _check_terms(self, new: NewToken) -> None:
         if new.name and not (is_key_text(new.name) and len(new.name) <= NAME_CHARS_MAX):

@@ -1,0 +1,136 @@
+"""Confirmed commands: written only while this replica may act, and acknowledged once all in play have read them.
+
+A replica that was not in play at an acknowledgement may act only after it has read all that the acknowledging replica
+had. So whoever writes a command knows every acknowledged one. That holds for one side of a partition.
+"""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import count
+from typing import NamedTuple
+
+from actonce.core.errors import ActonceError, NotSettled
+from actonce.guards.guard import Guards
+from actonce.mesh.membership import Membership
+from actonce.storage.ledger import Ledger
+
+Command = Iterator[list[Callable[[], None]] | None]
+"""A generator. It yields None to continue in a later pump, or a list of waiters to continue once those are called."""
+
+
+class Confirmations:
+    """Says when one replica may write, and holds the replies that wait for its peers."""
+
+    def __init__(self, *, now: Callable[[], float], ledger: Ledger, membership: Membership, guards: Guards) -> None:
+        self.now = now
+        self._ledger = ledger
+        self._membership = membership
+        self._guards = guards
+        self._unread: dict[int, list[tuple[int, int, Callable[[], None]]]] = {}
+        """Client id -> a heap of (clock that all must have read, number, reply)."""
+        self._numbers = count()
+
+    def pending_count(self) -> int:
+        """The number of replies that wait."""
+        return sum(map(len, self._unread.values()))
+
+    def may_write(self) -> bool:
+        """Whether this replica may act, and so knows every acknowledged command."""
+        return self.now() < self._membership.act_until()
+
+    def refusal(self, kind: str) -> NotSettled | None:
+        """The error for a command, if a guard lets only another side of a partition run this kind.
+
+        Ask before writing, and again before replying: those in play may have become fewer.
+        """
+        if not self._guards.of(kind).is_cut_off():
+            return None
+        return NotSettled(
+            f"replica {self._ledger.name} is cut off from the replicas that may run {kind!r}, so it cannot put this "
+            "request in order. Send it again with the same key or name, to another replica or later."
+        )
+
+    def when_read(self, reply: Callable[[], None]) -> None:
+        """Reply once every member in play has read all that we have written."""
+        self.when_read_by_all(self._ledger.client_id, self._ledger.next_clock, reply)
+
+    def when_read_by_all(self, client: int, clock: int, reply: Callable[[], None]) -> None:
+        """Reply once every member in play has read the entries of this client below `clock`."""
+        if self._read_by_all(client) >= clock:
+            reply()
+        else:
+            heapq.heappush(self._unread.setdefault(client, []), (clock, next(self._numbers), reply))
+
+    def pump(self) -> None:
+        """The disk, a peer or the membership made progress."""
+        for client, waiting in list(self._unread.items()):
+            read = self._read_by_all(client)
+            while waiting and waiting[0][0] <= read:
+                heapq.heappop(waiting)[2]()
+            if not waiting:
+                del self._unread[client]
+
+    def _read_by_all(self, client: int) -> int:
+        membership = self._membership
+        if membership.settled is None:
+            return 0
+        read = self._ledger.clock_of(client)
+        for member in membership.in_play() - {membership.me}:
+            peer = membership.peers.get(member.name)
+            read = min(read, peer.read.get(client, 0) if peer is not None and peer.member == member else 0)
+        return read
+
+
+class _Queued(NamedTuple):
+    command: Command
+    fail: Callable[[ActonceError], None]
+    until: float
+
+
+class CommandQueue:
+    """The commands of one feature. Each queue has its own place in `Engine._pump`."""
+
+    def __init__(self, confirmations: Confirmations, *, per_pump: int) -> None:
+        self._confirmations = confirmations
+        self._per_pump = per_pump
+        self._queued: deque[_Queued] = deque()
+
+    def __len__(self) -> int:
+        return len(self._queued)
+
+    def add(self, command: Command, fail: Callable[[ActonceError], None], *, limit_s: float = math.inf) -> None:
+        """Queue a command. An `ActonceError` ends it, and goes to `fail`.
+
+        After `limit_s` it is dropped without a reply, so that it cannot undo what its caller does next.
+        """
+        self._queued.append(_Queued(command, fail, self._confirmations.now() + limit_s))
+
+    def pump(self, refusal: Callable[[], ActonceError | None] = lambda: None) -> None:
+        """Advance the first commands by one step. While we may not act they wait, or fail if there is a refusal."""
+        for _ in range(min(len(self._queued), self._per_pump)):
+            if self._queued[0].until <= self._confirmations.now():
+                self._queued.popleft()
+            elif self._confirmations.may_write():
+                self._advance(self._queued.popleft())
+            elif (error := refusal()) is not None:
+                self._queued.popleft().fail(error)
+            else:
+                break
+
+    def _advance(self, queued: _Queued) -> None:
+        try:
+            waiters = next(queued.command)
+        except StopIteration:
+            pass
+        except ActonceError as error:
+            queued.fail(error)
+        else:
+            if waiters is None:
+                self._queued.append(queued)
+            else:
+                waiters.append(partial(self._queued.append, queued))
