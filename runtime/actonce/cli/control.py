@@ -14,8 +14,8 @@ from actonce.cli.durations import DurationRange
 from actonce.cli.failure import Failure
 from actonce.cli.options import client_options
 from actonce.cli.show import print_json, print_lines
-from actonce.engine.status.control import CONFIRM_S, CONFIRM_S_MAX
-from actonce.tasks.control_state import Target
+from actonce.core.http_protocol import CONFIRM_S, CONFIRM_S_MAX
+from actonce_crdt import AGENT, kind_target
 
 WORDS = {
     "run": "is resumed",
@@ -76,7 +76,7 @@ def drain(kind: str | None, replica: str | None, reason: str, at: str, secret_fi
     resume` first. The contacted replica checks that, so without --replica, --at takes one address.
     """
     if replica is None:
-        _refuse_held(Target(kind), Client(one_address(at, "drain without --replica"), secret_file))
+        _refuse_held(kind, Client(one_address(at, "drain without --replica"), secret_file))
     _issue("drain", kind=kind, replica=replica, reason=reason, at=at, secret_file=secret_file, as_json=as_json)
 
 
@@ -128,12 +128,13 @@ def stop(
     )
 
 
-def _refuse_held(target: Target, client: Client) -> None:
+def _refuse_held(kind: str | None, client: Client) -> None:
     """Refuse to drain a paused or stopped target. The user may not know that its tasks are being held back, for
     example for a wrong prompt, and a drain would run them all.
     """
+    target = AGENT if kind is None else kind_target(kind)
     for order in client.get("/control"):
-        if order["target"] == target.key and order["mode"] in ("pause", "stop"):
+        if order["target"] == target and order["mode"] in ("pause", "stop"):
             raise Failure(
                 f"{order['sentence']}: a drain would run the held tasks. If you mean that, run `actonce resume` first."
             )

@@ -16,7 +16,7 @@ from actonce.cli.show import cell, print_json, print_lines, print_rows
 from actonce.client.erasure import EXPORT_WAIT_S, WAIT_S, await_erasure
 from actonce.client.exchange import Request
 from actonce.core.errors import ConfigError
-from actonce.engine.status.erasure import join_pages
+from actonce.core.http_protocol import join_pages
 
 
 @click.group(epilog="Example: actonce conversations list; actonce conversations show chat 42")

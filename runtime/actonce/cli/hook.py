@@ -11,8 +11,8 @@ from actonce.cli.credentials import given_token
 from actonce.cli.options import client_options, read_secret
 from actonce.cli.show import print_json, print_lines
 from actonce.core.auth.secret_list import parse_secrets
+from actonce.core.http_protocol import hook_token
 from actonce.model.webhooks import check_path
-from actonce.server.http.webhooks import hook_token
 
 
 @click.command(epilog="Example: actonce hook shop/orders --at example.org:7421 --secret-file ./secret")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+from typing import Any
 
 JSON = "application/json"
 MSGPACK = "application/msgpack"
@@ -24,6 +25,10 @@ HEALTH_PATHS = ("/healthz", "/readyz")
 ROWS_MAX = 10_000
 """The most rows in one page of a listing."""
 
+CONFIRM_S = 10.0
+"""Default time to wait for the confirmations of an emergency stop."""
+CONFIRM_S_MAX = 60.0
+
 NO_KEY = "it may yet be done; without a key, submitting it again makes another task"
 """Why a submission that was not confirmed in time is not simply to be repeated."""
 
@@ -31,3 +36,19 @@ NO_KEY = "it may yet be done; without a key, submitting it again makes another t
 def http_token(secret: bytes) -> str:
     """The bearer token of a mesh, derived from its secret."""
     return hmac.digest(secret, b"actonce http", hashlib.sha256).hex()
+
+
+def hook_token(secret: bytes, path: str) -> str:
+    """The bearer token that opens one webhook, and nothing else: for senders that need not be trusted further."""
+    return hmac.digest(secret, b"actonce hook " + path.encode(), hashlib.sha256).hex()
+
+
+def join_pages(first: dict[str, Any], second: dict[str, Any]) -> dict[str, Any]:
+    """Two consecutive pages of a collection in memory as one."""
+    is_list = isinstance(first["value"], list)
+    return {
+        **second,
+        "value": first["value"] + second["value"] if is_list else first["value"] | second["value"],
+        "sources": first["sources"] | second["sources"],
+        "conflicts": first["conflicts"] + second["conflicts"],
+    }

@@ -32,7 +32,7 @@ from actonce.core.controls import guard_loggers
 from actonce.core.durations import Duration
 from actonce.core.errors import ActonceError, NotSettled, PayloadInvalid, ReplicaFailed, raise_if_error
 from actonce.core.files import require_posix
-from actonce.core.http_protocol import NO_KEY
+from actonce.core.http_protocol import CONFIRM_S, NO_KEY
 from actonce.core.naming import Key, as_seconds, key_text
 from actonce.core.placement import NO_TRAITS, Traits
 from actonce.core.settings import LAN, Settings
@@ -45,7 +45,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.job import run_handler
 from actonce.engine.queries import Queries
 from actonce.engine.services import HandlerServices
-from actonce.engine.status.control import CONFIRM_S, unconfirmed, undone
+from actonce.engine.status.control import unconfirmed, undone
 from actonce.engine.status.steps import Steps, advance, paced
 from actonce.features.conversations.deletion import Deleted
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text

@@ -11,6 +11,8 @@ from tests.processes import SOURCES
 
 import actonce
 import actonce_crdt
+from actonce.cli.main import commands
+from actonce.core import errors
 
 
 @pytest.mark.parametrize("package", [actonce, actonce_crdt], ids=lambda package: package.__name__)
@@ -38,9 +40,16 @@ def test_the_client_loads_only_core():
     assert "pycrdt" not in loaded
 
 
+def test_help_loads_no_command():
+    loaded = loaded_by("from actonce.cli.main import commands\ncommands(['--help'], standalone_mode=False)")
+    own = {name.removeprefix("actonce.cli.") for name in loaded if name.startswith("actonce.cli.")}
+    assert own == {"main", "groups", "environment", "failure", "stopping", "terminal"}
+    assert not loaded & {"rich", "asyncio", "httpcore", "actonce_crdt", "actonce_transports"}
+
+
 @pytest.mark.slow
 def test_everyday_commands_load_no_engine():
-    names = ["submit", "status", "tasks", "explain", "cancel", "healthcheck"]
+    names = sorted(set(commands.commands) - {"run", "dev", "demo", "simulate", "check", "bench", "journal", "report"})
     loaded = loaded_by(f"from actonce.cli.main import commands\n[commands.commands[name] for name in {names}]")
     assert not loaded & {"pycrdt", "actonce.engine.engine"}
 
@@ -48,3 +57,11 @@ def test_everyday_commands_load_no_engine():
 @pytest.mark.slow
 def test_public_modules_are_attributes_of_the_package():
     assert "actonce.errors" in loaded_by("import actonce\nactonce.errors.ActonceError, actonce.locks.LockError")
+
+
+def test_the_errors_module_exports_every_error_of_the_core():
+    exported = {}
+    exec("from actonce.errors import *", {}, exported)
+    assert exported == {
+        name: one for name, one in inspect.getmembers(errors, inspect.isclass) if one.__module__ == errors.__name__
+    }

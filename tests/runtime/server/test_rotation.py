@@ -12,9 +12,8 @@ from tests.runtime.server.test_replica import sees
 
 from actonce import WAN, Client, ConfigError
 from actonce.core.auth.secret_list import parse_secrets
-from actonce.core.http_protocol import http_token
+from actonce.core.http_protocol import hook_token, http_token
 from actonce.server import credentials
-from actonce.server.http.webhooks import hook_token
 
 pytestmark = pytest.mark.anyio
 

@@ -16,9 +16,9 @@ from tests.runtime.server.test_webhooks import EVENT, STRUCTURED
 
 from actonce import Agent, ConfigError, Replica
 from actonce.cli.main import commands
-from actonce.core.http_protocol import http_token
+from actonce.core.http_protocol import hook_token, http_token
 from actonce.server.http.api import HttpApi
-from actonce.server.http.webhooks import EventRefused, hook_token, read_event
+from actonce.server.http.webhooks import EventRefused, read_event
 from actonce_crdt import unpack_value
 from actonce_transports import HttpRequest
 

@@ -13,13 +13,13 @@ from tests.runtime.server.test_http_api import JSON, SECRET, Api
 
 from actonce.cli.main import commands
 from actonce.core.errors import ConfigError
-from actonce.core.http_protocol import http_token
+from actonce.core.http_protocol import hook_token, http_token
 from actonce.core.settings import KEY_BYTES_MAX, PAYLOAD_BYTES_MAX
 from actonce.engine.context import Context
 from actonce.model.agent import Agent
 from actonce.model.webhooks import Webhook
 from actonce.server.http.api import HttpApi
-from actonce.server.http.webhooks import EventRefused, hook_token, read_event
+from actonce.server.http.webhooks import EventRefused, read_event
 
 STRUCTURED = {"content-type": "application/cloudevents+json; charset=UTF-8"}
 EVENT: dict[str, Any] = {"specversion": "1.0", "id": "A-1", "source": "/shop", "type": "order.placed", "data": {"n": 1}}

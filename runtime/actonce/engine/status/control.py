@@ -10,10 +10,6 @@ from actonce.tasks.control import Control, Ordered
 from actonce.tasks.control_state import ActiveControls, describe, target_of
 from actonce_crdt import Switch, TaskState, stamp_wall_s
 
-CONFIRM_S = 10.0
-"""Default time to wait for the confirmations of an emergency stop."""
-CONFIRM_S_MAX = 60.0
-
 CONSEQUENCES = {
     "drain": "It takes no new tasks.",
     "pause": "No task starts there.",

@@ -6,6 +6,7 @@ import sys
 from typing import Any, TypedDict
 
 from actonce.core.errors import ArchiveDamaged
+from actonce.core.http_protocol import join_pages
 from actonce.core.times import moment
 from actonce.engine.engine import Engine
 from actonce.engine.status import memory as memory_report
@@ -95,14 +96,3 @@ def _memory(memory: Memory, scope: str, now_ms: int) -> Steps[dict[str, dict[str
         if whole is not None:
             found[local_name(row["name"])] = {**whole, "name": local_name(row["name"])}
     return found
-
-
-def join_pages(first: dict[str, Any], second: dict[str, Any]) -> dict[str, Any]:
-    """Two consecutive pages of a collection in memory as one."""
-    is_list = isinstance(first["value"], list)
-    return {
-        **second,
-        "value": first["value"] + second["value"] if is_list else first["value"] | second["value"],
-        "sources": first["sources"] | second["sources"],
-        "conflicts": first["conflicts"] + second["conflicts"],
-    }

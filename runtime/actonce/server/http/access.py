@@ -27,7 +27,7 @@ from actonce.core.auth.conversation_tokens import LIFETIME_S_MAX, Grant
 from actonce.core.auth.signatures import SignatureInvalid
 from actonce.core.auth.tokens import HOOK_SCOPE, Scope, allows, token_digest, token_id
 from actonce.core.errors import ArchiveDamaged, NotSettled
-from actonce.core.http_protocol import ERROR_HEADER, http_token
+from actonce.core.http_protocol import ERROR_HEADER, hook_token, http_token
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.status.tokens import iso_time
@@ -35,7 +35,7 @@ from actonce.model.webhooks import Webhook
 from actonce.server.http.origins import Origins, is_cross_origin
 from actonce.server.http.responses import error_response
 from actonce.server.http.route import ErrorShape, RouteTable
-from actonce.server.http.webhooks import hook_token, may_be_ssl_check
+from actonce.server.http.webhooks import may_be_ssl_check
 from actonce_crdt import Token
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpRequest, HttpResponse
 from actonce_transports.address import Address

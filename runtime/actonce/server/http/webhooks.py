@@ -15,7 +15,6 @@ from __future__ import annotations
 import base64
 import binascii
 import hashlib
-import hmac
 import re
 from collections.abc import Mapping
 from typing import Any
@@ -48,11 +47,6 @@ class UrlChallenge(Exception):
     def __init__(self, challenge: str) -> None:
         super().__init__("url_verification")
         self.challenge = challenge
-
-
-def hook_token(secret: bytes, path: str) -> str:
-    """The bearer token that opens one webhook, and nothing else: for senders that need not be trusted further."""
-    return hmac.digest(secret, b"actonce hook " + path.encode(), hashlib.sha256).hex()
 
 
 def read_event(hook: Webhook, headers: Mapping[str, str], body: bytes) -> tuple[str, Json]:

@@ -10,8 +10,9 @@ from msgspec import Struct
 from actonce.core.auth.tokens import Scope
 from actonce.core.durations import read_seconds
 from actonce.core.errors import PayloadInvalid
+from actonce.core.http_protocol import CONFIRM_S, CONFIRM_S_MAX
 from actonce.engine.retirement import DeathUnproved, Retired
-from actonce.engine.status.control import CONFIRM_S, CONFIRM_S_MAX, unconfirmed, undone
+from actonce.engine.status.control import unconfirmed, undone
 from actonce.engine.status.results import ControlResult, ControlRow, RosterStatus, UpgradeStatus
 from actonce.server.http.bodies import Duration, one_of, shown_as
 from actonce.server.http.call import Call
