@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from msgspec import msgpack
 from tests.simulation.conversations.conversing import Chat
 from tests.simulation.mesh import GIVEN_UP_S
 from tests.simulation.waits.waiting import (
@@ -21,6 +22,7 @@ from tests.simulation.waits.waiting import (
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
 from actonce.engine.status.chats import list_turns
+from actonce.engine.status.reporting import degraded
 from actonce.engine.status.selection import Selection
 from actonce.engine.status.steps import finish
 from actonce.lab.sim.cluster import simulate
@@ -33,7 +35,7 @@ from actonce.tasks import dormancy
 from actonce.tasks.control_state import Target
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_queues import TurnQueues
-from actonce_crdt import pack_value
+from actonce_crdt import Document, pack_value
 
 
 async def restart(chat):
@@ -209,6 +211,16 @@ async def damaged_row():
     assert await desk.outcome(task) == "nobody"
 
 
+async def unreadable_entry_is_reported():
+    desk = await Desk(names="a", settings=ARCHIVING).form()
+    task = desk.put("approve")
+    await put_to_disk(desk, task)
+    required = msgpack.encode(["of a later release", "key", 1, "later", task, True])
+    desk.engine("a").ledger.integrate(Document("later", 1).append([required]).update)
+    assert are_dormant(desk, task)
+    assert any(f"These tasks do not run here: {task}" in warning for warning in degraded(desk.engine("a")))
+
+
 async def archive_of_an_earlier_release():
     desk = await Desk(names="a", settings=ARCHIVING).form()
     task = desk.put("approve")
@@ -367,6 +379,7 @@ SCENARIOS = [
     too_many_for_a_floor,
     finished_and_forgotten_elsewhere,
     damaged_row,
+    unreadable_entry_is_reported,
     archive_of_an_earlier_release,
     many_fall_due_together,
     chat_finds_its_question,

@@ -42,7 +42,7 @@ def warnings(ledger: Ledger, membership: Membership, versions: Versions) -> Iter
             "run twice. Stop them, upgrade them, and start them on their data folders."
         )
     if unreadable := ledger.unreadable.headers:
-        blocked = sorted(task for task in ledger.unreadable.blocked if task in ledger.state.tasks)
+        blocked = sorted(task for task in ledger.unreadable.blocked if task in ledger.tasks)
         consequence = f"These tasks do not run here: {_some(blocked)}" if blocked else "They are kept but ignored"
         yield (
             f"{len(unreadable)} entries are unreadable here, such as {describe(next(iter(unreadable.values())))}. "
