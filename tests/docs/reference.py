@@ -25,6 +25,7 @@ import click
 import msgspec.json
 
 import actonce
+from actonce.cli.groups import SectionedOptions
 from actonce.cli.main import commands
 from actonce.core.http_protocol import MSGPACK
 from actonce.server.http.api import TABLE
@@ -50,6 +51,34 @@ PUBLIC_MODULES = (
     "actonce.testing",
 )
 PRESETS = ("LAN", "WAN", "LAPTOP")
+COMMON_SETTINGS = ("slots", "process_workers", "retention_s", "drain_s", "record_inputs")
+
+BOT_MEMBERS = {
+    "step": "Call a model or a tool, and record the result for a replay.",
+    "post": "Send a message to a sink.",
+    "effect": "Call a function that changes the outside world.",
+    "emit": "Stream a part of the answer.",
+    "conversation": "Keep the history and other memory of this conversation.",
+    "memory": "Share data among all tasks.",
+    "next_message": "Wait for the user's next message.",
+    "wait_for": "Wait for an approval or another signal.",
+    "sleep": "Wait for a time, also across restarts.",
+    "schedule": "Set a reminder.",
+    "spawn": "Start a child task.",
+    "gather": "Wait for the results of child tasks.",
+}
+ADAPTER_MEMBERS = (
+    "substep",
+    "skippable",
+    "has_step",
+    "in_step",
+    "in_main_flow",
+    "records_inputs",
+    "run_state",
+    "quota_limits",
+    "from_thread",
+)
+CONTEXTS = (actonce.Context, actonce.SyncContext)
 
 VALUES = {
     "actonce.Duration": 'Type alias for seconds as a number, a `timedelta`, or text such as `"1h30m"`: see '
@@ -252,6 +281,11 @@ def is_error(thing: object) -> bool:
 
 
 def api_blocks() -> Iterator[str]:
+    yield "## What a bot needs"
+    yield "Declare handlers on an [`Agent`](#agent). Each receives a `ctx`, and these members cover most bots:"
+    rows = [f"| [`ctx.{name}`](#context{name}) | {purpose} |" for name, purpose in BOT_MEMBERS.items()]
+    yield "\n".join(["| Member | Purpose |", "|---|---|", *rows])
+    yield "## Index"
     yield paragraph(
         "Every public class and function, by the module to import it from. [Errors](errors.md) lists the exceptions. "
         "[Settings](settings.md) covers `Settings` and the presets `LAN`, `WAN` and `LAPTOP`. Other modules are "
@@ -269,7 +303,9 @@ def api_blocks() -> Iterator[str]:
         bullet(f"`{module}`: " + ", ".join(f"[`{name}`](#{name.lower()})" for name in names))
         for module, names in listed.items()
     ]
-    yield "\n".join([*index, bullet("[The objects of `ctx.memory`](#memory-objects)")])
+    yield "\n".join(
+        [*index, bullet("[The objects of `ctx.memory`](#memory-objects)"), bullet("[For adapters](#for-adapters)")]
+    )
     for module, things in listed.items():
         yield f"## Module `{module}`"
         for name, thing in things.items():
@@ -285,6 +321,12 @@ def api_blocks() -> Iterator[str]:
         yield f"### `{name}`"
         yield f"An instance of `{cls.__name__}`."
         yield from class_blocks(cls, cls.__name__, constructor=False)
+    yield "## For adapters"
+    yield "These members of `ctx` serve code that connects an agent framework."
+    for cls in CONTEXTS:
+        yield f"### Adapter members of `{cls.__name__}`"
+        for member in ADAPTER_MEMBERS:
+            yield from member_blocks(cls.__name__, *methods(cls)[member])
 
 
 def memory_classes() -> dict[str, type]:
@@ -317,29 +359,34 @@ def class_blocks(cls: type, name: str, *, constructor: bool) -> Iterator[str]:
         generated = dataclasses.is_dataclass(cls) or issubclass(cls, tuple)
         yield "Constructor arguments and attributes:" if constructor and generated else "Attributes:"
         yield "\n".join(attributes)
+    if cls in CONTEXTS:
+        members = {member: members[member] for member in (*BOT_MEMBERS, *members) if member not in ADAPTER_MEMBERS}
     for member, (node, module) in members.items():
         if member in SPECIAL_METHODS or not member.startswith(("_", "test_")):
-            yield f"#### `{name}.{member}`"
-            yield signature(node, module)
-            yield markdown(ast.get_docstring(node))
+            yield from member_blocks(name, node, module)
+
+
+def member_blocks(class_name: str, node: Function, module: str) -> Iterator[str]:
+    yield f"#### `{class_name}.{node.name}`"
+    yield signature(node, module)
+    yield markdown(ast.get_docstring(node))
 
 
 # errors.md
 
 
 def error_blocks() -> Iterator[str]:
-    origins = {cls: module for module in PUBLIC_MODULES for cls in exports(module).values() if is_error(cls)}
-    core = [cls for cls in vars(sys.modules[actonce.ActonceError.__module__]).values() if is_error(cls)]
-    errors = sorted({*origins, *core}, key=lambda cls: cls.__name__)
+    modules = ("actonce.errors", *PUBLIC_MODULES)
+    origins = {cls: module for module in modules for cls in exports(module).values() if is_error(cls)}
+    errors = sorted(origins, key=lambda cls: cls.__name__)
     yield paragraph(
         "Subclasses are indented below their base. Import an exception from `actonce` unless another module is given. "
-        'One marked "not exported" can appear in tracebacks; catch a base class instead. The packages `actonce_crdt` '
-        "and `actonce_transports` have their own roots, `CrdtError` and `TransportError`."
+        "The packages `actonce_crdt` and `actonce_transports` have their own roots, `CrdtError` and `TransportError`."
     )
 
     def subtree(cls: type, indent: str) -> Iterator[str]:
-        origin = origins.get(cls)
-        note = "" if origin == "actonce" else f" (`{origin}`)" if origin else " (not exported)"
+        origin = origins[cls]
+        note = "" if origin == "actonce" else f" (`{origin}`)"
         docstring = ast.get_docstring(definition(cls)) or ""
         yield paragraph(f"**`{cls.__name__}`**{note}: {docstring}", first=f"{indent}- ", rest=f"{indent}  ")
         for child in errors:
@@ -350,7 +397,7 @@ def error_blocks() -> Iterator[str]:
     yield "## Constructors"
     yield "These exceptions take more than a message."
     for cls in errors:
-        if cls in origins and "__init__" in vars(cls):
+        if "__init__" in vars(cls):
             node, module = methods(cls)["__init__"]
             yield signature(node, module, class_name=cls.__name__)
 
@@ -361,23 +408,36 @@ def error_blocks() -> Iterator[str]:
 def settings_blocks() -> Iterator[str]:
     yield paragraph(
         "`actonce.Settings` holds a replica's timeouts and limits. Use the same settings on all replicas. On the "
-        "command line, choose a `--preset` and adjust it with `--slots` and `--forget-after`. In a program:"
+        "command line, choose a `--preset` and adjust it with [flags](cli.md#actonce-run). In a program:"
     )
     yield fence(
         "settings = dataclasses.replace(actonce.WAN, slots=8)\n"
         'replica = actonce.Replica(agent, name="a", data="data/a", settings=settings)',
         "python",
     )
-    yield markdown(sys.modules[actonce.Settings.__module__].__doc__)
+    yield "Names that end in `_s` are in seconds."
+    described = {
+        name: bullet(f"`{name}` (default {setting('LAN', name)}): {docstring}")
+        for name, _, docstring in fields(actonce.Settings)
+    }
+    yield "## Common"
+    yield "\n".join(described[name] for name in COMMON_SETTINGS)
     yield "## Presets"
+    yield "`LAN` is the default. The presets differ only in these settings."
     rows = [["Setting", *(f"`{preset}`" for preset in PRESETS)], ["---"] * (len(PRESETS) + 1)]
-    for name, _, _ in fields(actonce.Settings):
-        values = (getattr(getattr(actonce, preset), name) for preset in PRESETS)
-        rows.append([f"`{name}`", *(str(value) if isinstance(value, bool) else f"{value:,g}" for value in values)])
-    yield "`LAN` is the default. Names that end in `_s` are in seconds."
+    for name in described:
+        values = [setting(preset, name) for preset in PRESETS]
+        if len(set(values)) > 1:
+            rows.append([f"`{name}`", *values])
     yield "\n".join(f"| {' | '.join(row)} |" for row in rows)
-    yield "## Fields"
-    yield "\n".join(bullet(f"`{name}`: {docstring}") for name, _, docstring in fields(actonce.Settings))
+    yield "## Tuning"
+    yield markdown(sys.modules[actonce.Settings.__module__].__doc__)
+    yield "\n".join(text for name, text in described.items() if name not in COMMON_SETTINGS)
+
+
+def setting(preset: str, name: str) -> str:
+    value = getattr(getattr(actonce, preset), name)
+    return str(value) if isinstance(value, bool) else f"{value:,.12g}"
 
 
 # cli.md
@@ -412,15 +472,24 @@ def command_blocks(command: click.Command, path: tuple[str, ...], shared: dict[s
     context = click.Context(command, **commands.context_settings)
     yield fence(" ".join([*path, *command.collect_usage_pieces(context)]))
     yield markdown(command.help)
-    options = [describe(option) for option in command.params if isinstance(option, click.Option) and not option.hidden]
-    lines = [option for option in options if option not in shared]
-    if flags := [f"`{shared[option]}`" for option in options if option in shared]:
-        lines.append(bullet(", ".join(flags) + ": see [shared options](#shared-options)."))
-    yield "\n".join(lines)
+    if isinstance(command, SectionedOptions):
+        for heading, options in command.option_sections(context).items():
+            yield f"{'#' * len(path)}# {heading} options"
+            yield option_list([option for option in options if option in command.params], shared)
+    else:
+        yield option_list(command.params, shared)
     yield markdown(command.epilog)
     if isinstance(command, click.Group):
         for name in sorted(command.commands):
             yield from command_blocks(command.commands[name], (*path, name), shared)
+
+
+def option_list(params: list[click.Parameter], shared: dict[str, str]) -> str:
+    options = [describe(option) for option in params if isinstance(option, click.Option) and not option.hidden]
+    lines = [option for option in options if option not in shared]
+    if flags := [f"`{shared[option]}`" for option in options if option in shared]:
+        lines.append(bullet(", ".join(flags) + ": see [shared options](#shared-options)."))
+    return "\n".join(lines)
 
 
 def describe(option: click.Option) -> str:

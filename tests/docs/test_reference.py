@@ -41,3 +41,16 @@ def test_docstring_sections_become_lists_and_indented_text_becomes_code() -> Non
         'Submit a task.\n\n```\nawait submit("reply")\n```\n\nArgs:\n\n'
         "- `kind`: the handler's name.\n- `key`: optional."
     )
+
+
+@pytest.mark.parametrize(
+    ("name", "first", "heading", "later"),
+    [
+        ("api.md", "[`ctx.step`]", "## Index", "[`Client`]"),
+        ("api.md", "#### `Context.patched`", "## For adapters", "#### `Context.run_state`"),
+        ("settings.md", "- `slots`", "## Tuning", "- `tick_s`"),
+        ("cli.md", "- `--bootstrap-expect", "### Tuning options", "- `--max-pending"),
+    ],
+)
+def test_what_most_users_need_comes_first(name, first, heading, later):
+    assert PAGES[name].index(first) < PAGES[name].index(heading) < PAGES[name].index(later)

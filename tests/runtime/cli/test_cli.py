@@ -57,6 +57,16 @@ def test_help_groups_the_commands() -> None:
     assert re.search(r"^ Control:\n  pause .*\n  drain ", output, re.MULTILINE)
 
 
+def test_help_lists_each_option_of_run_once_as_common_or_tuning() -> None:
+    output = CliRunner().invoke(commands, ["run", "--help"]).output
+    sections = output.partition("\nOptions:\n Common:\n")[2].split("\n Tuning:\n")
+    common, tuning = (re.findall(r"^  (--[\w-]+)", section, re.MULTILINE) for section in sections)
+    assert "--join" in common
+    assert "--forget-after" in tuning
+    options = [one for one in commands.commands["run"].params if isinstance(one, click.Option)]
+    assert sorted(common + tuning) == sorted(option.opts[0] for option in options)
+
+
 @pytest.mark.parametrize("example", ["actonce memory set balance -- -5", "actonce submit double -- -1"])
 def test_help_says_how_to_give_what_begins_with_a_minus_sign(example: str) -> None:
     assert example in CliRunner().invoke(commands, [*example.split()[1:3], "--help"]).output
