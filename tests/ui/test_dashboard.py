@@ -88,6 +88,12 @@ def test_an_operator_finds_a_task_decides_and_watches_a_takeover(page, expect, r
     expect(main).to_contain_text("Nothing needs you")
     assert replicas.result(waiting[2]) == "shipped"
 
+    # Lists name a turn by its message and its conversation.
+    for title, names in (("Conversations", [f"chat/{HTML}", HTML]), ("Overview", [HTML, f"chat/{HTML}"])):
+        open_section(page, title)
+        expect(page.locator("tr", has_text=f"chat/{HTML}").get_by_role("link")).to_have_text(names)
+        assert_only_text(page, expect)
+
     # Search by keyboard. The task's link survives a reload.
     page.keyboard.press("/")
     expect(page.get_by_role("searchbox")).to_be_focused()

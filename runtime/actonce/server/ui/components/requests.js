@@ -6,6 +6,7 @@ import { count } from "../lib/format.js";
 import { setbacks } from "../lib/states.js";
 import { eventValue } from "./event-values.js";
 import { deadLetterButtons, doubtButtons, heldButton, signalButtons } from "./task-actions.js";
+import { taskName } from "./turn.js";
 import { valueView } from "./value.js";
 import { badge, link, replica, time } from "./widgets.js";
 
@@ -40,7 +41,7 @@ export function signalRequests(row, { context = [], events }) {
       const values = context.map(([label, event]) => [label, eventValue(row.task, event)]);
       return block({
         key: `${row.task} ${wait.name} ${wait.since}`,
-        title: [link("tasks", row.task), badge(wait.name, "wait")],
+        title: [taskName(row), badge(wait.name, "wait")],
         details: ["Asked ", time(wait.since), wait.until && [" · times out ", time(wait.until)]],
         values: asked ? [["Question", valueView(asked.question)], ...values] : values,
         actions: signalButtons(row.task, wait, asked?.signal_key),
@@ -55,7 +56,7 @@ export function heldRequests(row) {
     .map((wait) =>
       block({
         key: `${row.task} held`,
-        title: [link("tasks", row.task), badge("held", "warn")],
+        title: [taskName(row), badge("held", "warn")],
         details: ["Held ", time(wait.since), ". It does not fit the deployed code: roll back, or deploy a fix."],
         values: [["Divergence", valueView(wait.name)]],
         actions: heldButton(row.task),
@@ -89,7 +90,7 @@ export function deadLetterRequest(row) {
   const details = [...setbacks(row), unposted > 0 && `${count(unposted, "effect")} not posted`];
   return block({
     key: row.task,
-    title: [link("tasks", row.task), badge(row.state)],
+    title: [taskName(row), badge(row.state)],
     details: ["Ended ", time(row.ended), details.filter(Boolean).map((text) => ` · ${text}`)],
     values: row.error === null ? [] : [["Error", valueView(row.error)]],
     actions: deadLetterButtons(row.task),

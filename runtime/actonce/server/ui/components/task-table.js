@@ -2,10 +2,10 @@
 
 import { h } from "../lib/dom.js";
 import { duration, seconds } from "../lib/format.js";
-import { href } from "../lib/router.js";
 import { setbacks } from "../lib/states.js";
+import { taskName, turnLink } from "./turn.js";
 import { preview } from "./value.js";
-import { badge, link, none, replica, table, time } from "./widgets.js";
+import { badge, none, replica, table, time } from "./widgets.js";
 
 function detail(row) {
   const text = row.waits ?? (row.result === null ? null : preview(row.result));
@@ -18,7 +18,7 @@ function detail(row) {
 }
 
 const COLUMNS = [
-  { title: "Task", class: "lead", cell: (row) => link("tasks", row.task) },
+  { title: "Task", class: "lead", cell: taskName },
   { title: "State", cell: (row) => badge(row.state) },
   { title: "Replica", cell: (row) => replica(row.claimed_by) },
   { title: "Submitted", cell: (row) => time(row.submitted) },
@@ -36,11 +36,6 @@ export function taskTable(rows) {
 
 /** `texts` has what the user wrote in each turn, where that is known. */
 export function turnTable(rows, texts) {
-  function cell({ task }) {
-    const text = texts.get(task);
-    return text
-      ? h("a", { class: "said", href: href("tasks", task), title: task }, preview(text))
-      : link("tasks", task);
-  }
+  const cell = ({ task }) => turnLink(task, texts.get(task));
   return table([{ title: "Turn", class: "lead", cell }, ...COLUMNS.slice(1)], rows, (row) => row.task);
 }

@@ -2,6 +2,7 @@
 
 import { conflictBlocks, memoryValue } from "../components/memory-value.js";
 import { turnTable } from "../components/task-table.js";
+import { turnLink } from "../components/turn.js";
 import { preview } from "../components/value.js";
 import { badge, card, empty, facts, heading, link, pager, table, time } from "../components/widgets.js";
 import { chatPath, get, getPage, pathOf } from "../lib/api.js";
@@ -19,7 +20,9 @@ export async function load({ id, params }) {
   ]);
   const isChat = chats.some((chat) => chat.kind === conversation.kind);
   const transcript = isChat ? await get(chatPath(id), page).catch(() => null) : null;
-  return { conversation, turns, isChat, texts: new Map(transcript?.turns.map((turn) => [turn.task, turn.text])) };
+  const written = new Map(transcript?.turns.map((turn) => [turn.task, turn.text])); // by the chat's own `text=`
+  const texts = new Map(turns.rows.map((row) => [row.task, written.get(row.task) ?? row.message]));
+  return { conversation, turns, isChat, texts };
 }
 
 function turnsCard({ rows, next, problem }, texts, route) {
@@ -67,8 +70,8 @@ export function view({ conversation, turns, isChat, texts }, route) {
       {},
       facts([
         ["Open turns", conversation.open_turns],
-        ["Current turn", link("tasks", conversation.current_turn)],
-        ["Last turn", link("tasks", conversation.last_turn)],
+        ["Current turn", turnLink(conversation.current_turn, texts.get(conversation.current_turn))],
+        ["Last turn", turnLink(conversation.last_turn, texts.get(conversation.last_turn))],
         ["Last active", time(conversation.last_active)],
       ]),
     ),

@@ -1,6 +1,7 @@
 // The list of conversations.
 
 import { kindBox, searchBox } from "../components/filters.js";
+import { turnLink } from "../components/turn.js";
 import { badge, card, empty, heading, link, pager, table, time } from "../components/widgets.js";
 import { get } from "../lib/api.js";
 import { app } from "../lib/app.js";
@@ -15,7 +16,11 @@ const COLUMNS = [
     cell: (row) => (row.open_turns ? badge(count(row.open_turns, "open turn"), "info") : badge("idle")),
   },
   { title: "Last active", cell: (row) => time(row.last_active) },
-  { title: "Current or last turn", class: "fill", cell: (row) => link("tasks", row.current_turn ?? row.last_turn) },
+  {
+    title: "Current or last turn",
+    class: "fill",
+    cell: (row) => turnLink(row.current_turn ?? row.last_turn, row.message),
+  },
 ];
 
 export async function load({ params }) {
