@@ -14,6 +14,7 @@ __all__ = [
     "HttpHandler",
     "HttpRequest",
     "HttpResponse",
+    "Shortcut",
     "is_websocket",
     "make_request",
     "response_headers",
@@ -48,6 +49,23 @@ class HttpRequest:
         return bool(self.fingerprint)
 
 
+class Shortcut:
+    """Writes small parts of a streamed answer while its generator waits, which saves waking the connection's task."""
+
+    def __init__(self) -> None:
+        self.conditions: list[Callable[[], bool]] = []
+        """All must hold for each part. A wrapper of the generator does not see these parts, and adds its check here."""
+        self.write: Callable[[Callable[[], bytes]], bool] | None = None
+        """Set by the connection while it streams."""
+
+    def offer(self, encode: Callable[[], bytes]) -> bool:
+        """Write what `encode` returns, now. On False nothing was written, and the generator must yield the part."""
+        for condition in self.conditions:
+            if not condition():
+                return False
+        return self.write is not None and self.write(encode)
+
+
 @dataclass(frozen=True, slots=True)
 class HttpResponse:
     """One answer. Content-Length is added, and Content-Type (plain text) if there is a body and it is missing."""
@@ -61,6 +79,7 @@ class HttpResponse:
     on_leave: Callable[[], None] | None = None
     """Called at once if the client closes its connection, or its half of it, before the stream has ended. It is not
     called if we break the stream off."""
+    shortcut: Shortcut | None = None
 
 
 HttpHandler = Callable[[HttpRequest], Awaitable[HttpResponse]]

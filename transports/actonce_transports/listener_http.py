@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import h11
 
-from .http import HttpGuard, HttpHandler, HttpRequest, HttpResponse, make_request, response_headers
+from .http import HttpGuard, HttpHandler, HttpRequest, HttpResponse, Shortcut, make_request, response_headers
 from .limits import HEAD_BYTES_MAX, HTTP_BODY_BYTES_MAX, Timings
 from .pacer import Pacer
 from .tcp import half_close
@@ -241,11 +241,11 @@ class HttpConnection(asyncio.Protocol):
                 self._send(head, response)
             else:
                 self._on_leave = response.on_leave
-                await self._stream(head, response.stream)
+                await self._stream(head, response.stream, response.shortcut or Shortcut())
         except Exception:
             self._fault()
 
-    async def _stream(self, head: h11.Response, parts: AsyncGenerator[bytes, None]) -> None:
+    async def _stream(self, head: h11.Response, parts: AsyncGenerator[bytes, None], shortcut: Shortcut) -> None:
         self._task = asyncio.current_task()
         self._streaming = True
         is_whole = False
@@ -260,8 +260,11 @@ class HttpConnection(asyncio.Protocol):
                 if self._method == b"HEAD":
                     is_whole = True
                 elif not self._closing:
+                    if self._h11.their_http_version == b"1.1" and b"content-length" not in dict(head.headers):
+                        shortcut.write = self._write_chunk
                     is_whole = await self._write_parts(parts)
         finally:
+            shortcut.write = None
             self._task = None
             self._streaming = False
             self._on_leave = None
@@ -287,6 +290,22 @@ class HttpConnection(asyncio.Protocol):
                     if self._transport is not None:
                         self._transport.abort()
                     return False
+        return True
+
+    def _write_chunk(self, encode: Callable[[], bytes]) -> bool:
+        """False unless the client keeps up, and this turn of the loop has time left."""
+        transport = self._transport
+        if transport is None or self._closing or transport.is_closing():
+            return False
+        if not self._writable.is_set() or not self._pacers.parts.try_pass():
+            return False
+        try:
+            part = encode()
+        except Exception:
+            self._fault()
+            return False
+        if part:  # an empty chunk would end the body
+            transport.write(b"%x\r\n%s\r\n" % (len(part), part))  # h11 keeps no state between chunks
         return True
 
     def _send(self, head: h11.Response, response: HttpResponse) -> None:

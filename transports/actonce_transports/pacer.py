@@ -12,6 +12,8 @@ __all__ = ["Pacer"]
 
 TURN_S = 0.005
 WAKES_PER_TURN = 32
+UNTIMED_MAX = 32
+"""Calls of `try_pass` before the clock starts. Starting it costs an otherwise idle loop one more turn."""
 
 
 class Pacer:
@@ -22,6 +24,14 @@ class Pacer:
         self._queue: list[tuple[int, asyncio.Future[None]]] = []
         self._turn_ends: float | None = None
         self._is_scheduled = False
+        self._untimed = 0
+
+    def try_pass(self) -> bool:
+        """Whether a caller that cannot wait may do a small piece of work now."""
+        if self._queue:
+            return False
+        self._untimed += 1
+        return self._untimed <= UNTIMED_MAX or self._has_time(asyncio.get_running_loop())
 
     async def wait(self) -> None:
         """Return when the caller may do a piece of work. While there is time, that is without suspending."""
@@ -47,6 +57,7 @@ class Pacer:
 
     def _next_turn(self) -> None:
         self._turn_ends = None
+        self._untimed = 0
         self._is_scheduled = bool(self._queue)
         for _ in range(min(len(self._queue), WAKES_PER_TURN)):
             _, woken = heapq.heappop(self._queue)
