@@ -16,9 +16,9 @@ from actonce.cli.tls_options import given_tls
 from actonce.client import network
 from actonce.client.addresses import parse_addresses
 from actonce.client.exchange import Answer, Request, part
+from actonce.client.http_backend import await_outcome
 from actonce.client.network import BlockingNetwork, Fault, run_blocking
 from actonce.client.router import READY, GaveUp, Problem, Router
-from actonce.client.session import await_outcome
 from actonce.core.auth.secret_checks import exposed_file_warning, short_secret_warning
 from actonce.core.auth.secret_list import parse_secrets
 from actonce.core.errors import ActonceError, ConfigError

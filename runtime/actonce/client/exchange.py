@@ -63,7 +63,8 @@ class Request:
     repeatable: bool = True
     """Whether carrying it out twice does no harm."""
 
-    def __post_init__(self) -> None:
+    def check_size(self) -> None:
+        """Raises if no replica would read it from a connection."""
         if len(self.body) > REQUEST_BYTES_MAX:
             raise PayloadTooLarge(f"{len(self.body):,} bytes to send; a replica reads at most {REQUEST_BYTES_MAX:,}")
         if len(self.target) > TARGET_CHARS_MAX:

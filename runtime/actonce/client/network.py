@@ -13,10 +13,11 @@ import asyncio
 import contextlib
 import os
 import random
+import sys
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any, Generic, TypeVar
@@ -344,6 +345,22 @@ def run_blocking(coroutine: Coroutine[Any, Any, _Result]) -> _Result:
         return result
     coroutine.close()
     raise RuntimeError("a blocking call of the client tried to suspend")
+
+
+def iterate_blocking(events: AsyncGenerator[_Result, None]) -> Generator[_Result, None, None]:
+    """`run_blocking` for an async generator."""
+    hooks = sys.get_asyncgen_hooks()
+    sys.set_asyncgen_hooks(None, None)  # or an event loop in this thread would adopt it, and close it at its own end
+    step = events.asend(None)
+    sys.set_asyncgen_hooks(*hooks)
+    try:
+        while True:
+            yield run_blocking(step)
+            step = events.asend(None)
+    except StopAsyncIteration:
+        return
+    finally:
+        run_blocking(events.aclose())
 
 
 def _url(message: Message) -> httpcore.URL:

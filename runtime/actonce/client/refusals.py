@@ -67,6 +67,7 @@ UNNAMED: tuple[tuple[int, str, type[ActonceError]], ...] = (
     (404, "agent .* has no handler|.* was declared after", UnknownKind),
     (404, "no such page", NeedsUpgrade),
     (409, "replica .* only follows", NotAMember),
+    (409, "the emergency stop was ended", NotConfirmed),
     (409, "", WrongState),
     (413, "", PayloadTooLarge),
     (415, "", NeedsUpgrade),
@@ -75,6 +76,7 @@ UNNAMED: tuple[tuple[int, str, type[ActonceError]], ...] = (
     (500, "", ReplicaFailed),
     (503, ".* takes no new tasks", Draining),
     (503, "", NotSettled),
+    (504, "the emergency stop", NotConfirmed),
 )
 """Status, start of the message, and class, for responses that do not name theirs. Release 0.1.0 never does."""
 
@@ -96,25 +98,26 @@ class Refusal(Exception):
         self.answer = answer
         notice = read_complaint(status, headers, wall_s=float("inf"))  # a date counts only from the response's own
         self.retry_after_s = notice.for_s if notice else 0.0
-        self.error = self._make_error(_error_class(status, headers.get(ERROR_HEADER, ""), reason), reason)
+        self.error = error_of(status, headers, answer, reason)
+        if isinstance(self.error, NeedsUpgrade) and status in (404, 415):  # it would list routes or content types
+            self.error = NeedsUpgrade(f"the replica at {address} runs an older release that cannot do this: upgrade it")
         self.remedy = next((remedy for kind, remedy in REMEDIES if isinstance(self.error, kind)), Remedy.NONE)
         if status == 401 and "is unknown here" in reason:  # a replica that is cut off lacks the newest tokens
             self.remedy = Remedy.OTHER_REPLICA
 
-    def _make_error(self, kind: type[ActonceError], reason: str) -> ActonceError:
-        if kind is NeedsUpgrade and self.status in (404, 415):  # the message would list routes or content types
-            return NeedsUpgrade(f"the replica at {self.address} runs an older release that cannot do this: upgrade it")
-        if kind is Overloaded:
-            return Overloaded(
-                reason, str(self.answer.get("limit", "")), read_seconds(self.answer.get("retry_after_s")) or 0.0
-            )
-        if kind is NotConfirmed:
-            missing = self.answer.get("missing")
-            return NotConfirmed(reason, tuple(map(str, missing)) if isinstance(missing, list) else ())
-        try:
-            return kind(reason)
-        except TypeError:  # it needs more than a message
-            return ActonceError(reason)
+
+def error_of(status: int, headers: Mapping[str, str], answer: Mapping[str, Any], reason: str) -> ActonceError:
+    """The public error for a route's refusal."""
+    kind = _error_class(status, headers.get(ERROR_HEADER, ""), reason)
+    if kind is Overloaded:
+        return Overloaded(reason, str(answer.get("limit", "")), read_seconds(answer.get("retry_after_s")) or 0.0)
+    if kind is NotConfirmed:
+        missing = answer.get("missing")
+        return NotConfirmed(reason, tuple(map(str, missing)) if isinstance(missing, list | dict) else ())
+    try:
+        return kind(reason)
+    except TypeError:  # it needs more than a message
+        return ActonceError(reason)
 
 
 def _error_class(status: int, name: str, reason: str) -> type[ActonceError]:

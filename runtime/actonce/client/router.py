@@ -141,6 +141,7 @@ class Router:
         Raises:
             GaveUp: there is none.
         """
+        request.check_size()
         if not request.repeatable and len(self._replicas) > 1:
             await self.send(ALIVE)  # it can be sent only once, so not to a frozen replica
         call = self._begin(request, deadline=deadline, task_exists=task_exists)

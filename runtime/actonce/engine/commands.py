@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
+from actonce.core.control_commands import Ordered
 from actonce.core.errors import ActonceError, raise_if_error
 from actonce.core.trace_context import Tracer
 from actonce.engine.engine import Engine
@@ -30,7 +31,6 @@ from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
 from actonce.model.writes import Put, Write
 from actonce.storage.archive_head import ArchiveHead
-from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
 from actonce.tasks.inbox import Submitted
 from actonce.tasks.readiness import Terms

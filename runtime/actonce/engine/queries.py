@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from actonce.core.auth.conversation_tokens import Grant
+from actonce.core.control_commands import Ordered
 from actonce.core.errors import NotAMember
 from actonce.core.ownership import owner
 from actonce.core.settings import Settings
@@ -65,7 +66,6 @@ from actonce.features.tokens.grants import make_grant
 from actonce.model.agent import TaskSpec
 from actonce.model.chats import ChatSpec
 from actonce.model.webhooks import Webhook
-from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
 from actonce.tasks.inbox import task_id
 from actonce.tasks.readiness import Terms

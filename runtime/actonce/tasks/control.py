@@ -19,6 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from actonce.core.archive import AWAITS_START
+from actonce.core.control_commands import Ordered
 from actonce.core.errors import NoSuchTarget, NotSettled, PayloadInvalid, WrongState
 from actonce.core.ownership import Member
 from actonce.core.settings import Settings
@@ -33,20 +34,6 @@ from actonce.tasks.control_state import ActiveControls, Target, describe
 from actonce.tasks.executor import Executor
 from actonce.tasks.inbox import Inbox
 from actonce_crdt import AGENT, MODES, REASON_CHARS_MAX, ControlState, Shut, Switch, kind_target, replica_target
-
-
-@dataclass(frozen=True, slots=True)
-class Ordered:
-    """The progress of a control command. A `halt` is acknowledged when `missing` is empty."""
-
-    switch: Switch
-    confirmed: tuple[str, ...]
-    """Replicas whose gate is closed. Only `halt` is confirmed."""
-    missing: tuple[tuple[str, str], ...]
-    """(name, reason) for each replica that has yet to confirm."""
-    beyond: tuple[str, ...]
-    """Replicas that are either partitioned or dead. If alive, they keep acting until they are reached."""
-
 
 Reply = Callable[[Ordered], None]
 

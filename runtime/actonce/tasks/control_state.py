@@ -22,11 +22,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Literal
 
 from actonce_crdt import AGENT, ControlState, Switch, kind_target, replica_target, stamp_wall_s
 
-Mode = Literal["run", "drain", "pause", "stop", "halt"]
 BEGINS_NOT = frozenset({"pause", "stop", "halt"})
 MODE_LABELS = {"drain": "draining", "pause": "paused", "stop": "stopped", "halt": "stopped at once"}
 """Display text of each mode."""

@@ -10,23 +10,18 @@ from tests.fuzz.registry import target
 from tests.runtime.client.scripted import Scripted, always
 
 from actonce import ActonceError, Overloaded
-from actonce.client.network import run_blocking
-from actonce.client.session import Session
-from actonce.client.streaming import StreamEnd
 from actonce_crdt.packing import pack_extended
 
 JSON = {"content-type": "application/json"}
 CALLS = {
-    "submit": lambda session: session.submit(
-        "k", 1, key="1", priority=0, delay=None, not_before=None, after=(), first_counts=False, conversation=None
-    ),
-    "result": lambda session: session.result("k/1", 0.005, returns=None),
-    "signal": lambda session: session.signal("k/1", "go", 1, key=None, task_exists=False),
-    "cancel": lambda session: session.cancel("k/1", task_exists=False),
-    "status": lambda session: session.mesh_status(),
-    "explain": lambda session: session.explain("k/1"),
-    "recall": lambda session: session.recall("name", after=""),
-    "names": lambda session: session.memory_names("", limit=10, after=""),
+    "submit": lambda client: client.submit("k", 1, key="1"),
+    "result": lambda client: client.result("k/1", 0.005),
+    "signal": lambda client: client.signal("k/1", "go", 1),
+    "cancel": lambda client: client.cancel("k/1"),
+    "status": lambda client: client.status(),
+    "explain": lambda client: client.explain("k/1"),
+    "recall": lambda client: client.recall("name"),
+    "names": lambda client: client.memory_names(limit=10),
 }
 
 
@@ -54,14 +49,14 @@ REFUSALS = [
 ]
 
 
-def session_with(response):
-    return Session("127.0.0.1:1", secret=None, timeout_s=0.1, network=Scripted(**{"127.0.0.1": always(response)}))
+def client_of(replica):
+    return Scripted(**{"127.0.0.1": replica}).client(timeout_s=0.1)
 
 
 @target(seeds=ANSWERS, mutate=one_of_each(None, mutate_response), refusals=(ActonceError, TimeoutError), share=40)
 def client_answer(seed):
     call, (status, headers, body) = seed
-    run_blocking(CALLS[call](session_with((status, headers, [body]))))
+    CALLS[call](client_of(always((status, headers, [body]))))
 
 
 @contextmanager
@@ -105,7 +100,4 @@ def client_stream(parts):
         assert resumed_at.isprintable() and resumed_at == resumed_at.strip()  # noqa: PT018
         return 200, {"content-type": "text/event-stream"}, next(served, [])
 
-    session = Session("127.0.0.1:1", secret=None, timeout_s=0.1, network=Scripted(**{"127.0.0.1": replica}))
-    reader = session.open_stream("k/1", allow_gaps=False, task_exists=True)
-    while not isinstance(run_blocking(session.next_event(reader)), StreamEnd):
-        pass
+    list(client_of(replica).stream("k/1"))

@@ -1,11 +1,11 @@
 """A client on a network in virtual time, whose replicas are functions."""
 
 import json
+from unittest import mock
 
 import msgpack
 
 from actonce.client.network import Fault, Network, NoAnswer, Response, run_blocking
-from actonce.client.session import Session
 from actonce.client.sync_client import SyncClient
 
 
@@ -54,10 +54,9 @@ class Scripted(Network):
         self.open = 0
 
     def client(self, timeout_s=30.0):
-        client = SyncClient("unused:1")
         addresses = [f"{name}:1" for name in self.replicas]
-        client._session = Session(addresses, secret=None, timeout_s=timeout_s, network=self)
-        return client
+        with mock.patch("actonce.client.sync_client.BlockingNetwork", return_value=self):
+            return SyncClient(addresses, timeout_s=timeout_s)
 
     def hosts(self):
         return "".join(host for _, host, _ in self.sent)

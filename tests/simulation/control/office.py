@@ -7,6 +7,7 @@ from collections.abc import Callable
 from tests.runtime.harness import Lab
 from tests.simulation.control.planted_control import SETTINGS, make_agent
 
+from actonce.core.control_commands import Ordered
 from actonce.core.settings import Settings
 from actonce.lab.sim import ordering
 from actonce.lab.sim.cluster import Cluster
@@ -14,7 +15,6 @@ from actonce.lab.sim.feed import Feed
 from actonce.lab.sim.work_checkers import LIVENESS, SAFETY
 from actonce.lab.sim.world import SimWorld
 from actonce.model.agent import Agent
-from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
 
 AGENT = Target()

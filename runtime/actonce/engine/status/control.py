@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import shlex
 
+from actonce.core.control_commands import Ordered
 from actonce.core.errors import NotConfirmed
 from actonce.engine.status.results import ControlResult, ControlRow
-from actonce.tasks.control import Control, Ordered
+from actonce.tasks.control import Control
 from actonce.tasks.control_state import ActiveControls, describe, target_of
 from actonce_crdt import Switch, TaskState, stamp_wall_s
 

@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 
+from actonce.core.control_commands import Ordered
 from actonce.core.errors import NotSettled, WrongState
 from actonce.lab.sim.checkers import Checker, long_apart
 from actonce.lab.sim.cluster import Cluster
 from actonce.lab.sim.history import Event
-from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import target_of
 
 RESUME_EVERY_S = 0.5

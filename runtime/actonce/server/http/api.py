@@ -2,25 +2,30 @@
 
 from __future__ import annotations
 
+import json
 import math
+from dataclasses import replace
 from functools import partial
 from typing import Any
+from urllib.parse import unquote
 
 import anyio
 
+from actonce.client.refusals import error_of
+from actonce.client.session import RouteCall
 from actonce.core.auth.signatures import SignatureInvalid
 from actonce.core.errors import ActonceError
 from actonce.core.http_protocol import HEALTH_PATHS, JSON
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
-from actonce.server.http.access import ANYBODY, SAFE_METHODS, Access, Caller
+from actonce.server.http.access import ANYBODY, OWNER, SAFE_METHODS, Access, Caller
 from actonce.server.http.allowances import Allowance, Allowances
-from actonce.server.http.bodies import read_body
+from actonce.server.http.bodies import convert_body, read_body
 from actonce.server.http.call import Call, wait_for_reply
 from actonce.server.http.msgpack_body import sends_msgpack
 from actonce.server.http.reach import check_reach, for_end_user
-from actonce.server.http.responses import Refused, error_response, json_response, response_to
+from actonce.server.http.responses import Refused, Unencoded, error_response, json_response, response_to
 from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.routes import load_table
 from actonce.server.http.streams import EventStreams
@@ -118,7 +123,45 @@ class HttpApi:
         return None
 
     async def _handle(self, request: HttpRequest, route: Route, caller: Caller, allowance: Allowance) -> HttpResponse:
-        call = Call(
+        call = self._call(request, route, caller, allowance)
+        arguments = route.path_arguments(request.path)
+        if route.body is bytes:
+            arguments["body"] = request.body
+        elif route.body is not None:
+            arguments["body"] = await call.work_on_body(partial(read_body, request, route))
+        try:
+            check_reach(call, arguments)
+            answer = await route.handler(call, **arguments)
+        except Refused as error:
+            return error_response(error.status, str(error))
+        return answer if isinstance(answer, HttpResponse) else json_response(200, answer)
+
+    async def answer_locally(self, asked: RouteCall) -> Any:
+        """Answer the program that embeds this replica. It has all rights, and no value is encoded on the way.
+
+        Raises:
+            ActonceError: the route refused it.
+        """
+        request = HttpRequest(asked.method, unquote(asked.path), asked.query, asked.headers, b"", loopback=True)
+        route = self._table.find(request.method, request.path)
+        assert route is not None, f"no route for {request.method} {request.path}"
+        call = replace(self._call(request, route, OWNER, Allowance(self._allowances, None)), is_local=True)
+        arguments = route.path_arguments(request.path)
+        if route.body is not None:
+            arguments["body"] = convert_body(asked.fields or {}, route, asked.invalid)
+        try:
+            answer = await route.handler(call, **arguments)
+        except Refused as error:
+            answer = error_response(error.status, str(error))
+        if not isinstance(answer, HttpResponse):
+            return answer
+        value = answer.value if isinstance(answer, Unencoded) else json.loads(answer.body)
+        if answer.status >= 400 and answer.status not in asked.allowed:
+            raise error_of(answer.status, answer.headers, value, value["error"])
+        return value
+
+    def _call(self, request: HttpRequest, route: Route, caller: Caller, allowance: Allowance) -> Call:
+        return Call(
             request=request,
             caller=caller,
             allowance=allowance,
@@ -130,19 +173,6 @@ class HttpApi:
             access=self.access,
             streams=self._streams,
         )
-        match = route.pattern.fullmatch(request.path)
-        assert match is not None
-        arguments: dict[str, Any] = match.groupdict()
-        if route.body is bytes:
-            arguments["body"] = request.body
-        elif route.body is not None:
-            arguments["body"] = await call.work_on_body(partial(read_body, request, route))
-        try:
-            check_reach(call, arguments)
-            answer = await route.handler(call, **arguments)
-        except Refused as error:
-            return error_response(error.status, str(error))
-        return answer if isinstance(answer, HttpResponse) else json_response(200, answer)
 
     async def _load_blob(self, ref: BlobRef, fetch: bool) -> bytes | ActonceError:
         load = partial(self._commands.load_blob, ref, fetch=fetch)

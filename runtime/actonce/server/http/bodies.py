@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import msgspec.json
 from msgspec import Meta
 
-from actonce.core.errors import PayloadInvalid
+from actonce.core.errors import ActonceError, PayloadInvalid
 from actonce.core.http_protocol import MSGPACK
 from actonce.server.http.json_body import parse_json
 from actonce.server.http.msgpack_body import parse_msgpack, sends_msgpack
@@ -52,13 +52,18 @@ def read_body(request: HttpRequest, route: Route) -> Any:
             body = parse_json(request.body)
         except (ValueError, RecursionError) as error:
             raise PayloadInvalid(f"the body is not JSON: {error}") from None
+    return convert_body(body, route, PayloadInvalid)
+
+
+def convert_body(body: object, route: Route, invalid: type[ActonceError]) -> Any:
+    """A parsed body as the type that the route declares. Raises `invalid` if it does not fit."""
     schema = object_schema(route.body)
     if isinstance(body, dict) and schema.get("additionalProperties", True):
         body = {name: body[name] for name in schema["properties"] if name in body}  # other keys need not even be text
     try:
         return msgspec.convert(body, route.body)
     except (msgspec.ValidationError, UnicodeError) as error:  # clients recognize the message by its start
-        raise PayloadInvalid(f"the body is {_outline(schema)}: {str(error)[:200]}") from None
+        raise invalid(f"the body is {_outline(schema)}: {str(error)[:200]}") from None
 
 
 @cache

@@ -17,7 +17,7 @@ from actonce.engine.queries import Queries
 from actonce.server.http.access import Access, Caller
 from actonce.server.http.allowances import Allowance
 from actonce.server.http.msgpack_body import accepts_msgpack, msgpack_response
-from actonce.server.http.responses import Refused, json_response
+from actonce.server.http.responses import Refused, Unencoded, json_response
 from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.streams import EventStreams
 from actonce.server.large_values import LargeValues, blob_bytes
@@ -42,6 +42,8 @@ class Call:
     values: LargeValues
     access: Access
     streams: EventStreams
+    is_local: bool = False
+    """It comes from a method of this `Replica`, and not through a connection."""
 
     @property
     def query(self) -> Mapping[str, str]:
@@ -84,6 +86,8 @@ class Call:
 
     async def encode(self, body: object, *, size: int) -> HttpResponse:
         """Answer with `size` bytes of stored values, in msgpack if the route offers it and the caller accepts it."""
+        if self.is_local:
+            return Unencoded(value=body)
         is_msgpack = MSGPACK in self.route.answers[200].media_types and accepts_msgpack(self.request)
         return await self.values.run(size, partial(msgpack_response if is_msgpack else json_response, 200, body))
 

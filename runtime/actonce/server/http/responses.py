@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Mapping
-from typing import TypedDict
+from dataclasses import dataclass
+from typing import Any, TypedDict
 
 from actonce.core import errors
 from actonce.core.http_protocol import ERROR_HEADER, JSON
@@ -52,6 +53,13 @@ class Refused(Exception):
     def __init__(self, status: int, reason: str) -> None:
         super().__init__(reason)
         self.status = status
+
+
+@dataclass(frozen=True, slots=True)
+class Unencoded(HttpResponse):
+    """An answer for a caller in this process."""
+
+    value: Any = None
 
 
 def json_response(status: int, body: object, headers: Mapping[str, str] | None = None) -> HttpResponse:

@@ -122,6 +122,12 @@ class Route:
         with_rest = re.sub(r"{(\w+)}(?!.*{)", r"(?P<\1>.*)", self.path.replace(".", r"\."))
         return re.compile(_PLACEHOLDER.sub(r"(?P<\1>[^/]*)", with_rest), re.DOTALL)
 
+    def path_arguments(self, path: str) -> dict[str, Any]:
+        """The values of the placeholders in one of its paths."""
+        match = self.pattern.fullmatch(path)
+        assert match is not None
+        return match.groupdict()
+
 
 class RouteTable:
     """Finds the route of a request."""

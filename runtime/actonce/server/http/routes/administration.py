@@ -5,9 +5,10 @@ from dataclasses import asdict
 from functools import partial
 from typing import Annotated, Any, NotRequired, TypedDict
 
-from msgspec import Struct
+from msgspec import Struct, to_builtins
 
 from actonce.core.auth.tokens import Scope
+from actonce.core.control_commands import Ordered
 from actonce.core.durations import read_seconds
 from actonce.core.errors import PayloadInvalid
 from actonce.core.http_protocol import CONFIRM_S, CONFIRM_S_MAX
@@ -18,7 +19,6 @@ from actonce.server.http.bodies import Duration, one_of, shown_as
 from actonce.server.http.call import Call
 from actonce.server.http.responses import Error, Refused, json_response
 from actonce.server.http.route import Answer, Route
-from actonce.tasks.control import Ordered
 from actonce.tasks.control_state import Target
 from actonce_crdt import Switch
 from actonce_crdt.fields import MODES
@@ -39,7 +39,7 @@ class Control(Struct, forbid_unknown_fields=True):
     mode: Annotated[str, one_of(*MODES)]
     kind: str | None = None
     replica: str | None = None
-    reason: str = ""
+    reason: Annotated[Any, shown_as(str)] = ""
     timeout_s: Duration = CONFIRM_S
 
 
@@ -57,8 +57,8 @@ class Unconfirmed(ControlResult, Error):
 )
 async def control(call: Call, body: Control) -> HttpResponse:
     """Pause, drain, stop, halt or resume."""
-    limit_s = read_seconds(body.timeout_s)
-    if limit_s is None or limit_s > CONFIRM_S_MAX:
+    limit_s = body.timeout_s if call.is_local else read_seconds(body.timeout_s)
+    if limit_s is None or (limit_s > CONFIRM_S_MAX and not call.is_local):  # a wait occupies a connection
         raise PayloadInvalid(f'the body is {{"mode": ..., "timeout_s": 0 to {CONFIRM_S_MAX:g} or absent}}')
     target = Target(body.kind, body.replica)
     given: list[Switch] = []
@@ -77,6 +77,8 @@ async def control(call: Call, body: Control) -> HttpResponse:
     facts = call.queries.control_result(confirmation)
     if confirmation.missing:  # the halt was ended before all had confirmed it
         return json_response(409, {"error": str(undone(confirmation)), **facts})
+    if "switch" in call.query:  # internal to the Python API, which returns the entry
+        return json_response(200, {**facts, "switch": to_builtins(confirmation.switch)})
     return json_response(200, facts)
 
 

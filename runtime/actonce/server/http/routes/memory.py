@@ -68,6 +68,8 @@ class MemoryValue(TypedDict):
 )
 async def read_memory(call: Call, name: NamePath) -> HttpResponse:
     """Read a value."""
+    if call.is_local:  # over HTTP, every release answers an invalid name with 404
+        check_text("the name", name, NAME_BYTES_MAX)
     value: object
     if "history" in call.query:
         value = call.queries.memory_history(name)

@@ -12,7 +12,7 @@ from actonce.server.http.access import Caller
 from actonce.server.http.call import Call
 from actonce.server.http.pages import LIMIT, read_limit
 from actonce.server.http.responses import json_response
-from actonce.server.http.route import NO_TOKEN, Answer, Parameter, Route
+from actonce.server.http.route import NO_TOKEN, WITH_MSGPACK, Answer, Parameter, Route
 from actonce_transports import HttpResponse
 
 
@@ -90,7 +90,7 @@ async def get_quotas(call: Call) -> QuotaReport:
 @Route(
     "GET /report",
     scope=Scope.READ,
-    answer={200: Answer("The report.", dict[str, Any])},
+    answer={200: Answer("The report.", dict[str, Any], WITH_MSGPACK)},
     parameters=(Parameter("limit", "The most archived tasks to examine.", LIMIT.type),),
 )
 async def get_partition_report(call: Call) -> HttpResponse:

@@ -1,5 +1,6 @@
 """Routes for schedules made at run time. Names travel in bodies, so that no proxy logs a user's text."""
 
+import sys
 from functools import partial
 from typing import Annotated, Any, TypedDict
 
@@ -85,7 +86,8 @@ async def create_schedule(call: Call, body: NewSchedule) -> HttpResponse:
         missed=body.missed,
         overlap=body.overlap,
     )
-    definition = await call.work_on_body(partial(call.queries.define_schedule, given, body.conversation))
+    define = partial(call.queries.define_schedule, given, body.conversation)
+    definition = await call.values.run(sys.maxsize, define)  # the payload's validators are users' code: in a thread
     row = await call.command(partial(call.commands.schedule, body.conversation, definition))
     return await call.encode(row, size=len(definition.payload))
 

@@ -1,0 +1,611 @@
+"""Every operation of `Replica`, the clients and their handles, written once.
+
+A new operation is a method here that sends a `RouteCall`, and its route in `server/http/routes/`. A `Replica` calls the
+route's handler without HTTP. `python -m tests.runtime.client.generate_blocking` then writes the blocking twin.
+
+For a client, "here" and "this replica" mean the replica that answers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable, Iterable
+from dataclasses import replace
+from datetime import datetime
+from functools import partial
+from typing import Any, Generic, TypeVar, overload
+
+import msgspec
+
+from actonce.client.erasure import EXPORT_WAIT_S, WAIT_S, await_erasure
+from actonce.client.exchange import part
+from actonce.client.session import ConversationRef, RouteCall, Session, Submission, TaskRef
+from actonce.core.auth.conversation_tokens import LIFETIME
+from actonce.core.control_commands import Mode, Ordered
+from actonce.core.durations import Duration
+from actonce.core.errors import (
+    MemoryInvalid,
+    NoSuchTarget,
+    NoSuchTask,
+    PayloadInvalid,
+    PayloadTooLarge,
+    ScheduleInvalid,
+    TaskFailed,
+    UnknownKind,
+)
+from actonce.core.http_protocol import CONFIRM_S, CONFIRM_S_MAX, ROWS_MAX
+from actonce.core.naming import Key, as_seconds, as_text, key_text
+from actonce.core.values.payloads import pack_payload
+from actonce.core.values.typed import Packed
+from actonce_crdt import Switch
+
+Result = TypeVar("Result")
+TaskHandle = TypeVar("TaskHandle")
+
+
+class TaskOperations:
+    """The methods of a handle."""
+
+    id: str
+    new: bool
+    """False if the task existed before this `submit`, or if a client's retry met its own attempt under a given key."""
+
+    def __init__(self, session: Session, task: str, *, new: bool, exists: bool, owner: str = "") -> None:
+        if not isinstance(task, str):
+            raise PayloadInvalid(f"{task!r} is no task id")
+        self._session = session
+        self._task = TaskRef(task, exists, owner)
+        self.id = task
+        self.new = new
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.id!r})"
+
+    @overload
+    async def result(self, timeout_s: Duration | None = None, *, returns: type[Result]) -> Result: ...
+    @overload
+    async def result(self, timeout_s: Duration | None = None, *, returns: Any = None) -> Any: ...
+    async def result(self, timeout_s: Duration | None = None, *, returns: Any = None) -> Any:
+        """Return the handler's result, from whichever replica ran it. Without `timeout_s` it waits indefinitely,
+        even for a task that is never submitted.
+
+        Args:
+            returns: the result's type, such as a dataclass or `list[Answer]`. Without it, a `Replica` uses the
+                handler's annotation, and a client returns plain data.
+
+        Raises:
+            TaskFailed: the last attempt failed; the message is its error.
+            PayloadInvalid: the result does not fit its type; the message has the field's path.
+            TimeoutError: no outcome within `timeout_s`. Until then, a client waits out an outage of all replicas.
+            Unreachable: without `timeout_s`, no replica answered for the client's own `timeout_s`.
+            ValueUnavailable: the result is large, and no reachable replica has an intact copy.
+        """
+        limit_s = as_seconds(timeout_s, name="timeout_s")
+        ok, value = await self._session.backend_for(self._task).outcome(self.id, limit_s, returns)
+        if not ok:
+            raise TaskFailed(f"task {self.id!r} failed: {value!s}")
+        return value
+
+    def stream(self, *, allow_gaps: bool = False) -> AsyncGenerator[Any, None]:
+        """Iterate over the values that the handler passes to `ctx.emit`, from the first one until the task has an
+        outcome, wherever it runs. A failed task ends its stream too: `result` tells how it went.
+
+        A `StreamReset` among them means that the handler has started again: discard what came before it. If a
+        client's replica fails, reading continues on another, and no event is repeated or skipped.
+
+        Args:
+            allow_gaps: skip events that are no longer kept, in place of raising `StreamLost`.
+
+        Raises:
+            StreamLost: the reader is more than 8 MiB behind, the task finished over 5 minutes ago, or the replica
+                that finished it is gone.
+            NoSuchTask: the task is still unknown here after 2 seconds.
+            NotSettled: this replica has not caught up with the mesh.
+            NeedsUpgrade: the mesh still has replicas of release 0.1.0.
+        """
+        return self._session.backend_for(self._task).stream(self._task, allow_gaps)
+
+    async def signal(self, name: str, value: object = None, *, key: Key | None = None) -> bool:
+        """Send a value to the task's `ctx.wait_for(name)`. It is kept until the handler waits for it.
+
+        Returns once the signal is on disk here and one live peer, if there is one, has read it: True if it is new, and
+        False if it repeats an earlier one, which may be a client's own unanswered attempt.
+
+        Args:
+            key: signals with the same name and key are one. Without a key, a signal that equals the previous one of
+                its name is a repeat, unless the task is waiting for that name again.
+
+        Raises:
+            NoSuchTask: this replica does not know the task.
+            WrongState: the task has finished, was cancelled, or has received 1,000 signals.
+            KeyReused: the key was used with another value.
+            PayloadInvalid, PayloadTooLarge: the name, the key or the value cannot be stored.
+            NeedsUpgrade, NotSettled: as the message says. After NotSettled, repeat the call.
+        """
+        packed = Packed(pack_payload("the value", value, with_notes=True))
+        backend = self._session.backend_for(self._task)
+        identity = {"request_id": backend.request_id()} if key is None else {"key": key_text(key)}
+        fields = {"task": self.id, "name": as_text(name), **identity, "value": packed}
+        call = RouteCall(
+            method="POST", path="/signal", subject=self._task, fields=fields, expect=("new",), advice="send it again"
+        )
+        return bool((await backend.call(call))["new"])
+
+    async def cancel(self) -> str:
+        """Cancel the task. It gets no further attempt, and none of its effects leaves once its replica has read the
+        cancellation.
+
+        Returns "cancelled", or the state in which the task had already ended: "done", "failed", "aside"
+        (quarantined), "cancelled", "late", "skipped", "dropped" or "interrupted". `result` then raises TaskFailed,
+        unless the task is done or skipped. A message that a turn has taken stands for that turn.
+
+        Raises:
+            NoSuchTask: this replica does not know the task.
+            WrongState: the task is a polled source. Hold it with `replica.control("pause", kind="poll:NAME")`.
+            NotSettled: the command was not stored and replicated within `submit_timeout_s`. Repeat it.
+        """
+        return await self._state("POST", "cancel")
+
+    async def retry(self) -> str:
+        """Run a failed, quarantined, cancelled or dropped task again. Effects that it posted are not posted again.
+
+        Raises:
+            WrongState: it did not fail.
+            NoSuchTask, NotSettled: as `cancel`.
+        """
+        return await self._state("POST", "retry", repeatable=False)
+
+    async def drop(self) -> str:
+        """Remove a failed task from the dead letters.
+
+        Raises:
+            WrongState: it did not fail.
+            NoSuchTask, NotSettled: as `cancel`.
+        """
+        return await self._state("POST", "drop", repeatable=False)
+
+    async def status(self) -> str:
+        """The task's state as `actonce tasks` shows it, such as "open", "running", "done" or "failed".
+
+        Raises:
+            NoSuchTask: as `cancel`.
+        """
+        return await self._state("GET", "explain")
+
+    async def _state(self, method: str, route: str, *, repeatable: bool = True) -> str:
+        path = f"/{route}/{part(self.id)}"
+        call = RouteCall(method=method, path=path, subject=self._task, expect=("state",), repeatable=repeatable)
+        return str((await self._session.call(call))["state"])
+
+
+class Operations(Generic[TaskHandle]):
+    """The methods of `Replica` and `Client`."""
+
+    def __init__(self, session: Session, make_handle: Callable[..., TaskHandle]) -> None:
+        self._session = session
+        self._make_handle = make_handle
+
+    # Tasks
+
+    async def submit(
+        self,
+        kind: str,
+        payload: object,
+        *,
+        key: Key | None = None,
+        priority: int = 0,
+        delay: Duration | None = None,
+        not_before: datetime | str | float | None = None,
+        after: Iterable[str | TaskHandle] = (),
+        first_counts: bool = False,
+        conversation: Key | None = None,
+    ) -> TaskHandle:
+        """Submit a task. Returns once it is on disk here and one live peer, if there is one, has read it.
+
+        Args:
+            key: submissions with the same `kind` and `key` are one task, wherever and however often they arrive
+                (with placement="local", one on each replica). Without a key, each call creates a new task. A key is
+                text, an integer or a UUID; 7 and "7" are the same.
+            priority: from -1000 to 1000. Each replica starts its highest-priority tasks first. There is no order
+                between tasks on different replicas.
+            delay, not_before: start this much later, or not before this time (with its zone, or as unix
+                seconds), by the wall clock of the replica that gets the task.
+            after: ids or handles of tasks that must have a result first. If one of them fails, so does this task. It
+                waits indefinitely for a task that is never submitted; `explain` shows that.
+            first_counts: accept a different payload under the same key and keep the first. Use it for events that
+                each replica receives itself, with small differences.
+            conversation: make the task a turn of the conversation with this key, whatever the kind's `conversation`
+                function says. For a turn, the call returns once every member has read it, so a turn that is submitted
+                afterwards, on any replica, runs later.
+
+        Raises:
+            UnknownKind, PayloadInvalid, PayloadTooLarge, KeyReused: the task was refused and nothing was stored.
+            Draining: the same, because of a drain command, until it is resumed.
+            Overloaded: the same, because a limit is reached. Submit it again after `retry_after_s`.
+            ValueUnavailable: the payload is large and the disk is full; the task was not submitted.
+            NotSettled: the task was not stored and replicated within `submit_timeout_s`, or this replica is
+                excluded, or is cut off and the task is a guarded turn; the message says why. It may still be accepted,
+                so submit it again with the same key. A client's message has the key that it generated.
+            NeedsUpgrade: a client's replicas run release 0.1.0, whose HTTP API cannot take this payload or option.
+        """
+        if isinstance(after, str) or not hasattr(after, "__iter__"):
+            raise PayloadInvalid(f"after={after!r}: use a list of task ids or handles, as [{after!r}]")
+        submission = Submission(
+            kind=kind,
+            payload=payload,
+            key=None if key is None else key_text(key),
+            priority=priority,
+            delay=delay,
+            not_before=not_before,
+            after=[getattr(one, "id", one) for one in after],
+            first_counts=first_counts,
+            conversation=conversation,
+        )
+        task, new = await self._session.backend_for(submission).submit(submission)
+        return self._make_handle(self._session, task.id, new=new, exists=True, owner=task.owner)
+
+    def handle(self, task: str) -> TaskHandle:
+        """The handle of a task by its id, wherever it was submitted. It does not check that the task exists."""
+        return self._make_handle(self._session, task, new=False, exists=False)
+
+    def _task_operations(self, task: str) -> TaskOperations:
+        return TaskOperations(self._session, task, new=False, exists=False)
+
+    @overload
+    async def result(self, task: str, timeout_s: Duration | None = None, *, returns: type[Result]) -> Result: ...
+    @overload
+    async def result(self, task: str, timeout_s: Duration | None = None, *, returns: Any = None) -> Any: ...
+    async def result(self, task: str, timeout_s: Duration | None = None, *, returns: Any = None) -> Any:
+        """`Handle.result` by task id."""
+        return await self._task_operations(task).result(timeout_s, returns=returns)
+
+    def stream(self, task: str, *, allow_gaps: bool = False) -> AsyncGenerator[Any, None]:
+        """`Handle.stream` by task id."""
+        return self._task_operations(task).stream(allow_gaps=allow_gaps)
+
+    async def signal(self, task: str, name: str, value: object = None, *, key: Key | None = None) -> bool:
+        """`Handle.signal` by task id."""
+        return await self._task_operations(task).signal(name, value, key=key)
+
+    async def cancel(self, task: str) -> str:
+        """`Handle.cancel` by task id."""
+        return await self._task_operations(task).cancel()
+
+    @overload
+    async def status(self, task: None = None) -> dict[str, Any]: ...
+    @overload
+    async def status(self, task: str) -> str: ...
+    async def status(self, task: str | None = None) -> dict[str, Any] | str:
+        """What `actonce status --json` shows: the replicas, the tasks by state, and the warnings under "degraded".
+
+        With a task id, it is `Handle.status`.
+        """
+        if task is not None:
+            return await self._task_operations(task).status()
+        return dict(await self._session.call(RouteCall(path="/status", expect=("replica",))))
+
+    async def explain(self, task: str) -> dict[str, Any] | None:
+        """What `actonce explain --json` shows for a task, such as its "state"; None if it is unknown here.
+
+        Raises:
+            ArchiveDamaged: the task's archive row is damaged, and no peer has repaired it yet.
+        """
+        subject = TaskRef(self._task_operations(task).id)
+        call = RouteCall(path=f"/explain/{part(task)}", subject=subject, expect=("state",))
+        try:
+            return dict(await self._session.call(call))
+        except NoSuchTask:
+            return None
+
+    # The mesh
+
+    async def control(
+        self,
+        mode: Mode,
+        *,
+        kind: str | None = None,
+        replica: str | None = None,
+        reason: str = "",
+        timeout_s: Duration | None = None,
+    ) -> Ordered:
+        """Issue a control command for the agent, one task kind or one replica.
+
+        The modes are "run" (resume), "drain", "pause", "stop" and "halt" (emergency stop). Every replica obeys the
+        command when it reads it, and a replica that was away does so before its first effect.
+
+        A "halt" returns once every live replica has closed its gate; no effect leaves any of them until a "run".
+        Other commands return once they are on disk here and one live peer, if there is one, has read them.
+
+        Raises:
+            NoSuchTarget: no such kind or replica is known.
+            PayloadInvalid: both a kind and a replica were given, or the reason cannot be stored, or a client's
+                `timeout_s` is above a minute.
+            WrongState: the target is halted, and only "run" ends that.
+            NotConfirmed: some replicas did not confirm a halt within `timeout_s` (default 10 s), in which case it
+                stays in force, or before it was ended. The error names them.
+            NotSettled: another command was not stored and replicated in that time; or this replica is new and has
+                not yet read the earlier commands.
+        """
+        limit_s = CONFIRM_S if timeout_s is None else max(0.0, as_seconds(timeout_s, name="timeout_s"))
+        for name in (kind, replica):
+            if not isinstance(name, str | None):
+                raise NoSuchTarget(f"{name!r} is not the name of a kind or a replica")
+        call = RouteCall(
+            method="POST",
+            path="/control",
+            query={"switch": "1"},
+            fields={"mode": mode, "kind": kind, "replica": replica, "reason": reason, "timeout_s": limit_s},
+            legacy_body=True,
+            expect=("target", "confirmed", "beyond"),
+            wait_s=min(limit_s, CONFIRM_S_MAX),
+            repeatable=False,
+        )
+        answer = await self._session.call(call)
+        if "switch" in answer:
+            switch = msgspec.convert(answer["switch"], Switch)
+        else:  # releases up to 0.3.0 do not tell the entry's stamp, author and numbers
+            switch = Switch(answer["target"], stamp=0, author="", number=0, mode=mode, over=(), reason=reason)
+        return Ordered(switch, confirmed=tuple(answer["confirmed"]), missing=(), beyond=tuple(answer["beyond"]))
+
+    async def report(self) -> dict[str, Any]:
+        """The partition report: what was done on both sides of a partition, and what is in doubt. It is equal on all
+        synced replicas. See `actonce.engine.status.partition_report`.
+        """
+        return dict(await self._session.call(RouteCall(path="/report")))
+
+    # Memory
+
+    async def recall(self, name: str, *, after: str = "") -> dict[str, Any] | None:
+        """The value in the agent's memory under a name, as far as this replica knows; None if there is none.
+
+        The result is that of `actonce memory get --json`: "name", "shape" ("register", "map", "set", "list",
+        "counter" or "text"), "value" and "conflicts". The author is under "source" for a register, and under
+        "sources", by member, for the other shapes except a counter. This only reads: handlers write with
+        `ctx.memory`. A collection above 8 MiB or 100,000 members comes in pages: pass the "next" of one as `after`.
+
+        Raises:
+            MemoryInvalid: `name` is not a valid name.
+            ArchiveDamaged: its data is being repaired; try again.
+        """
+        text = as_text(name)
+        if not isinstance(text, str) or not text:
+            raise MemoryInvalid(f"the name is {name!r}: it must be printable text of at least one character")
+        call = RouteCall(path=f"/memory/{part(text)}", query={"after": after}, exact=True, expect=("value",))
+        return await self._session.find(call, absent="nothing is remembered")
+
+    async def memory_names(self, prefix: str = "", *, limit: int = 100, after: str = "") -> list[dict[str, Any]]:
+        """The rows of `actonce memory ls --json`, by name. For the next page, pass the last "name" as `after`."""
+        if type(limit) is not int or not 1 <= limit <= ROWS_MAX:
+            raise MemoryInvalid(f"limit={limit!r}: use an integer from 1 to {ROWS_MAX:,}")
+        call = RouteCall(path="/memory", query=_query(prefix=prefix), row_key="name")
+        rows = await self._rows(call, after=after, limit=limit, cursor="name")
+        return [row for row in rows if row["name"] > after]  # release 0.1.0 ignores `after`: paging must still end
+
+    # Conversations
+
+    async def conversations(
+        self, kind: str | None = None, *, after: str = "", limit: int = 100
+    ) -> list[dict[str, Any]]:
+        """The conversations with memory or unfinished turns, as `actonce conversations list --json` shows them.
+
+        They are sorted by their id, "kind/key". For the next page, pass the last row's "conversation" as `after`.
+
+        Raises:
+            PayloadInvalid: `after` is no text, or `limit` is not a positive integer.
+        """
+        call = RouteCall(path="/conversations", query=_query(kind=kind), row_key="conversation")
+        return await self._rows(call, after=after, limit=limit, cursor="conversation")
+
+    async def conversation(
+        self, kind: str, key: Key, *, name: str | None = None, after: str = ""
+    ) -> dict[str, Any] | None:
+        """A conversation, as far as this replica knows it; None if it has neither memory nor unfinished turns.
+
+        The result is a row of `conversations`, with "memory": for each name, what `recall` gives. It holds up to 100
+        names and 1,000 members of each. Pass its "next" as `after` for more names. For more members, pass `name`, and
+        the "next" of that name as `after`.
+
+        Raises:
+            PayloadInvalid, MemoryInvalid: the key or the name is invalid.
+            ArchiveDamaged: its data is being repaired; try again.
+        """
+        _check_after(after)
+        if not isinstance(as_text(name), str | None):
+            raise MemoryInvalid(f"the name is {name!r}: it must be printable text of at least one character")
+        call = replace(_about("GET", "conversations", kind, key, expect="memory"), query=_query(after=after, name=name))
+        return await self._session.find(call, absent="no conversation")
+
+    async def delete_conversation(self, kind: str, key: Key) -> bool:
+        """Cancel a conversation's unfinished turns and delete its memory. Returns whether there was either.
+
+        A turn that is submitted afterwards finds the memory empty. The payloads, steps and results of past turns stay
+        until their retention ends.
+
+        Raises:
+            PayloadInvalid: the key is invalid.
+            NotSettled: it was not done within `submit_timeout_s`. Repeat it.
+        """
+        call = replace(_about("DELETE", "conversations", kind, key, expect="cancelled"), repeatable=False)
+        return await self._session.find(call, absent="no conversation") is not None
+
+    async def conversation_token(self, kind: str, key: Key, *, expires_in: Duration = LIFETIME) -> str:
+        """A token with which an end user can send to, read, stream, stop and approve in one conversation of a chat.
+
+        Every replica accepts it, and nothing is written. The conversation need not exist yet. A client needs the scope
+        "submit" or "chat", and the token ends with that client's own token or secret at the latest.
+
+        Raises:
+            UnknownKind: the kind is not declared with `Agent.chat`.
+            PayloadInvalid: the key is invalid, or `expires_in` is not a duration of at most 24 hours.
+        """
+        _check_chat_kind(kind)
+        call = RouteCall(
+            method="POST",
+            path="/conversation-tokens",
+            subject=_conversation(kind, key),
+            fields={"kind": kind, "conversation": key_text(key), "expires_in": expires_in},
+            expect=("token",),
+        )
+        return str((await self._session.call(call))["token"])
+
+    async def revoke_conversation_tokens(self, kind: str, key: Key) -> None:
+        """End all tokens that were minted for a conversation so far, with their open streams. Its turns go on.
+
+        It returns once every live member refuses them.
+
+        Raises:
+            UnknownKind: the kind is not declared with `Agent.chat`.
+            PayloadInvalid: the key is invalid.
+            NeedsUpgrade: the mesh is below version 4.
+            NotSettled: it was not replicated within `submit_timeout_s`. Repeat it.
+        """
+        _check_chat_kind(kind)
+        await self._session.call(_about("DELETE", "conversation-tokens", kind, key, expect="conversation"))
+
+    async def erase_conversation(self, kind: str, key: Key, *, wait: Duration = WAIT_S) -> dict[str, Any]:
+        """Remove a conversation's turns, descendants, memory and schedules from the disks of all replicas.
+
+        It waits up to `wait` for the replicas that are up, and returns `erasure` with "found": whether the
+        conversation was known. The erasure is complete when "pending" is empty, and goes on by itself until then.
+
+        Raises:
+            PayloadInvalid: the key is invalid.
+            NeedsUpgrade: the mesh is below version 3.
+            NotSettled: it was not begun within `submit_timeout_s`. Repeat it.
+        """
+        wait_s = as_seconds(wait, name="wait") or 0.0
+        call = _about("POST", "erasures", kind, key, expect="pending")
+        backend = self._session.backend_for(call.subject)
+        read = partial(self.erasure, kind, key)
+        return await await_erasure(await backend.call(call), read, wait_s=wait_s, now=backend.now, sleep=backend.sleep)
+
+    async def erasure(self, kind: str, key: Key) -> dict[str, Any] | None:
+        """The progress of a conversation's latest erasure; None if there was none.
+
+        "finished" and "pending" list the replicas by name, and "absent" the pending ones that are out of reach.
+        """
+        return await self._session.find(_about("GET", "erasures", kind, key, expect="pending"), absent="no erasure")
+
+    async def export_conversation(self, kind: str, key: Key) -> dict[str, Any] | None:
+        """What `actonce conversations export` prints: its "memory" and its "tasks". None if nothing is stored.
+
+        Raises:
+            NotSettled, ArchiveDamaged, ValueUnavailable: a part cannot be read now; try again.
+        """
+        call = replace(_about("GET", "exports", kind, key, expect="tasks"), wait_s=EXPORT_WAIT_S)
+        return await self._session.find(call, absent="no conversation")
+
+    # Schedules
+
+    async def schedule(
+        self,
+        name: str,
+        kind: str,
+        payload: object = None,
+        *,
+        cron: str | None = None,
+        every: Duration | None = None,
+        at: datetime | str | float | None = None,
+        tz: str | None = None,
+        missed: str | None = None,
+        overlap: str = "skip",
+        conversation: str | None = None,
+    ) -> dict[str, Any]:
+        """Create or replace a schedule, as `Context.schedule` does. `conversation` is an id, such as "chat/ada".
+
+        Raises:
+            ScheduleInvalid, NeedsUpgrade, Overloaded: nothing changed.
+            NotSettled: it was not confirmed within `submit_timeout_s`. Repeat it.
+        """
+        try:
+            packed = Packed(pack_payload("the payload", payload, with_notes=True))
+        except (PayloadInvalid, PayloadTooLarge) as error:
+            raise ScheduleInvalid(str(error)) from None
+        rules = {"cron": cron, "every": every, "at": at, "tz": tz, "missed": missed, "overlap": overlap}
+        call = RouteCall(
+            method="POST",
+            path="/schedules",
+            subject=_schedule_owner(conversation),
+            fields={"name": name, "kind": kind, "conversation": conversation, **rules, "payload": packed},
+            invalid=ScheduleInvalid,
+            expect=("next",),
+        )
+        return dict(await self._session.call(call))
+
+    async def unschedule(self, name: str, *, conversation: str | None = None) -> bool:
+        """Delete a schedule, and end its unfinished occurrences. Returns whether there was one."""
+        return await self._change_schedule("delete", name, conversation)
+
+    async def pause_schedule(self, name: str, *, conversation: str | None = None) -> bool:
+        """Pause a schedule, whose occurrences then count as missed. Returns whether there is one."""
+        return await self._change_schedule("pause", name, conversation)
+
+    async def resume_schedule(self, name: str, *, conversation: str | None = None) -> bool:
+        """Resume a schedule. Returns whether there is one."""
+        return await self._change_schedule("resume", name, conversation)
+
+    async def schedules(
+        self, conversation: str | None = None, *, after: str = "", limit: int = 100
+    ) -> list[dict[str, Any]]:
+        """The schedules made at run time, or those of one conversation, as `Context.schedules` lists them.
+
+        For the next page, pass the last row's "cursor" as `after`. One that fires meanwhile may be listed again.
+        """
+        query = _query(conversation=conversation)
+        call = RouteCall(path="/schedules/created", subject=_schedule_owner(conversation), query=query, row_key="name")
+        return await self._rows(call, after=after, limit=limit, cursor="cursor")
+
+    async def _change_schedule(self, verb: str, name: str, conversation: str | None) -> bool:
+        call = RouteCall(
+            method="POST",
+            path=f"/schedules/{verb}",
+            subject=_schedule_owner(conversation),
+            fields={"conversation": conversation, "name": name},
+            expect=("found",),
+        )
+        return bool((await self._session.call(call))["found"])
+
+    async def _rows(self, call: RouteCall, *, after: str, limit: int, cursor: str) -> list[dict[str, Any]]:
+        """Up to `limit` rows of a listing, from as many pages as that takes. `cursor` is the rows' key for `after`."""
+        _check_after(after)
+        if type(limit) is not int or limit < 1:
+            raise PayloadInvalid(f"limit={limit!r}: use a positive integer")
+        rows: list[dict[str, Any]] = []
+        while True:
+            query = {**call.query, "limit": str(min(limit - len(rows), ROWS_MAX)), "after": after}
+            page = await self._session.call(replace(call, query=query))
+            rows += page
+            if len(page) < ROWS_MAX or len(rows) >= limit:
+                return rows
+            after = page[-1][cursor]
+
+
+def _conversation(kind: str, key: Key) -> ConversationRef:
+    return ConversationRef(_text(kind) + "/" + key_text(key))
+
+
+def _about(method: str, route: str, kind: str, key: Key, *, expect: str) -> RouteCall:
+    """The call of a route whose path ends with a conversation."""
+    path = f"/{route}/{part(_text(kind))}/{part(key_text(key))}"
+    return RouteCall(method=method, path=path, subject=_conversation(kind, key), expect=(expect,))
+
+
+def _schedule_owner(conversation: str | None) -> ConversationRef | None:
+    return ConversationRef(_text(conversation)) if conversation else None
+
+
+def _query(**parameters: object) -> dict[str, str]:
+    return {name: _text(value) for name, value in parameters.items() if value is not None}
+
+
+def _text(value: object) -> str:
+    return value if isinstance(value, str) else str(value)  # `str` would give the name of a string enum's member
+
+
+def _check_chat_kind(kind: object) -> None:
+    if not isinstance(kind, str) or "/" in kind:  # in a path, the rest would be taken for a part of the key
+        raise UnknownKind(f"{kind!r} is not the kind of a chat")
+
+
+def _check_after(after: object) -> None:
+    if not isinstance(after, str):
+        raise PayloadInvalid(f"after={after!r}: use the text with which the previous page ended")
