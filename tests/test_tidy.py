@@ -88,6 +88,25 @@ BLACK_BOX = (
 # Agents that must stay as they were when a release stored their data.
 RELEASED_AGENTS = ("tests/release/release-",)
 
+# Who may read `ledger.tasks.resident`, which lacks dormant and archived tasks. Paths are below runtime/actonce/.
+RESIDENT_READERS = (
+    # Scheduling, and its indexes.
+    "tasks/",
+    "engine/census.py",
+    "engine/dry_run/runs.py",
+    "engine/engine.py",
+    "features/memory/merges.py",
+    "features/schedules/due.py",
+    "features/schedules/occurrences.py",
+    # Guards: of tasks, of permits (a reclaim never leaves RAM), and against founding a second mesh.
+    "guards/",
+    "features/quotas/leases.py",
+    "mesh/bootstrap.py",
+    # Compaction, and what checks and measures it.
+    "mesh/compaction.py",
+    "lab/",
+)
+
 Rule = Callable[[Path], Iterator[str]]
 
 
@@ -211,6 +230,26 @@ def reaching_through_engine(root: Path) -> Iterator[str]:
                 yield f"{name}:{node.lineno}: reaches for {ast.unparse(node)}; add it to Queries or Commands"
 
 
+def resident_tasks(root: Path) -> Iterator[str]:
+    """Outside storage the table of tasks in RAM has one name, and few readers."""
+    for name, tree in modules(root, ("runtime/actonce",)):
+        short = name.removeprefix("runtime/actonce/")
+        if short.startswith("storage/"):
+            continue
+        nodes = list(ast.walk(tree))
+        copies = (node for node in nodes if isinstance(node, ast.Assign) and isinstance(node.value, ast.Attribute))
+        aliases = {(ast.unparse(node.targets[0]), ast.unparse(node.value)) for node in copies}
+        for node in nodes:
+            if not isinstance(node, ast.Attribute) or node.attr not in ("tasks", "resident"):
+                continue
+            owner = ast.unparse(node.value)
+            for meaning in (owner, *(value for alias, value in aliases if alias == owner)):
+                path = f"{meaning}.{node.attr}"
+                is_forbidden = path.endswith("tasks.resident") and not short.startswith(RESIDENT_READERS)
+                if is_forbidden or path.endswith("ledger.state.tasks"):
+                    yield f"{name}:{node.lineno}: {path} lacks dormant and archived tasks; ask ledger.tasks"
+
+
 def undeclared(root: Path) -> Iterator[str]:
     """What is there only because another package needs it may be another version any day."""
     project = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))["project"]
@@ -289,6 +328,7 @@ RULES: tuple[Rule, ...] = (
     runtime_cycles,
     banned_imports,
     reaching_through_engine,
+    resident_tasks,
     undeclared,
     sleeping_tests,
     imported_tests,
@@ -333,6 +373,9 @@ PLANTED: tuple[tuple[Rule, dict[str, str], str], ...] = (
     (banned_imports, {"crdt/actonce_crdt/a.py": "import asyncio.events as e"}, "imports asyncio.events;"),
     (reaching_through_engine, {"runtime/actonce/cli/a.py": "engine.stop()\nengine.ledger.state"}, "a.py:2: reaches"),
     (reaching_through_engine, {"runtime/actonce/server/http/a.py": "self._engine.follow"}, "self._engine.follow;"),
+    (resident_tasks, {"runtime/actonce/features/a.py": "self._ledger.tasks.resident"}, "tasks.resident lacks"),
+    (resident_tasks, {"runtime/actonce/tasks/a.py": "ledger.tasks.resident\nledger.state.tasks"}, "a.py:2: "),
+    (resident_tasks, {"runtime/actonce/engine/a.py": "state = engine.ledger.state\nstate.tasks"}, "a.py:2: "),
     (undeclared, {"crdt/actonce_crdt/a.py": "import json, h2.config"}, "a.py:1: imports h2.config"),
     (sleeping_tests, {"tests/crdt/test_a.py": "import time\ntime.sleep(0.1)"}, "test_a.py:2: sleeps"),
     (sleeping_tests, {"tests/test_a.py": "from asyncio import sleep"}, "import the module"),

@@ -83,7 +83,7 @@ class Lab(Cluster):
     async def done(self, timeout_s: float = WAIT_S) -> bool:
         """Wait until no task is open and all documents are equal."""
         return await self.until(
-            lambda: not any(e.dormancy.open_count() for e in self.live()) and self.converged(), timeout_s
+            lambda: not any(e.ledger.tasks.open_count() for e in self.live()) and self.converged(), timeout_s
         )
 
     async def quiet(self, timeout_s: float = WAIT_S) -> bool:
@@ -154,7 +154,7 @@ class Lab(Cluster):
         lines = [f"seed {self.seed}, {self.loop.time():.3f} s; failures {self.failures}"]
         for engine in self.live():
             until = engine.membership.act_until() - engine.world.now()
-            lines.append(f"{engine.me} acts for {until:.3f} s, open {engine.dormancy.open_tasks()}")
+            lines.append(f"{engine.me} acts for {until:.3f} s, open {engine.ledger.tasks.open()}")
             lines.append(f"    {engine.membership.view}")
             lines += [f"    {at - 1_700_000_000:.3f} {text}" for at, text in list(engine.notes)[-20:]]
         lines += [str(post) for post in self.feed.posts if post.key in self.twice()]
@@ -194,4 +194,4 @@ def dice(seed: int, part: str) -> random.Random:
 
 def _is_done(engine: Engine) -> bool:
     written = engine.ledger.durable_clock == engine.ledger.next_clock
-    return not engine.dormancy.open_count() and engine.executor.idle and written
+    return not engine.ledger.tasks.open_count() and engine.executor.idle and written

@@ -155,7 +155,7 @@ def _option(message: Message, question: Question) -> str | None:
 def _open_questions(services: SourceServices, message: str, conversation: str) -> list[_Open]:
     """On the engine thread. None for a known message. Those that a `ctx.next_message` supersedes are left out."""
     ledger = services.ledger
-    turns = {task: ledger.task(task) for task in services.turns.turns(conversation)}
+    turns = {task: ledger.task(task) for task in ledger.tasks.turns_of(conversation)}
     if not turns or ledger.task(message).task is not None:
         return []
     waits = [(task, one) for task, state in turns.items() if state.waiting for one in state.waiting.waits]

@@ -122,7 +122,7 @@ class Census:
             self._dirty.update(*self._queued_since_s.values())
         if not self._dirty:
             return
-        tasks = self._ledger.state.tasks
+        tasks = self._ledger.tasks.resident
         arrivals: dict[Group, list[Position]] = {}
         departures: dict[Group, list[Position]] = {}
         for _ in range(len(self._dirty) if limit is None else min(limit, len(self._dirty))):

@@ -203,7 +203,7 @@ class Queries:
             members=len(engine.membership.view.members),
             may_act=reporting.may_act(engine),
             degraded=len(self.warnings()),
-            tasks_open=engine.dormancy.open_count(),
+            tasks_open=engine.ledger.tasks.open_count(),
             tasks_running=len(engine.executor.running),
             slots_free=engine.executor.free,
             document_entries=ledger.document.entry_count,

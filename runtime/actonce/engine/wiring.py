@@ -99,6 +99,7 @@ from actonce.storage.archive import Archive
 from actonce.storage.archive_rows import subject
 from actonce.storage.ledger import Ledger
 from actonce.storage.retention import RetentionRules
+from actonce.storage.tasks import Scheduled
 from actonce.tasks.admission import Admission
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.cancellations import Cancellations
@@ -427,7 +428,7 @@ class Parts:
             turns=self.turns,
         )
         self.census = Census(ledger=self.ledger, sleepers=self.claims.sleepers, turns=self.turns, wall=self.world.wall)
-        self.throughput = Throughput(ledger=self.ledger, unfinished=self.dormancy.open_count, wall=self.world.wall)
+        self.throughput = Throughput(ledger=self.ledger, unfinished=self.ledger.tasks.open_count, wall=self.world.wall)
         self.admission = Admission(
             world=self.world,
             settings=self.settings,
@@ -446,7 +447,11 @@ class Parts:
             admission=self.admission,
             turns=self.turns,
             turn_limits=TurnLimits(
-                world=self.world, settings=self.settings, admission=self.admission, turns=self.turns
+                world=self.world,
+                settings=self.settings,
+                admission=self.admission,
+                tasks=self.ledger.tasks,
+                turns=self.turns,
             ),
         )
         self.confirmations = Confirmations(
@@ -830,6 +835,7 @@ class Parts:
         self._subscribe(wake=wake, fail=fail)
 
     def _register_providers(self, perform: Callable[[HandlerServices, Run], Cancel]) -> None:
+        self.ledger.tasks.scheduled.register(Scheduled(self.claims.open, self.claims.sleepers.kinds, self.turns.queued))
         self.ledger.side_rows.register(self.texts)
         self.ledger.batch.in_flight.register(self.barrier)
         self.ledger.holdout_source.register(self.versions)

@@ -195,7 +195,7 @@ class Fenced:
 
     def waiting(self, task: str) -> str:
         """The wait reason of a task, or "" if it is not waiting for a lock."""
-        state = self._ledger.state.tasks.get(task)
+        state = self._ledger.tasks.resident.get(task)
         hold = self.holds_of.get(task)
         if state is None or state.task is None or state.done is not None or state.task.kind not in self._retention_s:
             return ""

@@ -96,7 +96,7 @@ class Majority:
 
     def until(self, run: Run) -> float:
         version = self._electorate.version
-        state = self._ledger.state.tasks.get(run.task)
+        state = self._ledger.tasks.resident.get(run.task)
         if version is None or state is None:
             return -math.inf
         return self._contact(state, version, run.epoch) + self._window_s
@@ -120,7 +120,7 @@ class Majority:
 
     def changed(self, tasks: list[str]) -> None:
         """Handle new local or remote entries for these tasks."""
-        states = self._ledger.state.tasks
+        states = self._ledger.tasks.resident
         for task in tasks:
             if task in self._asked or task in self._reading:
                 self._advance_claim(task)
@@ -134,7 +134,7 @@ class Majority:
 
     def tick(self) -> None:
         """Time passed, a peer answered, or the disk did."""
-        states = self._ledger.state.tasks
+        states = self._ledger.tasks.resident
         for task in [*self._asked, *self._reading, *self._held]:
             if task not in self._uncontested or self._uncontested[task] is not states.get(task):
                 self._advance_claim(task)
@@ -215,7 +215,7 @@ class Majority:
         Without an explicit release, voters would wait for a lease that we renew for as long as we live. Our handler, if
         there was one, is already revoked.
         """
-        state = self._ledger.state.tasks.get(task)
+        state = self._ledger.tasks.resident.get(task)
         if state is not None and state.grants:
             me = self._membership.me
             claim = state.standing
@@ -232,14 +232,14 @@ class Majority:
         Otherwise two claimants that each hold one voter's grant would block each other for as long as they live.
         """
         me = self._membership.me
-        grants = self._ledger.state.tasks[task].grants
+        grants = self._ledger.tasks.resident[task].grants
         ours = [grant.epoch for grant in grants if holder(grant) == me and grant.epoch < epoch]
         if ours:
             self._release(task, max(ours))
 
     def _release(self, task: str, epoch: int) -> None:
         me = self._membership.me
-        if released(self._ledger.state.tasks[task], me, epoch):
+        if released(self._ledger.tasks.resident[task], me, epoch):
             return
         self._ledger.write(Release(task, self._ledger.stamp(), me.name, epoch, me.incarnation))
 

@@ -25,7 +25,7 @@ class TurnGrants:
 
     def changed(self, tasks: Iterable[str]) -> None:
         """Handle new local or remote entries for these tasks."""
-        states = self._ledger.state.tasks
+        states = self._ledger.tasks.resident
         for task in tasks:
             state = states.get(task)
             if task in self._conversations:

@@ -72,7 +72,7 @@ class Voting:
         """Handle new local or remote entries for these tasks."""
         if self._electorate.version is not None:
             self._turns.changed(tasks)
-        states = self._ledger.state.tasks
+        states = self._ledger.tasks.resident
         for task in tasks:
             state = states.get(task)
             if state is not None:

@@ -159,7 +159,7 @@ class Bootstrap:
         state = self._ledger.state
         if state.mesh_version > FIRST_VERSION or state.upgrades or state.rosters or state.quotas or state.floors:
             return True
-        return any(task.claim is not None for task in state.tasks.values())
+        return any(task.claim is not None for task in self._ledger.tasks.resident.values())
 
     @property
     def _is_refused(self) -> bool:

@@ -388,7 +388,7 @@ class Compactor:
         return resident > unfinished - sleeping and counts != self._pressed_with
 
     def _task_counts(self) -> tuple[int, int, int]:
-        return len(self._ledger.state.tasks), len(self._unfinished()), len(self._sleepers)
+        return len(self._ledger.tasks.resident), len(self._unfinished()), len(self._sleepers)
 
     def _has_many_finished(self) -> bool:
         """Sleepers count as finished until they have a row."""
@@ -398,7 +398,7 @@ class Compactor:
 
     def _begin_pass(self, log: str, count: int, now: float) -> Pass:
         self._passed[log] = (self.until, now)
-        self._needed = frozenset(self._retention.dependencies(self._ledger.state.tasks.values()))
+        self._needed = frozenset(self._retention.dependencies(self._ledger.tasks.resident.values()))
         self.passes += 1
         if log == self._ledger.name:
             self._slept_with = len(self._sleepers) + len(self._ledger.dormant)
@@ -530,7 +530,7 @@ class Compactor:
         far_ms = (self._world.wall() + self._settings.unload_after_s) * 1000
 
         def is_far(task: str) -> bool:
-            state = ledger.state.tasks.get(task)
+            state = ledger.tasks.resident.get(task)
             if state is None or state.task is None or ledger.mesh_version < DELAYED_VERSION:
                 return False
             return is_delayed(state) and state.task.not_before_ms > far_ms and not state.task.after

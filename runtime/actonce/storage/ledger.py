@@ -26,8 +26,9 @@ from actonce.storage.batching import Batch
 from actonce.storage.dormant import DormantTasks
 from actonce.storage.eraser import Eraser
 from actonce.storage.expiry import Expiry
-from actonce.storage.residency import AllTasks, Residency
+from actonce.storage.residency import Residency
 from actonce.storage.retention import Retention, RetentionRules
+from actonce.storage.tasks import AllTasks
 from actonce.storage.unreadable import UnreadableEntries
 from actonce_crdt import (
     EMPTY_UPDATE,
@@ -134,7 +135,7 @@ class Ledger:
         self.erasure_read: Event[[]] = Event()
         """A peer has brought `Eraser.news`. Follows `changed`, and subscribers may write."""
         self._unscreened: list[Record] = []
-        self.tasks = AllTasks(self.residency)
+        self.tasks = AllTasks(state=self.state, residency=self.residency, dormant=self.dormant)
         self.clock = HybridClock()
         self.next_clock = 0
         """Clock of our next entry; entries below it are written."""

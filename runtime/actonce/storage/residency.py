@@ -49,7 +49,7 @@ from actonce_crdt.erasure.stubs import stub
 from actonce_crdt.horizon.state import passes
 
 _MEMORY = MemoryRecord.__args__
-_NO_STATE = TaskState()
+NO_STATE = TaskState()
 
 
 class Residency:
@@ -90,7 +90,7 @@ class Residency:
             known = fold_task(records)[0] if records else None
         if intact and row is not None and is_incomplete(row):
             raise ArchiveDamaged(f"the archived task {task!r} is damaged and is being fetched from a peer: try again")
-        return _NO_STATE if known is None else known
+        return NO_STATE if known is None else known
 
     def view_of(self, task: str) -> State:
         """A state that holds everything known about the task: the live one, or a copy made from its row."""
@@ -371,7 +371,7 @@ class Residency:
         """Of a finished or waiting task we keep the history too; of any other only what its state depends on."""
         if task in self._state.late:
             return False  # a late task is copied forward, unless the others have finished it and forgotten it
-        if self.is_finished(task) or self.is_suspended(task) or is_delayed(self._state.tasks.get(task, _NO_STATE)):
+        if self.is_finished(task) or self.is_suspended(task) or is_delayed(self._state.tasks.get(task, NO_STATE)):
             return True
         return any(record in self._state.joined(record) for record in lost)
 
@@ -403,7 +403,7 @@ class Residency:
 
     def task_of_orphan(self, effect: str) -> str:
         """The known task to which an effect without an intent most likely belongs, or ""."""
-        return next((task for task in _possible_tasks(effect) if self.task(task) is not _NO_STATE), "")
+        return next((task for task in _possible_tasks(effect) if self.task(task) is not NO_STATE), "")
 
     def erase(self, task: str, records: list[Record]) -> bool:
         """Replace a task by the stub of its `records`, which only the archive holds. Returns whether that changed."""
@@ -464,21 +464,6 @@ class Residency:
         if loaded is not None:
             self.rows[task] = self._write(key, read_contents(loaded.data), self._archive.get(key))
             self._archive.commit()
-
-
-class AllTasks:
-    """Looks up resident and archived tasks alike. It cannot be iterated: there may be millions."""
-
-    def __init__(self, residency: Residency) -> None:
-        self._residency = residency
-
-    def get(self, task: str, /) -> TaskState | None:
-        """The state of the task; None if it is unknown."""
-        state = self._residency.task(task)
-        return None if state is _NO_STATE else state
-
-    def __contains__(self, task: str) -> bool:
-        return self.get(task) is not None
 
 
 def _possible_tasks(effect: str) -> Iterator[str]:

@@ -31,7 +31,7 @@ class Cancellations:
 
     def changed(self, keys: Iterable[str]) -> None:
         """Handle new entries for these keys."""
-        tasks = self._ledger.state.tasks
+        tasks = self._ledger.tasks.resident
         for key in keys:
             state = tasks.get(key)
             if parent := _attached_to(state):

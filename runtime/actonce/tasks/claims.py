@@ -116,7 +116,7 @@ class Claims:
 
     def changed(self, keys: Iterable[str]) -> None:
         """Handle new local or remote entries for these keys."""
-        tasks = self._ledger.state.tasks
+        tasks = self._ledger.tasks.resident
         for key in keys:
             state = tasks.get(key)
             if key in self.open and (state is None or (state.task is None and state.done is None)):
@@ -400,7 +400,7 @@ class Claims:
         for kind in list(filter(self._may_take, self._barred)):
             self.changed(self._barred.pop(kind))
         for task in list(self._granted):
-            if self._holds(task, self._ledger.state.tasks[task]) and self._may_start(task):
+            if self._holds(task, self._ledger.tasks.resident[task]) and self._may_start(task):
                 self._executor.start(task, *self._granted.pop(task))
         if (dead := self._poison.take_dead()) is not None:
             self._trials.set_leads(self._poison.leads(self.sleepers.awake))
@@ -425,7 +425,7 @@ class Claims:
         now = self._world.now()
         self._unheard_from = {member: until for member, until in self._unheard_from.items() if now < until}
         for task in islice(reversed(self.open), UNHEARD_SCAN_MAX):
-            state = self._ledger.state.tasks[task]
+            state = self._ledger.tasks.resident[task]
             if state.claim is None and state.turn is None and self._is_ready(task):
                 placement = self._kinds[self._kind(task)].placement
                 if any(is_first(member, task, self._membership.in_play(), placement) for member in self._unheard_from):
@@ -444,7 +444,7 @@ class Claims:
             if self._is_ready(task) and not self._controls.on_standby and self._may_take(kind := self._kind(task)):
                 if not self._executor.has_room(kind, self._guards.asking()):
                     return
-                state = self._ledger.state.tasks[task]
+                state = self._ledger.tasks.resident[task]
                 if not trials.defers(task, state) and not self._waits(task, state):
                     self._unqueue(task)
                     self._rescan.mark_dirty(task)
@@ -463,7 +463,7 @@ class Claims:
             task = place[2]
             self._rescan.mark_dirty(task)
             kind = self._kind(task)
-            state = self._ledger.state.tasks[task]
+            state = self._ledger.tasks.resident[task]
             out = self._controls.on_standby
             if self._is_held(kind) and state.cancel is None:  # a cancelled task only needs its outcome
                 self._barred.setdefault(kind, {})[task] = None
@@ -495,7 +495,7 @@ class Claims:
 
     def _may_start(self, task: str) -> bool:
         kind = self._kind(task)
-        state = self._ledger.state.tasks[task]
+        state = self._ledger.tasks.resident[task]
         if state.cancel is not None:  # it only gets its outcome
             return True
         if self._ledger.is_blocked(task):
@@ -510,13 +510,13 @@ class Claims:
         return self._guards.of(state.task.kind).claimants(state) if state.task is not None else frozenset()
 
     def _kind(self, task: str) -> str:
-        state = self._ledger.state.tasks[task]
+        state = self._ledger.tasks.resident[task]
         assert state.task is not None
         return state.task.kind
 
     def _delegate(self, task: str, kind: str) -> bool:
         """Let another do a task of ours, if one has room. False when nobody has; it is as ready as before then."""
-        state = self._ledger.state.tasks[task]
+        state = self._ledger.tasks.resident[task]
         if self._waits(task, state):
             return True
         delegate = pick(self._membership, kind)
@@ -529,7 +529,7 @@ class Claims:
             if self._executor.has(task) or task in self._granted:  # its guard has said yes since
                 del self._delegated[task]
                 continue
-            state = self._ledger.state.tasks[task]
+            state = self._ledger.tasks.resident[task]
             kind = self._kind(task)
             assert state.standing is not None
             trusted = kind in self._kinds and may_start(self._membership.view, state.standing)
@@ -565,7 +565,7 @@ class Claims:
         return wait_s > 0
 
     def _claim(self, task: str, kind: str) -> None:
-        state = self._ledger.state.tasks[task]
+        state = self._ledger.tasks.resident[task]
         if not self._trials.defers(task, state) and not self._waits(task, state):
             epoch = self._write(task, state, None)
             if epoch is not None:

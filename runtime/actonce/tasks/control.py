@@ -279,5 +279,5 @@ class Control:
         return awake + self._ledger.dormant.awaiting(AWAITS_START, target.kind)
 
     def _holds(self, replica: str, task: str) -> bool:
-        held: frozenset[Member] = self._claims.holders(self._ledger.state.tasks[task])
+        held: frozenset[Member] = self._claims.holders(self._ledger.tasks.resident[task])
         return any(member.name == replica for member in held)

@@ -72,20 +72,12 @@ class Dormancy:
         self.pinned: Container[str] = ()
         """Tasks that must stay in RAM though the executor does not have them."""
 
-    def open_count(self) -> int:
-        """The number of tasks without an outcome, resident or dormant."""
-        return len(self._claims.open) + len(self._ledger.dormant)
-
-    def open_tasks(self) -> list[str]:
-        """Their ids. There may be millions."""
-        return [*self._claims.open, *(one.task for one in self._ledger.dormant.entries())]
-
     def due_before(self, kind: str, until_ms: float) -> Iterator[OpenTask]:
         """The tasks of a kind that are still dormant though they were due by then, earliest first."""
         start = self._deadlines.get(kind, _Deadlines()).start
         listed = self._ledger.archive.open_tasks(OpenOrder.DUE, (kind, *start)) if start[0] <= until_ms else ()
         due = takewhile(lambda one: one.kind == kind and one.due_ms <= until_ms, listed)
-        return (one for one in due if one.task not in self._ledger.state.tasks)
+        return (one for one in due if one.task not in self._ledger.tasks.resident)
 
     def recover(self) -> None:
         """Call it once the ledger has recovered."""
@@ -95,7 +87,7 @@ class Dormancy:
         """Handle new entries: a task leaves its window when it is claimed, ends, or is behind another turn."""
         for deadlines in self._deadlines.values():
             for task in deadlines.window.keys() & keys if deadlines.window else ():
-                state = self._ledger.state.tasks.get(task)
+                state = self._ledger.tasks.resident.get(task)
                 is_over = state is None or state.done is not None or state.epoch > deadlines.window[task]
                 if is_over or self._turns.blocker(task) is not None:  # which may wait for ever
                     del deadlines.window[task]
@@ -163,7 +155,7 @@ class Dormancy:
         entry = residency.idle_entry(task)
         if entry is None or entry.due_ms <= horizon_ms:
             return []
-        turns = self._turns.turns(entry.conversation) if entry.conversation else [task]
+        turns = self._ledger.tasks.turns_of(entry.conversation) if entry.conversation else [task]
         if len(turns) > TURNS_MAX:
             return []
         entries = [entry]

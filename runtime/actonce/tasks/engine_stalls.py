@@ -104,7 +104,7 @@ class EngineStalls:
         for report in self._repeats:
             self._broadcast(report)
         self._repeats = {report: left - 1 for report, left in self._repeats.items() if left > 1}
-        tasks = self._ledger.state.tasks
+        tasks = self._ledger.tasks.resident
         now = self._world.now()
         self._records = {task: one for task, one in self._records.items() if task in tasks and now < one.kept_until}
 
@@ -134,7 +134,7 @@ class EngineStalls:
 
     def heard(self, name: str, report: Stalled) -> None:
         """A peer reports a stall of its own, perhaps not for the first time."""
-        if report.task in self._ledger.state.tasks and self._remember(report) and report.blamed:
+        if report.task in self._ledger.tasks.resident and self._remember(report) and report.blamed:
             held_s = report.held_ms / 1000
             self._warn(name, _describe(name, held_s, [report.task], is_certain=True), held_s)
 

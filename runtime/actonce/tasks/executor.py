@@ -195,7 +195,7 @@ class Executor:
         """Begin the attempt that the claim of this epoch is for."""
         self._retries.pop(task, None)
         self._due.pop(task, None)
-        state = self._ledger.state.tasks[task]
+        state = self._ledger.tasks.resident[task]
         assert state.task is not None
         spec = self._agent.tasks[state.task.kind]
         verdict = self._verdict(state, spec, epoch)
@@ -282,8 +282,8 @@ class Executor:
     def cancel(self, task: str) -> None:
         """Cancel a task that we run. None of its effects is sent from now on."""
         run = self._run(task)
-        epoch = run.epoch if run is not None else self._ledger.state.tasks[task].epoch
-        self._write_done(task, epoch, *self._cancellation(self._ledger.state.tasks[task]))
+        epoch = run.epoch if run is not None else self._ledger.tasks.resident[task].epoch
+        self._write_done(task, epoch, *self._cancellation(self._ledger.tasks.resident[task]))
         self.revoke(task)
 
     def park(self, run: Run) -> None:
@@ -439,7 +439,7 @@ class Executor:
                 run.job.cancel()
         else:
             run = waiting
-        state = self._ledger.state.tasks.get(task)
+        state = self._ledger.tasks.resident.get(task)
         if run is not None and state is not None and state.done is None:
             self._guards.of(run.spec.kind).ended(task, run.epoch)
 
@@ -513,7 +513,7 @@ class Executor:
         self._retries[run.task] = (run, self._world.call_later(wait_s, lambda: self._again(run)))
 
     def _again(self, run: Run) -> None:
-        state = self._ledger.state.tasks.get(run.task)
+        state = self._ledger.tasks.resident.get(run.task)
         holds = state is not None and self.holds(run.task, state)
         self._retries.pop(run.task, None)
         self._due.pop(run.task, None)

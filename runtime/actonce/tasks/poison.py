@@ -160,7 +160,7 @@ class Poison:
     def _last_outcomes(self, parents: set[str]) -> dict[str, int]:
         """Parent -> the stamp of the latest outcome of its children. The end of a gather has no other record."""
         stamps: dict[str, int] = {}
-        for state in self._ledger.state.tasks.values() if parents else ():
+        for state in self._ledger.tasks.resident.values() if parents else ():
             if state.done is not None and state.task is not None and state.task.parent in parents:
                 stamps[state.task.parent] = max(state.done.stamp, stamps.get(state.task.parent, 0))
         return stamps
@@ -185,7 +185,7 @@ class Poison:
     def taken_over(self, task: str, claim: Claim) -> None:
         """We are about to claim it after this claim: count a death, if it was one."""
         self._suspects.add(task)
-        state = self._ledger.state.tasks[task]
+        state = self._ledger.tasks.resident[task]
         if self._is_news(state, claim):
             if self._was_on_trial(claim) and (state.deaths + 1 >= DEATHS_MAX or not self._died_in_outage(claim)):
                 self._convicted[task] = claim.claimant[0]
@@ -280,7 +280,7 @@ class Poison:
         """On a graceful exit, record that we pass on those of these tasks that we claimed."""
         me = self._membership.me
         for task in tasks:
-            state = self._ledger.state.tasks[task]
+            state = self._ledger.tasks.resident[task]
             claim = state.standing
             if claim is not None and Member(*claim.claimant) == me:
                 self._pass(task, state, claim.epoch, deaths=0)

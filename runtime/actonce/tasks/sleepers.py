@@ -70,7 +70,7 @@ class Sleepers:
 
     def is_asleep(self, task: str, state: TaskState) -> bool:
         """Whether a task is a sleeper, resident or dormant."""
-        if task in self._ledger.state.tasks:
+        if task in self._ledger.tasks.resident:
             return task in self.asleep
         return state.task is not None and state.done is None and state.suspended is not None
 

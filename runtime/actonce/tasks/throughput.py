@@ -39,7 +39,7 @@ class Throughput:
 
     def changed(self, keys: Iterable[str]) -> None:
         """Count the new outcomes among the keys of one change."""
-        tasks = self._ledger.state.tasks
+        tasks = self._ledger.tasks.resident
         outcomes = [
             done
             for key in dict.fromkeys(keys)

@@ -223,7 +223,7 @@ class Trials:
 
     def _is_open(self, run: Run) -> bool:
         """Whether our death would still count against the run's task."""
-        state = self._ledger.state.tasks.get(run.task)
+        state = self._ledger.tasks.resident.get(run.task)
         if state is None or state.done is not None or state.standing is None:
             return False
         return state.standing.epoch == run.epoch and self._poison.counts(state, state.standing)

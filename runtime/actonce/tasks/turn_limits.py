@@ -12,6 +12,7 @@ from itertools import islice
 from actonce.core.errors import Overloaded
 from actonce.core.settings import Settings
 from actonce.core.world import World
+from actonce.storage.tasks import AllTasks
 from actonce.tasks.admission import DOCUMENT_BYTES_CAP, Admission, Limit
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_queues import Stage, TurnQueues
@@ -30,10 +31,13 @@ SEARCH_EVERY_S = 0.1
 class TurnLimits:
     """Decides whether one replica takes a new turn."""
 
-    def __init__(self, *, world: World, settings: Settings, admission: Admission, turns: TurnQueues) -> None:
+    def __init__(
+        self, *, world: World, settings: Settings, admission: Admission, tasks: AllTasks, turns: TurnQueues
+    ) -> None:
         self._world = world
         self._long = settings.queued_turns_max
         self._admission = admission
+        self._tasks = tasks
         self._turns = turns
         self._has_long_queue = False
         self._search_at = -math.inf
@@ -43,10 +47,10 @@ class TurnLimits:
         Raises:
             Overloaded: the conversation has `terms.queued_max` unfinished turns that are due.
         """
-        if not terms.queued_max or len(self._turns.turns(terms.conversation)) < terms.queued_max:
+        if not terms.queued_max or len(self._tasks.turns_of(terms.conversation)) < terms.queued_max:
             return
         self._turns.load(terms.conversation)
-        places = map(self._turns.place, self._turns.turns(terms.conversation))
+        places = map(self._turns.place, self._tasks.turns_of(terms.conversation))
         due = (place for place in places if place is not None and place.stage is not Stage.OUTSIDE)
         if len(list(islice(due, terms.queued_max))) == terms.queued_max:
             raise Overloaded(
@@ -69,4 +73,4 @@ class TurnLimits:
         return self._has_long_queue and not self._is_long(conversation)
 
     def _is_long(self, conversation: str) -> bool:
-        return len(self._turns.turns(conversation)) >= self._long
+        return len(self._tasks.turns_of(conversation)) >= self._long

@@ -156,22 +156,17 @@ class TurnQueues:
         """The conversations with unfinished turns that are not dormant: a live view."""
         return self._queues.keys()
 
-    def turns(self, conversation: str) -> Collection[str]:
-        """The unfinished turns of a conversation, in the order of their arrival here, and damaged ones last.
-
-        It may be a live view.
-        """
+    def queued(self, conversation: str) -> Collection[str] | None:
+        """The resident part of `AllTasks.turns_of`: a live view, or None if the conversation has no queue."""
         queue = self._queues.get(conversation)
-        intact = queue.places.keys() if queue is not None else self._ledger.dormant.turns(conversation)
-        damaged = self._ledger.dormant.damaged_turns(conversation)
-        return dict.fromkeys([*intact, *damaged]) if damaged else intact
+        return queue.places.keys() if queue is not None else None
 
     def dormant_conversations(self, start: str) -> Iterator[str]:
-        """The others, in order and once for each turn, from `start` on."""
+        """The conversations that are dormant, in order and once for each turn, from `start` on."""
         return self._ledger.dormant.conversations(start)
 
     def load(self, conversation: str) -> None:
-        """Give a conversation its queue again if its turns are dormant. Only `turns` sees them otherwise."""
+        """Give a conversation its queue again if its turns are dormant. Only `AllTasks` sees them otherwise."""
         if self._ledger.residency.has_dormant and conversation not in self._queues:
             self._ledger.dormant.load_conversation(conversation)
             self._ledger.announce_loaded()

@@ -104,7 +104,7 @@ class Archiving(Lab):
     async def settle(self):
         """Wait until all is done and equal, then apply every checker."""
         await self.happens(
-            lambda: self.converged() and not any(one.dormancy.open_count() for one in self.live()), "convergence"
+            lambda: self.converged() and not any(one.ledger.tasks.open_count() for one in self.live()), "convergence"
         )
         violations = broken(self)
         assert not violations, violations

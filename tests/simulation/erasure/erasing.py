@@ -216,7 +216,7 @@ async def reminders_end(settings=LAN, **options):
     await lab.form()
     await lab.ask("a", 1, reminds=2)
     await lab.say("b", 2, forget=True, work_s=4)
-    await lab.sure(lambda: len(lab.engine("a").turns.turns(ADA)) > 1)
+    await lab.sure(lambda: len(lab.engine("a").ledger.tasks.turns_of(ADA)) > 1)
     await lab.erased()
     await lab.check()
     assert lab.started == ["chat/1", "chat/2"]

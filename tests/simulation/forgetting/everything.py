@@ -169,7 +169,7 @@ class Everything(Forgetful):
         if len(engines) < sum(node.world is not None for node in self.cluster.nodes.values()):
             return False
         written = all(engine.ledger.durable_clock == engine.ledger.next_clock for engine in engines)
-        done = all(engine.dormancy.open_tasks() == ["poll:outside"] for engine in engines)
+        done = all(engine.ledger.tasks.open() == ["poll:outside"] for engine in engines)
         equal = self.cluster.converged() and len({engine.memory.texts.document.digest for engine in engines}) == 1
         return written and done and equal and not any(self.polls_wrong(self.cluster))
 

@@ -128,5 +128,5 @@ def differences(cluster: Cluster, shadow: Shadow) -> Iterator[str]:
                 if found.get(key) != due.get(key):
                     yield f"{name} {key!r} on {engine.me.name} is {found.get(key)}, and should be {due.get(key)}"
         asked = {key for key, one in shadow.state.tasks.items() if one.done is None and one.task is not None}
-        for task in sorted(set(engine.dormancy.open_tasks()) - asked):
+        for task in sorted(set(engine.ledger.tasks.open()) - asked):
             yield f"{task}: open on {engine.me.name}, and it is over"

@@ -46,7 +46,7 @@ async def queued_behind_its_deletion():
     lab = await formed()
     await lab.create(**TICK, overlap="queue")
     lab.say(["work", 2.5], ["unset", "tick"])
-    await lab.sure(lambda: len(lab.engine("a").turns.turns(ADA)) == 3)
+    await lab.sure(lambda: len(lab.engine("a").ledger.tasks.turns_of(ADA)) == 3)
     await stays_deleted(lab)
     assert broken(lab) == []
 
@@ -182,7 +182,7 @@ async def a_guarded_minority_neither_fires_nor_acknowledges():
 async def a_replacement_spares_only_what_has_begun():
     lab = await formed("a")
     await lab.create(**TICK, text="old", overlap="queue", do=[["work", 3]])
-    await lab.sure(lambda: len(lab.engine("a").turns.turns(ADA)) == 3)
+    await lab.sure(lambda: len(lab.engine("a").ledger.tasks.turns_of(ADA)) == 3)
     await lab.create("tick", text="new", at=lab.now())
     await stays_deleted(lab)
     assert lab.texts() == ["old", "new"]

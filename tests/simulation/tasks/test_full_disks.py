@@ -56,9 +56,9 @@ async def compaction_does_not_prolong_a_pause():
     await desk.outcome("echo/finished")
     await set_free(desk, "a", 0)
     await asyncio.sleep(20.0)
-    assert desk.engine("a").dormancy.open_count() == 100
+    assert desk.engine("a").ledger.tasks.open_count() == 100
     await set_free(desk, "a", 4_400_000)
-    await desk.sure(lambda: desk.engine("a").dormancy.open_count() < 100)
+    await desk.sure(lambda: desk.engine("a").ledger.tasks.open_count() < 100)
 
 
 async def mesh_pauses_and_continues(guard):

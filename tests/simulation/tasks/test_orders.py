@@ -85,7 +85,7 @@ class Office(Lab):
     async def done(self, timeout_s: float = 120.0) -> bool:
         def all_done() -> bool:
             whole = len(self.live()) == len(self.nodes)
-            return whole and all(not engine.dormancy.open_count() for engine in self.live()) and self.converged()
+            return whole and all(not engine.ledger.tasks.open_count() for engine in self.live()) and self.converged()
 
         return await self.until(all_done, timeout_s)
 

@@ -120,7 +120,7 @@ async def crowded(count):
     engine.control.issue(Target(kind="nap"), "pause", "", lambda ordered: None)
     for number in range(count):
         desk.put("nap", 1, key=f"k{number}")
-    await desk.sure(lambda: engine.dormancy.open_count() == 2 * count and engine.ledger.dormant)
+    await desk.sure(lambda: engine.ledger.tasks.open_count() == 2 * count and engine.ledger.dormant)
     return desk
 
 

@@ -149,7 +149,7 @@ async def conversation_is_erased():
     await chat.say("a", 0, sleep_s=DAY_S)
     await put_to_disk(chat, "chat/0")
     Commands(chat.engine("a")).erase_conversation("chat/7", lambda found: None)
-    await chat.sure(lambda: not any(engine.dormancy.open_count() for engine in chat.live()))
+    await chat.sure(lambda: not any(engine.ledger.tasks.open_count() for engine in chat.live()))
     chat.skip_time(DAY_S)
     await asyncio.sleep(1.0)
     assert (len(chat.started), chat.engine("b").ledger.task("chat/0").done.how) == (1, "erased")
@@ -254,7 +254,7 @@ async def many_fall_due_together():
         await asyncio.sleep(0.5)
         desk.skip_time(DAY_S)
         loaded = []
-        await desk.sure(lambda: loaded.append(len(engine.claims.open)) or engine.dormancy.open_count() == 60)
+        await desk.sure(lambda: loaded.append(len(engine.claims.open)) or engine.ledger.tasks.open_count() == 60)
         assert max(loaded) < 30
         assert desk.starts() == {f"work/{number}": 1 for number in range(60)}
 

@@ -99,7 +99,7 @@ class DryRuns:
 
     def open_tasks(self) -> dict[str, str]:
         """On the engine: the tasks that a handler would run, and their kinds."""
-        states = self._engine.ledger.state.tasks.items()
+        states = self._engine.ledger.tasks.resident.items()
         kinds = {task: state.task.kind for task, state in states if state.task is not None and _is_open(state)}
         kinds.update((one.task, one.kind) for one in self._engine.ledger.dormant.entries())
         return {task: kind for task, kind in sorted(kinds.items()) if not task.startswith(NOT_HANDLERS)}

@@ -58,7 +58,7 @@ def report(ledger: Ledger, store: MemoryStore, *, limit: int | None = None) -> S
 
 def _view_of(ledger: Ledger, key: str) -> State:
     """A state that holds the task or the effect with this key."""
-    if key in ledger.state.tasks:
-        return ledger.state
+    if key in ledger.tasks:
+        return ledger.view_of(key)
     view = ledger.residency.view_of_effect(key)
     return view if key in view.effects else ledger.view_of(key)

@@ -41,7 +41,7 @@ def conversations(
         found.update((yield from _ids(memory, queues, prefix=prefix, after=after, limit=limit)))
     rows = []
     for conversation in sorted(found)[:limit]:
-        row = _row(memory, queues, conversation)
+        row = _row(ledger, memory, queues, conversation)
         turn = row["current_turn"] or row["last_turn"]
         rows.append({**row, "message": turn_preview(ledger, ledger.task(turn))["message"] if turn else None})
         yield
@@ -84,7 +84,7 @@ def _ids(memory: Memory, queues: TurnQueues, *, prefix: str, after: str, limit: 
     return found
 
 
-def _row(memory: Memory, queues: TurnQueues, conversation: str) -> dict[str, Any]:
+def _row(ledger: Ledger, memory: Memory, queues: TurnQueues, conversation: str) -> dict[str, Any]:
     kind, key = split_conversation(conversation)
     activity = memory.store.cell(place("m", CONVERSATION_INDEX, conversation), partial=True)
     queues.load(conversation)
@@ -93,7 +93,7 @@ def _row(memory: Memory, queues: TurnQueues, conversation: str) -> dict[str, Any
         "conversation": conversation,
         "kind": kind,
         "key": key,
-        "open_turns": len(queues.turns(conversation)),
+        "open_turns": len(ledger.tasks.turns_of(conversation)),
         "current_turn": queues.head(conversation),
         "last_turn": next((cell.task for cell in activity.values(0) if cell.task), None),
         "last_active": moment(active_ms / 1000) if active_ms is not None else None,
@@ -114,7 +114,7 @@ def conversation(
     Without `name`, `after` is a name, and "next" is set if there are more. With it, `after` is the "next" of that
     name's previous page.
     """
-    row = _row(memory, queues, conversation)
+    row = _row(ledger, memory, queues, conversation)
     if not row["open_turns"] and row["last_active"] is None:
         return None
     row["failures"] = []

@@ -288,7 +288,7 @@ def handlers(engine: Engine) -> Iterator[str]:
     if engine.follow:
         return
     members = engine.membership.in_play()
-    for kind, count in sorted((engine.claims.sleepers.kinds + engine.ledger.dormant.kinds()).items()):
+    for kind, count in sorted(engine.ledger.tasks.counts().items()):
         if not kind.startswith(POLLER) and not any(map(engine.membership.able(kind), members)):
             yield (
                 f"no live replica has a handler for kind {kind!r}. {count} tasks wait for one. Start a replica "

@@ -109,7 +109,7 @@ class Deletions:
 
     def _delete(self, conversation: str, reply: Callable[[Deleted], None]) -> Command:
         self._ledger.require_version(CONVERSATIONS_VERSION, "a conversation")
-        turns = list(self._queues.turns(conversation))
+        turns = list(self._ledger.tasks.turns_of(conversation))
         found = bool(turns or self._activity(conversation).values(0)) or self._schedules.has_any(conversation)
         deleted = Deleted(found=found, cancelled=len(turns))
         self._schedules.end_all(conversation)
@@ -121,7 +121,7 @@ class Deletions:
         for task in turns:
             while self._queues.place(task) is not None:
                 yield None
-        while any(map(is_hook, self._queues.turns(conversation))):  # of the cancelled turns
+        while any(map(is_hook, self._ledger.tasks.turns_of(conversation))):  # of the cancelled turns
             yield None
         if turns:  # one may have made a schedule before it read its cancellation
             self._schedules.end_all(conversation)
@@ -195,5 +195,5 @@ class Deletions:
     def _may_expire(self, kind: str, conversation: str, idle_s: float) -> bool:
         """The index entry is read again, because the sweep's page may be several ticks old."""
         is_ours = self._claims.owns(conversation, kind) and self._guards.of(kind).may_ask()
-        is_idle = not self._queues.turns(conversation) and self._is_old(self._activity(conversation), idle_s)
+        is_idle = not self._ledger.tasks.turns_of(conversation) and self._is_old(self._activity(conversation), idle_s)
         return is_ours and is_idle and not self._schedules.has_any(conversation)

@@ -127,7 +127,7 @@ class Conversations:
             PayloadInvalid: one of the tasks is an unfinished turn of the run's own conversation.
         """
         assert run.turn is not None
-        turns = self._queues.turns(run.turn.conversation)
+        turns = self._ledger.tasks.turns_of(run.turn.conversation)
         for task in tasks:
             if task in turns and self._ledger.task(task).done is None:
                 raise PayloadInvalid(

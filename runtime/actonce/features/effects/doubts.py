@@ -92,7 +92,7 @@ class Doubts:
         if self._executor.has(task):
             return sorted(key for run, key, _ in self._waiters if run.task == task)
         state = self._ledger.state
-        if task not in state.tasks or state.tasks[task].done is not None:
+        if not state.effects_of(task) or self._ledger.task(task).done is not None:
             return []
         return sorted(key for key in state.effects_of(task) if self._waits(state.effects[key]) == "person")
 
@@ -127,7 +127,7 @@ class Doubts:
             WrongState: it is neither in doubt nor skipped, or it cannot be resent.
             NeedsUpgrade: a resend without the handler needs mesh version 2.
         """
-        effect = self._ledger.residency.view_of_effect(key, intact=True).effects.get(key)
+        effect = self._ledger.tasks.effect(key, intact=True)
         if effect is None or effect.intent is None:
             raise NoSuchTask(f"no effect {key!r} is known here: see `actonce doubts list`")
         resolution = ANSWERS[answer]

@@ -135,7 +135,7 @@ class Outbox:
 
     def prepare(self, run: Run, key: str, sink: str, body: bytes, reply: Callable[[Plan], None]) -> None:
         """What to do about this effect; `reply` comes when it may be done."""
-        effect = self._ledger.residency.view_of_effect(key).effects.get(key)
+        effect = self._ledger.tasks.effect(key)
         resolution = effect.doubt.settled if effect is not None and effect.doubt is not None else None
         recorded = effect.intent.body if effect is not None and effect.intent is not None else None
         if run.revoked:
@@ -345,7 +345,7 @@ class Outbox:
 
     def resolution(self, key: str) -> str:
         """How an effect without a receipt was resolved so far, or ""."""
-        effect = self._ledger.residency.view_of_effect(key).effects.get(key)
+        effect = self._ledger.tasks.effect(key)
         return effect.doubt.settled if effect is not None and effect.receipt is None and effect.doubt else ""
 
     def _forget(self, run: Run, key: str) -> None:

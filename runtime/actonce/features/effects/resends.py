@@ -133,4 +133,4 @@ class Resends:
         )
 
     def _effect(self, key: str) -> EffectState:
-        return self.ledger.residency.view_of_effect(key, intact=True).effects.get(key) or EffectState()
+        return self.ledger.tasks.effect(key, intact=True) or EffectState()

@@ -175,7 +175,7 @@ class Merges:
         self._scan_at = now + SCAN_S
         if self._archived is None:  # what the journal held; one recent value may conflict with an archived one
             self._archived = self._store.archived_conflicts()
-            self.changed([*state.tasks, *state.cells])
+            self.changed([*self._ledger.tasks.resident, *state.cells])
         self.changed(list(islice(self._archived, SCAN_PLACES)))
         for place in sorted(islice((place for place, (at, _) in self._waiting.items() if at <= now), SCAN_PLACES)):
             times = self._waiting.pop(place)

@@ -139,7 +139,7 @@ class Leases:
 
     def _is_settled(self, quota: str, holder: str, session: int) -> bool:
         """Whether the reclaim that ended this session is decided and all its transfers are known here."""
-        state = self._ledger.state.tasks.get(task_of(quota, holder, session))
+        state = self._ledger.tasks.resident.get(task_of(quota, holder, session))
         if state is None or state.done is None or not state.done.ok:
             return False
         rows = _rows(state.done.result)

@@ -80,7 +80,7 @@ class DueSchedules:
 
     def recover(self) -> None:
         """The journal has been read."""
-        self._occurrences.changed(self._ledger.state.tasks)
+        self._occurrences.changed(self._ledger.tasks.resident)
         for kind in self._store.kinds():
             self._positions[kind].rewind(0)
 

@@ -106,7 +106,7 @@ class Occurrences:
         occurrence = read_occurrence(task)
         if occurrence is None:
             return
-        state = self._ledger.state.tasks.get(task)
+        state = self._ledger.tasks.resident.get(task)
         tasks = self._open.setdefault(occurrence.schedule, {})
         if state is not None and state.task is not None and state.done is None:
             tasks[task] = occurrence

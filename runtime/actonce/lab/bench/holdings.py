@@ -23,7 +23,7 @@ def sizes(engine: Engine) -> dict[str, int]:
     return {
         "document_bytes": ledger.document_bytes,
         "entries": ledger.document.entry_count,
-        "remembered": len(ledger.state.tasks),
+        "remembered": len(ledger.tasks.resident),
         "archived": sum(ledger.archive.head.rows.values()),
         "held_bytes": ledger.document_bytes + ledger.archive.head.size + engine.world.blobs.usage.bytes,
         "late": len(ledger.state.late),

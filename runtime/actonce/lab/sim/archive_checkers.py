@@ -75,7 +75,7 @@ def _has_entry_in(document: State, engine: Engine, row: ArchiveRow) -> bool:
 def _is_rightly_dormant(engine: Engine, row: ArchiveRow) -> bool:
     """Whether an open task is out of RAM, and may be. It asks the engine's own rules, and not those of the index."""
     task = subject(row.key)
-    if task in engine.ledger.state.tasks:
+    if task in engine.ledger.tasks.resident:
         return False
     state = engine.ledger.task(task)
     if state.task is None or state.done or state.cancel or state.standing:
@@ -110,7 +110,7 @@ class OutcomeWitness:
 
         def note_outcome(keys: list[str]) -> None:
             record = ledger.state.get((ledger.client_id, ledger.next_clock - 1))
-            state = ledger.state.tasks.get(record.key) if record is not None else None
+            state = ledger.tasks.resident.get(record.key) if record is not None else None
             written = self._written.setdefault(ledger.client_id, [])
             is_new = not written or written[-1][0] < ledger.next_clock - 1
             if is_new and state is not None and state.done is not None and state.done is record and state.done.ok:

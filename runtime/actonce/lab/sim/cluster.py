@@ -447,7 +447,7 @@ class Cluster:
 
         rested = await self.until(resting, REST_S)
         if rested:
-            self.history.sometimes["due later"] += self.live()[0].dormancy.open_count()
+            self.history.sometimes["due later"] += self.live()[0].ledger.tasks.open_count()
         return rested
 
     def lacking_blobs(self) -> list[tuple[str, bytes]]:
@@ -474,7 +474,7 @@ class Cluster:
 
 def _due_later(engine: Engine, wall_ms: float) -> bool:
     """Whether something is open, and all of it waits for a time, or for what does."""
-    left = set(engine.dormancy.open_tasks())
+    left = set(engine.ledger.tasks.open())
     found = [waits(engine.ledger.task(task), engine.ledger.tasks, wall_ms) for task in left]
     return bool(found) and all(wait is not None and (not wait.on or wait.on in left) for wait in found)
 

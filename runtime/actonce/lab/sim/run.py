@@ -269,7 +269,7 @@ class Run:
         if len(engines) < sum(node.world is not None for node in self.cluster.nodes.values()):
             return False  # one that was leaving when all was healed comes back
         written = all(engine.ledger.durable_clock == engine.ledger.next_clock for engine in engines)
-        done = written and all(not engine.dormancy.open_count() for engine in engines)
+        done = written and all(not engine.ledger.tasks.open_count() for engine in engines)
         done = done and not any(engine.turn_intake.waits or engine.quotas.overdrafts.debts for engine in engines)
         return done and self.cluster.converged() and not self.cluster.lacking_blobs()
 
@@ -279,7 +279,7 @@ class Run:
             if node.world is not None and node.world.dead:
                 yield f"replica {name} is down"
         for engine in self.cluster.live():
-            if tasks := engine.dormancy.open_tasks():
+            if tasks := engine.ledger.tasks.open():
                 more = f" and {len(tasks) - NAMED_TASKS_MAX} more" if len(tasks) > NAMED_TASKS_MAX else ""
                 yield f"{', '.join(tasks[:NAMED_TASKS_MAX])}{more} still open on {engine.me.name}"
             if engine.ledger.durable_clock != engine.ledger.next_clock:

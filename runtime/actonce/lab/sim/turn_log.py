@@ -73,7 +73,7 @@ class TurnLog:
 
         def changed(keys: list[str]) -> None:
             for task in keys:
-                state = engine.ledger.state.tasks.get(task)
+                state = engine.ledger.tasks.resident.get(task)
                 if state is None or state.turn is None or state.task is None:
                     continue
                 log = self.conversations.setdefault(state.turn.conversation, ConversationLog())

@@ -68,7 +68,7 @@ class WaitDriver:
 
     def _conditions(self) -> Iterator[tuple[str, Condition]]:
         for engine in self._cluster.live()[:1]:
-            for task in engine.dormancy.open_tasks():
+            for task in engine.ledger.tasks.open():
                 waiting = engine.ledger.task(task).current_wait
                 yield from ((task, one) for one in (waiting.waits if waiting is not None else ()))
 
@@ -150,7 +150,7 @@ class WaitDriver:
                 return True
             stop_ms = self._next_stop_ms()
             if stop_ms is None or skips == SKIPS_MAX:
-                self._left = frozenset(self._cluster.live()[0].dormancy.open_tasks())
+                self._left = frozenset(self._cluster.live()[0].ledger.tasks.open())
                 self._cluster.history.sometimes[STILL_WAITING] += len(self._left)
                 return True
             skips += 1
@@ -181,7 +181,7 @@ class WaitDriver:
         if any(engine.waits.is_ready(task, one) for task, one in conditions):
             return False
         parked = {task for other in engines for task in other.executor.running}
-        tasks = engine.dormancy.open_tasks()
+        tasks = engine.ledger.tasks.open()
         return all(task in parked or task_state(engine, task, engine.ledger.task(task)) == "held" for task in tasks)
 
 

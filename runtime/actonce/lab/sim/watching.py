@@ -71,7 +71,7 @@ def cancels(history: History, world: SimWorld, engine: Engine) -> None:
         keys = list(keys)
         changed(keys)
         for key in keys:
-            state = engine.ledger.state.tasks.get(key)
+            state = engine.ledger.tasks.resident.get(key)
             if state is not None and state.cancel is not None and not (state.done is not None and state.done.ok):
                 history.add("cancel read", world.process.pid, world.name, key)
 
@@ -112,7 +112,7 @@ def outcomes(history: History, world: SimWorld, engine: Engine) -> None:
     def looked(keys: list[str]) -> None:
         changed(keys)
         for key in keys:
-            state = engine.ledger.state.tasks.get(key)
+            state = engine.ledger.tasks.resident.get(key)
             if state is not None and state.done is not None and key not in engine.ledger.state.late:
                 history.outcomes.setdefault(key, (world.loop.time(), world.name, world.process.pid))
                 if state.done.author != world.name:
