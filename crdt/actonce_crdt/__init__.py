@@ -57,7 +57,7 @@ from .entries import (
     encode,
 )
 from .erasure.entries import ERASURE_VERSION, Erase, Origin
-from .erasure.stubs import ERASED, is_erased
+from .erasure.stubs import ERASED, MOVED, is_erased, is_moved
 from .errors import (
     CrdtError,
     DocumentPoisoned,
@@ -85,6 +85,7 @@ from .fields import (
 from .horizon.entries import Cut, Floor, FloorPage
 from .horizon.state import Unfinished, is_kept, next_floor, next_paged_floor
 from .indexes import EntryId
+from .layout.entries import LAYOUT_KEY, CellLayout
 from .memory.clears import ClearState, clear_key, cleared_name
 from .memory.entries import Cell, Clear, Lost, Tally, Void, Written
 from .memory.state import SHAPES, CellState, TallyState, parse_place, place
@@ -150,8 +151,10 @@ __all__ = [
     "ERASED",
     "ERASURE_VERSION",
     "FIRST_VERSION",
+    "LAYOUT_KEY",
     "LOOSE_EPOCH",
     "MODES",
+    "MOVED",
     "NAME_BYTES_MAX",
     "NOBODY",
     "NOTES_VERSION",
@@ -170,6 +173,7 @@ __all__ = [
     "BlobRef",
     "Cancel",
     "Cell",
+    "CellLayout",
     "CellState",
     "Change",
     "Claim",
@@ -271,6 +275,7 @@ __all__ = [
     "is_erased",
     "is_forgotten",
     "is_kept",
+    "is_moved",
     "is_settled",
     "is_skipped",
     "kind_target",

@@ -70,6 +70,7 @@ from .erasure.entries import Erase, Origin
 from .horizon.entries import Cut, Floor, FloorPage
 from .horizon.state import is_kept
 from .indexes import EntryId
+from .layout.entries import CellLayout
 from .memory.entries import Cell, Clear, Lost, Tally, Void, Written
 from .quota.entries import Cool, Gift, Lapse, Share
 from .roster import newest_activation, number_of, oldest_kept
@@ -215,7 +216,7 @@ def is_forgotten(state: State, record: Record, rules: Rules) -> bool:
             return False
         case Cell() | Tally() | Lost() | Void() | Clear() | Switch() | Shut() | Unknown():
             return False
-        case MeshVersion() | Upgrade() | Erase():
+        case MeshVersion() | Upgrade() | Erase() | CellLayout():
             return False
         case Token():
             return token_is_obsolete(state.tokens[record.key], state.floors)

@@ -103,6 +103,7 @@ from .facts import (
     rules,
 )
 from .horizon.entries import Cut, Floor, FloorPage
+from .layout.entries import CellLayout
 from .memory.entries import Cell, Clear, Lost, Tally, Void, Written
 from .packing import pack, unpack_tuple
 from .quota.entries import Cool, Gift, Lapse, Share
@@ -351,8 +352,8 @@ QuotaRecord: TypeAlias = Gift | Share | Lapse | Cool
 MemoryRecord: TypeAlias = Cell | Tally | Lost | Void | Clear | Erase
 ControlRecord: TypeAlias = Switch | Shut
 VersionRecord: TypeAlias = MeshVersion | Upgrade
-_Voting: TypeAlias = Roster | Departure
-_Other: TypeAlias = QuotaRecord | MemoryRecord | ControlRecord | _Voting | Step | Mark | Cursor | Floor | Cut | Token
+_Mesh: TypeAlias = Roster | Departure | CellLayout
+_Other: TypeAlias = QuotaRecord | MemoryRecord | ControlRecord | _Mesh | Step | Mark | Cursor | Floor | Cut | Token
 Record: TypeAlias = TaskRecord | EffectRecord | VersionRecord | Written | Signal | FloorPage | _Other | Unknown
 
 _Known: TypeAlias = TaskRecord | EffectRecord | VersionRecord | Written | Signal | FloorPage | _Other

@@ -50,6 +50,8 @@ from .horizon.entries import Cut, Floor, FloorPage
 from .horizon.state import Unfinished
 from .indexes import CellIndex, EntryId, Index, PartIndex, QuotaIndex, TallyIndex
 from .lattice import greatest
+from .layout.entries import LAYOUT_KEY, CellLayout
+from .layout.state import join_layouts
 from .memory import clears
 from .memory import state as memory
 from .memory.clears import ClearState, Writers
@@ -105,6 +107,7 @@ class State:
         self._tallies = TallyIndex(memory.lift_tally, memory.join_tallies, TallyState.records)
         self._versions = Index[MeshVersion](_itself, join_mesh_versions, _alone)
         self._upgrades = Index[Upgrade](_itself, join_upgrades, _alone)
+        self._layouts = Index[CellLayout](_itself, join_layouts, _alone)
         self._tokens = Index[Token](_itself, join_tokens, _alone)
         self._clears = Index[ClearState](clears.lift_clear, clears.join_clears, ClearState.records)
         self._written = Index[frozenset[Written]](lambda one: frozenset((one,)), frozenset.union, _sorted_by_stamp)
@@ -126,6 +129,7 @@ class State:
             Origin: self._tasks,
             Erase: self._erasures,
             Token: self._tokens,
+            CellLayout: self._layouts,
             **{MeshVersion: self._versions, Upgrade: self._upgrades, Departure: self._departures},
         }
         self._present: dict[EntryId, Record] = {}
@@ -296,6 +300,11 @@ class State:
         entry = self._versions.states.get(VERSION_KEY)
         return entry.version if entry is not None else FIRST_VERSION
 
+    @property
+    def layout(self) -> CellLayout | None:
+        """The latest layout, if this mesh is a cell."""
+        return self._layouts.states.get(LAYOUT_KEY)
+
     def watch_tasks(self, watcher: Callable[[str], None]) -> None:
         """Call `watcher` with the id of each task whose state changes. It must not read this state, which is midway."""
         self._tasks.watcher = watcher
@@ -361,6 +370,11 @@ class State:
     def places(self, shape: str, name: str) -> Sequence[str]:
         """Keys of the places of this shape, or the counter, under this name in memory, in no order."""
         return [*self._cells.of_name.get((shape, name), ()), *self._tallies.of_name.get((shape, name), ())]
+
+    def in_memory(self, key: str) -> list[Record]:
+        """Entries whose join is the state of one key in memory."""
+        indexes = (self._cells, self._tallies, self._clears, self._erasures)
+        return [record for index in indexes for record in index.joined(key)]
 
     def memory_entries(self, is_wanted: Callable[[str], bool]) -> dict[EntryId, Record]:
         """All writes, corrections and deletions present for the wanted keys in memory: a copy."""

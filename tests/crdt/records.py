@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from actonce_crdt import (
     Cancel,
     Cell,
+    CellLayout,
     Claim,
     Clear,
     Cool,
@@ -250,6 +251,12 @@ causes = st.sampled_from(["evicted", "removed", "retired"])
 departures = st.builds(Departure, names, stamps, names, st.just(""), st.just(False), small, causes)
 stances = st.sampled_from(["pending", "agreed", "retired"])
 upgrades = st.builds(Upgrade, names, stamps, names, st.integers(2, 3), small, stances)
+layouts = st.builds(
+    lambda stamp, author, epoch, revision: CellLayout(
+        "layout", stamp, author, "", True, "b", epoch + 1, revision, b"{}"
+    ),
+    *(stamps, names, small, small),
+)
 tokens = st.builds(
     lambda key, stamp, author, revoked: Token(key, stamp, author, "", False, b"d", "", ("read",), "", 1, 0, revoked),
     *(task_keys, stamps, names, st.booleans()),
@@ -274,7 +281,7 @@ control_records = st.one_of(switches(), shuts())
 records: st.SearchStrategy[Record] = st.one_of(
     *(task_records, effect_records, quota_records, control_records, rosters(), steps(), marks, unknowns),
     *(cells(), tallies(), cursors, floors, cuts, mesh_versions, upgrades, voids, losts, clears, writtens),
-    *(waitings(), signals, pages, tokens, departures, erasures()),
+    *(waitings(), signals, pages, tokens, layouts, departures, erasures()),
 )
 
 

@@ -10,6 +10,7 @@ from actonce_crdt import (
     ENTRY_BYTES_MAX,
     Cancel,
     Cell,
+    CellLayout,
     Claim,
     Clear,
     Cool,
@@ -141,6 +142,7 @@ EXAMPLES: list[tuple[Record, tuple[object, ...]]] = [
         ("written", "t", 2, "a", (("c", "j", 0, 1, 0, 0),), (("l", 1),), (), ()),
     ),
     (Departure("b/1", 2, "a", "", False, 4, "retired"), ("departure", "b/1", 2, "a", "", False, 4, "retired")),
+    (CellLayout("k", 2, "a", "", True, "b", 3, 4, b"{}"), ("layout", "k", 2, "a", "", True, "b", 3, 4, b"{}")),
     (Upgrade("b", 2, "a", 2, 7, "agreed"), ("upgrade", "b", 2, "a", 2, 7, "agreed")),
 ]
 

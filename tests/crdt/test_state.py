@@ -127,6 +127,7 @@ def test_equal_canonical_bytes_mean_equal_views(present: dict[tuple[int, int], R
         *state.marks.values(),
         *state.cursors.values(),
         *state.tokens.values(),
+        *filter(None, [state.layout]),
         *state.upgrades.values(),
         *state.departures.values(),
         *filter(None, [state.version_entry]),

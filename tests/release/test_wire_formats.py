@@ -63,6 +63,7 @@ COPY_MESSAGES = (CopyState(1, 2, 3, True, False), CopyAsk(DIGEST), CopyKept())
 ENTRIES = (
     actonce_crdt.MeshVersion("version", 1, "a", 2),
     actonce_crdt.Upgrade("b", 1, "a", 2, 3, "agreed"),
+    actonce_crdt.CellLayout("k", 1, "a", "", True, "b", 2, 3, b"{}"),
     actonce_crdt.Token("k", 1, "a", "", False, b"d", "n", ("read",), "j", 2, 3, True),
     actonce_crdt.Departure("b/1", 1, "a", "", False, 2, "retired"),
     actonce_crdt.Waiting("t", 1, "a", "t", True, 2, (("signal", "go", 3, 4, 5),), True, ("u",)),

@@ -115,6 +115,17 @@ class NotSettled(ActonceError):
     """This replica has not caught up with its peers enough to act or to acknowledge."""
 
 
+class NotInCell(NotSettled):
+    """This mesh does not serve the hash slot of a request: it is another cell's, or a split is moving it."""
+
+    def __init__(self, slot: int) -> None:
+        super().__init__(slot)
+        self.slot = slot
+
+    def __str__(self) -> str:
+        return f"hash slot {self.slot} is not served here now: repeat the request with the same key"
+
+
 class Unreachable(NotSettled):
     """No replica answered a client in time. The message says whether the request may have been carried out."""
 

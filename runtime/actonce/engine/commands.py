@@ -11,6 +11,7 @@ from actonce.core.errors import ActonceError, raise_if_error
 from actonce.core.trace_context import Tracer
 from actonce.engine.engine import Engine
 from actonce.engine.retirement import Retired
+from actonce.features.cells import messages, transfer
 from actonce.features.chats import questions
 from actonce.features.conversations.deletion import Deleted
 from actonce.features.conversations.taking import check_not_merged
@@ -252,6 +253,10 @@ class Commands:
     def found_quotas(self) -> str | None:
         """Make this replica create quota permits in place of a lost founder. Returns None, or why it does not."""
         return self._engine.quotas.found_late()
+
+    def split_step(self, request: messages.Request, reply: transfer.Reply) -> None:
+        """Do this replica's part in a step of a split."""
+        self._engine.transfer.answer(request, reply)
 
     # Tokens
 

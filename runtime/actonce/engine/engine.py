@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
+from actonce.core.cells import Layout
 from actonce.core.errors import ActonceError, ReplicaFailed
 from actonce.core.journal import Recovered
 from actonce.core.ownership import Member
@@ -43,6 +44,7 @@ class Engine(Parts):
         witness: bool = False,
         follow: bool = False,
         highest_version: int = VERSION,
+        cell: str = "",
         perform: Callable[[HandlerServices, Run], Cancel],
         on_failed: Callable[[ActonceError], None],
     ) -> None:
@@ -57,6 +59,7 @@ class Engine(Parts):
             witness: only vote, handle no kind of task.
             follow: only hold the document: see `mesh/followers/dissemination.py`. Never settles, so never acts.
             highest_version: lower only in the simulator, to stand in for an older release.
+            cell: the name of this mesh among the cells of its agent, if it is one.
             perform: runs a handler at the hands.
             on_failed: the replica cannot go on; it has stopped acting.
         """
@@ -73,6 +76,7 @@ class Engine(Parts):
             witness=witness,
             follow=follow,
             highest_version=highest_version,
+            cell=cell,
         )
         self.damage = recovered.damage
         """What the journal lost before this start, or an empty string."""
@@ -86,8 +90,11 @@ class Engine(Parts):
         self._beats_at = world.now()
         self.connect(perform=perform, wake=self.wake, fail=self.fail)
 
-    def start(self) -> None:
+    def start(self, directory: Layout | None = None) -> None:
         """Recover from the journal and begin to tick. The transport is started by the caller, with `front`.
+
+        Args:
+            directory: what the founder of a cell has just read there.
 
         Raises:
             ActonceError: the journal's content does not pass the document's checks.
@@ -111,6 +118,9 @@ class Engine(Parts):
         self.dormancy.recover()
         self.quotas.recover()
         self.due_schedules.recover()
+        self.cell.changed()
+        if directory is not None:
+            self.cell.directory_read(directory, is_restored=self.ledger.archives)
         self._recovered = Recovered(self._recovered.journal_id, self.me.incarnation, (), None, self._recovered.new)
         self._tick()
 
@@ -204,7 +214,7 @@ class Engine(Parts):
         self._pump()
         self.executor.slots.tick(self.membership.member_peers)
         self.shortage_log.tick()
-        if now < self.gate.until:
+        if now < self.gate.until and self.ledger.slots.owned:
             self.deletions.tick()
             self.due_schedules.tick()
             self.deadlocks.tick()
@@ -237,6 +247,8 @@ class Engine(Parts):
 
     def _pump(self) -> None:
         self._awake = False
+        if self.ledger.slots.cell:
+            self.cell.pump()
         if self.gate.shut or self.follow:
             return
         self._beat_if_overdue()
@@ -254,14 +266,17 @@ class Engine(Parts):
                 self.membership.vouches = True
                 self.gossip.announce()
             self.copies.joined()
-            self.scheduler.scan()
-            self.services.polls.scan()
-            self.merges.scan()
-            self.deletions.queue.pump()
-            self.cancellations.pump()
-            self.claims.pump()
+            if self.ledger.slots.is_home:
+                self.scheduler.scan()
+                self.services.polls.scan()
+            if self.ledger.slots.owned:  # a new cell only stores what it receives
+                self.merges.scan()
+                self.deletions.queue.pump()
+                self.cancellations.pump()
+                self.claims.pump()
         if self.membership.settled_durably:
-            self.listeners.begin()
+            if self.ledger.slots.is_home:
+                self.listeners.begin()
             settled = self._wait_settled
             self._wait_settled = []
             for reply in settled:

@@ -23,6 +23,8 @@ from actonce.core.world import Cancel, World
 from actonce.engine.census import Census
 from actonce.engine.retirement import Retirement
 from actonce.engine.services import HandlerServices
+from actonce.features.cells.service import Cell
+from actonce.features.cells.transfer import Transfer
 from actonce.features.chats.service import Chats
 from actonce.features.conversations.api import MessageServices
 from actonce.features.conversations.deletion import Deletions
@@ -149,6 +151,7 @@ class Parts:
         witness: bool,
         follow: bool,
         highest_version: int,
+        cell: str,
     ) -> None:
         """Build every part. `Engine` describes the arguments. Call `connect` before using any part."""
         self.world = world
@@ -168,6 +171,7 @@ class Parts:
             archive=Archive(world, recovered.archive_head, recovered.incarnation),
             rules=RetentionRules(settings, agent),
             highest_version=highest_version,
+            cell=cell,
         )
         self._build_mesh(recovered, new=new, bootstrap_expect=bootstrap_expect, address=address, witness=witness)
         self._build_guards(journal=recovered.journal_id, roster=roster)
@@ -597,6 +601,7 @@ class Parts:
             agent=self.agent, ledger=self.ledger, memory=self.memory, confirmations=self.confirmations
         )
         self._build_erasure()
+        self._build_cell()
         self.services = self._build_services()
         self.listeners = Listeners(
             services=self.services.for_sources,
@@ -719,6 +724,29 @@ class Parts:
             steps=self.steps,
         )
         self.purge = Purge(world=self.world, ledger=self.ledger, texts=self.texts, blobs=self.blobs, note=self.note)
+
+    def _build_cell(self) -> None:
+        self.cell = Cell(
+            ledger=self.ledger,
+            membership=self.membership,
+            versions=self.versions,
+            gate=self.gate,
+            claims=self.claims,
+            executor=self.executor,
+            outbox=self.outbox,
+        )
+        self.transfer = Transfer(
+            world=self.world,
+            agent=self.agent,
+            ledger=self.ledger,
+            membership=self.membership,
+            texts=self.texts,
+            blobs=self.blobs,
+            admission=self.admission,
+            controls=self.controls,
+            cell=self.cell,
+            open_tasks=self.claims.open,
+        )
 
     def _build_services(self) -> HandlerServices:
         steps = self.steps
@@ -958,12 +986,19 @@ class Parts:
         self.ledger.eraser.task_erased.subscribe(self.purge.task_erased)
         self.purge.finished.subscribe(self.erasures.purged)
 
+        # Cells
+        self.cell.slots_changed.subscribe(self.claims.controls_changed)
+        self.cell.slots_changed.subscribe(self.due_schedules.rescan)
+        self.cell.failed.subscribe(lambda error: self.world.call_soon(partial(fail, error)))  # after the start
+
     # Subscribers that span several parts
 
     def _rescan_reminders(self) -> None:
         self.claims.changed(self.turns.reminders())
 
     def _distribute_changes(self, keys: list[str]) -> None:
+        if self.ledger.slots.layout is not None:
+            self.cell.changed()
         if not self.ledger.state.controls.keys().isdisjoint(keys):
             self.control.changed()
         if not self.ledger.state.rosters.keys().isdisjoint(keys):

@@ -45,7 +45,9 @@ while another write of the same key is on its way to them."""
 class NatsLocks:
     """`LockService` on one bucket. Connects when it is first asked, and anew after each failure."""
 
-    def __init__(self, address: LockAddress, *, tls: Tls | None = None) -> None:
+    def __init__(self, address: LockAddress, *, tls: Tls | None = None, permanent: bool = False) -> None:
+        """With `permanent`, a bucket that is made never expires its keys, and has three copies in a cluster."""
+        self._permanent = permanent
         self._tls = ServiceTls(tls)
         if address.tls:
             self._tls.context()  # reading all authorities must not count against a request
@@ -108,7 +110,7 @@ class NatsLocks:
             raise (LockUnreachable if error.code == 503 else LockRefused)(reason) from None
         except (nats.errors.Error, OSError) as error:
             await self._rotate_hosts(hosts)
-            raise _to_lock_error(error) from None
+            raise _to_lock_error(error, "ACTONCE_NATS_USER" if self._permanent else "ACTONCE_LOCK_USER") from None
 
     async def _connected(self) -> JetStreamContext:
         async with self._connecting:
@@ -148,12 +150,14 @@ class NatsLocks:
             )
 
     async def _make_bucket(self, jetstream: JetStreamContext) -> StreamConfig:
+        is_clustered = self._nats is not None and self._nats.is_clustered
         await jetstream.create_key_value(
             KeyValueConfig(
                 bucket=self._address.folder,
                 description="Who holds which task of which Actonce agent",
                 history=1,
-                ttl=RETENTION_S,
+                ttl=None if self._permanent else RETENTION_S,
+                replicas=3 if self._permanent and is_clustered else 1,
                 storage=StorageType.FILE,
             )
         )
@@ -178,9 +182,9 @@ async def _close(client: NatsClient) -> None:
         await client.abort()
 
 
-def _to_lock_error(error: Exception) -> LockUnreachable | LockRefused:
+def _to_lock_error(error: Exception, variable: str) -> LockUnreachable | LockRefused:
     if isinstance(error, nats.errors.NoRespondersError) or "NoStreamResponse" in str(error):
         return LockUnreachable(NO_JETSTREAM)
     if is_refusal(error):
-        return LockRefused("it wants other credentials: put them before the @ of the URL, or into ACTONCE_LOCK_USER")
+        return LockRefused(f"it wants other credentials: put them before the @ of the URL, or into {variable}")
     return LockUnreachable(describe_cause(error))

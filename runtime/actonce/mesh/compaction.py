@@ -236,7 +236,8 @@ class Compactor:
             self._pass = self._next_pass(now, acting=False)
         if self._pass is None and self._ledger.eraser.hidden:
             self._pass = self._erasing_pass(now, acting)
-        self._ledger.expiry.step()
+        if not self._ledger.slots.is_copying:
+            self._ledger.expiry.step()
         if self._is_snapshot_due():
             self._has_passed = False
             self._ledger.snapshot()
@@ -272,7 +273,7 @@ class Compactor:
     # The floor
 
     def _raise_floor(self, time: float) -> None:
-        if not self._is_ours("floor"):
+        if not self._is_ours("floor") or self._ledger.slots.is_copying or not self._ledger.slots.owned:
             self._ledger.dormant.holds_floor = False
             return
         until = self._ledger.dormant.floor_limit(to_stamp(time - self._settings.forget_after_s))
@@ -518,7 +519,7 @@ class Compactor:
 
     def _is_needed(self, task: str) -> bool:
         """Whether a task must stay in the document beyond its retention."""
-        if task in self._needed or self._ledger.is_blocked(task):
+        if task in self._needed or self._ledger.is_blocked(task) or self._ledger.slots.is_copying:
             return True
         return self._retention.is_pinned(task, self._ledger.task(task), self._ledger.task)
 

@@ -17,6 +17,7 @@ from actonce.core.journal import TEXT, Row
 from actonce.mesh.wire.messages import Edit, Push
 from actonce.storage.ledger import Ledger
 from actonce.storage.scopes import scope_of_name
+from actonce.storage.slots import slot_of_scope
 from actonce_crdt import TextDelta, TextDocument, UpdateGap, Version, merge_text_updates
 from actonce_crdt.drafts import Piece
 
@@ -50,11 +51,14 @@ class Texts:
         return name if erasure is None else f"{name}{GENERATION}{erasure.until:016x}"
 
     def _is_erased(self, stored: str) -> bool:
-        return stored < self._stored_name(stored.partition(GENERATION)[0])
+        return self._is_foreign(stored) or stored < self._stored_name(stored.partition(GENERATION)[0])
+
+    def _is_foreign(self, stored: str) -> bool:
+        return slot_of_scope(scope_of_name(stored)) in self._ledger.slots.foreign
 
     def empty_erased(self, scopes: Container[str]) -> Iterator[None]:
         """Empty the erased texts in these scopes, and yield after each. The caller takes a snapshot next."""
-        for stored in [name for name in self.document.names if scope_of_name(name) in scopes]:
+        for stored in [name for name in self.document.names if scope_of_name(name) in scopes or self._is_foreign(name)]:
             version = self.document.read(stored)
             if version.text and self._is_erased(stored):
                 self.document.edit(stored, version.text, version.number, ())
@@ -69,6 +73,14 @@ class Texts:
         delta = self.document.edit(self._stored_name(name), base, number, tuple(pieces))
         self._fresh.append(delta)
         return delta
+
+    def replace(self, stored: str, text: str) -> bool:
+        """As `edit`, for a whole text by its name in the document. Returns whether it has changed."""
+        version = self.document.read(stored)
+        if version.text == text or self._is_erased(stored):
+            return False
+        self._fresh.append(self.document.edit(stored, version.text, version.number, (text,) if text else ()))
+        return True
 
     def rows_for_update(self, update: bytes) -> list[Row]:
         """Return the text edits of this turn as one row, to be journaled with `update`."""

@@ -62,7 +62,9 @@ def open_transport(
     return transport, transport.broker
 
 
-def read_join(join: Sequence[str], *, agent: object, tls: Tls | None) -> tuple[tuple[str, ...], BrokerSetup | None]:
+def read_join(
+    join: Sequence[str], *, agent: object, tls: Tls | None, has_directory: bool = False
+) -> tuple[tuple[str, ...], BrokerSetup | None]:
     """The addresses to join, in their normal form and without credentials, and the broker among them.
 
     Raises:
@@ -71,7 +73,7 @@ def read_join(join: Sequence[str], *, agent: object, tls: Tls | None) -> tuple[t
     direct = tuple(normalize_address(address) for address in join if not is_nats_url(address))
     urls = [address for address in join if is_nats_url(address)]
     if not urls:
-        if tls is not None:
+        if tls is not None and not has_directory:
             raise ConfigError("--nats-tls-ca, -cert and -key (nats_tls=) need --join nats://HOST:4222/NAME")
         return direct, None
     name = agent.name.replace(".", "_") if isinstance(agent, Agent) else "none"  # `Setup.check` refuses that

@@ -26,6 +26,7 @@ from actonce.engine.services import HandlerServices
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.server.broker import BrokerSetup, open_transport
+from actonce.server.cells import CellSetup
 from actonce.server.credentials import CredentialsWatcher
 from actonce.server.disk_space import DiskSpace
 from actonce.server.locks import open_locks
@@ -65,6 +66,7 @@ class Setup:
     secret_file: Path | None = None
     tls: Tls = field(default_factory=Tls)
     broker: BrokerSetup | None = None
+    cell: CellSetup | None = None
 
     @property
     def address(self) -> str:
@@ -101,6 +103,8 @@ class Setup:
             check_name("a voter", voter)
         if self.broker is not None:
             self.broker.check(secret=self.secret, advertise=self.advertise)
+        if self.cell is not None:
+            self.cell.check(self.agent, self.address)
         if self.advertise:
             try:
                 parse_address(self.advertise)
@@ -233,6 +237,8 @@ class EngineThread:
         disk_space = DiskSpace(setup.data)
         blobs = FileBlobStore(setup.data, loop.call_soon_threadsafe)
         try:
+            may_found = recovered.new and (setup.new or setup.bootstrap_expect is not None)
+            layout = await setup.cell.read(setup.agent) if setup.cell is not None and may_found else None
             http: list[HttpHandler] = []
             transport, broker = open_transport(
                 setup.broker,
@@ -264,6 +270,7 @@ class EngineThread:
                 roster=setup.roster,
                 witness=setup.witness,
                 follow=setup.follow,
+                cell=setup.cell.name if setup.cell is not None else "",
                 perform=self._perform,
                 on_failed=failed,
             )
@@ -275,16 +282,19 @@ class EngineThread:
             await transport.start(Queries(engine).identity(), commands.link_handler())
             try:
                 self.address = transport.listen_address
-                engine.start()
+                engine.start(layout)
                 commands.join(setup.join)
                 journal.start_scrubber(
                     on_bad_row=commands.check_archived_row, on_wrong_totals=commands.correct_archive_totals
                 )
                 self.started.set_result(engine)
                 async with asyncio.TaskGroup() as group:
-                    watching = group.create_task(self._watcher.follow(transport))
+                    watching = [group.create_task(self._watcher.follow(transport))]
+                    if setup.cell is not None and not setup.follow:
+                        watching.append(group.create_task(setup.cell.follow(setup.agent, engine.cell, setup.address)))
                     await self._until_stopped(engine, transport.listen_address)
-                    watching.cancel()
+                    for one in watching:
+                        one.cancel()
                 engine.stop()
                 journal.append([], flushed.set)
                 with contextlib.suppress(TimeoutError):  # of a slow disk: closing the journal waits for it

@@ -43,6 +43,7 @@ from actonce.engine.services import HandlerServices
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.server.broker import read_join
+from actonce.server.cells import CellSetup
 from actonce.server.credentials import first_secrets
 from actonce.server.engine_thread import EngineThread, Setup, several
 from actonce.server.gil_watch import GilStall, GilWatch
@@ -94,6 +95,9 @@ class Replica(Operations[Handle]):
         tls: Tls | None = None,
         nats_tls: Tls | None = None,
         allow_origins: Iterable[str] = (),
+        cell: str = "",
+        directory: str = "",
+        per_cell_limits: bool = False,
     ) -> None:
         """Check the options. Nothing is opened until the `async with` block is entered.
 
@@ -124,13 +128,17 @@ class Replica(Operations[Handle]):
             secret_file: holds the secret, and is read again when it changes, so the secret can be rotated without a
                 restart. If `secret` is given too, that stands for the file's content at the start.
             tls: certificates for HTTPS and mutual TLS, and whether to refuse connections in clear.
-            nats_tls: the authority of the broker in `join`, and a client certificate for it.
+            nats_tls: the authority of the broker in `join` or `directory`, and a client certificate for it.
             allow_origins: such as "https://app.example.org". Their pages may call this replica with a token from
                 `conversation_token`. "*" allows all, and needs a secret.
+            cell: the name of this mesh among several that share the agent's work. The first is "home".
+            directory: where the cells keep their layout, as "nats://HOST:4222/BUCKET".
+            per_cell_limits: accept that each cell applies the declared quotas and concurrency limits on its own.
         """
         require_posix("a replica")
         guard_loggers()
-        join, broker = read_join(several("join", join), agent=agent, tls=nats_tls)
+        join, broker = read_join(several("join", join), agent=agent, tls=nats_tls, has_directory=bool(directory))
+        as_cell = CellSetup(name=cell, directory=directory, tls=nats_tls, per_cell_limits=per_cell_limits)
         roster = several("roster", roster)
         secret_file = None if secret_file is None else Path(secret_file).absolute()
         secrets = first_secrets(secret, secret_file)
@@ -146,6 +154,7 @@ class Replica(Operations[Handle]):
             secret_file=secret_file,
             tls=checked_tls(tls),
             broker=broker,
+            cell=as_cell if cell or directory else None,
             new=new,
             bootstrap_expect=bootstrap_expect,
             settings=settings,

@@ -278,6 +278,10 @@ class Archive:
             return True
         return self._on_disk and self._read(self._world.archive.refers_to, digest)
 
+    def uncommitted_keys(self) -> list[str]:
+        """The keys of the rows on their way to the disk."""
+        return list(self._uncommitted)
+
     def uncommitted_blob_refs(self) -> list[bytes]:
         """The digests that rows on their way to the disk refer to."""
         return [digest for pending in self._uncommitted.values() for digest in pending.blobs]

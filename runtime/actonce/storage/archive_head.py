@@ -10,7 +10,7 @@ from msgspec.msgpack import Decoder, Encoder
 
 from actonce.core.archive import ArchiveRow, OpenTask, RowFlag
 from actonce.storage.archive_rows import OPEN, RowInvalid, is_task_key, read_contents, subject
-from actonce_crdt import ERASED, Cell, Clear, Erase, Tally, cleared_name
+from actonce_crdt import ERASED, MOVED, Cell, Clear, Erase, Tally, cleared_name
 from actonce_crdt.memory.clears import OTHERS, join_writers, note_writer
 
 FINGERPRINT_MODULUS = 1 << 63
@@ -87,7 +87,7 @@ class ArchiveHead(Struct):
         if row.open_task is not None:
             group = (row.open_task.kind, row.open_task.awaits)
             self.awaiting[group] = self.awaiting.get(group, 0) + sign
-        if row.state == ERASED:
+        if row.state in (ERASED, MOVED):
             self.has_erasures = True
         if sign > 0 and not is_task_key(row.key):
             self._count_memory(row)

@@ -24,6 +24,7 @@ from actonce.storage.archive_rows import (
     subject,
 )
 from actonce.storage.scopes import scope_of_key
+from actonce.storage.slots import HeldSlots
 from actonce_crdt import (
     Cell,
     Clear,
@@ -61,7 +62,8 @@ def row_range(shape: str, name: str) -> tuple[str, str]:
 class ArchivedMemory:
     """Writes memory rows. On the engine."""
 
-    def __init__(self, archive: Archive, wall: Callable[[], float]) -> None:
+    def __init__(self, archive: Archive, wall: Callable[[], float], slots: HeldSlots) -> None:
+        self._slots = slots
         self._archive = archive
         self._wall = wall
         self._sweep: Iterator[None] | None = None
@@ -112,8 +114,12 @@ class ArchivedMemory:
     # The normal form
 
     def is_erased(self, record: Record) -> bool:
-        """Whether an erasure covers this entry in memory."""
-        if record.stamp > self._archive.head.erased_until(record.author) or isinstance(record, Erase):
+        """Whether an erasure covers this entry in memory, or its conversation is another cell's."""
+        if isinstance(record, Erase):
+            return False
+        if self._slots.is_foreign_key(record.key):
+            return True
+        if record.stamp > self._archive.head.erased_until(record.author):
             return False
         erasure = self._archive.erasure(scope_of_key(record.key))
         return erasure is not None and covers(erasure, record)

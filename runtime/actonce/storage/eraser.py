@@ -2,6 +2,7 @@
 
 What arrives is *screened* before any other part hears of it, and what was here before is *swept* in bounded steps. A
 covered entry of the document is *hidden*: it leaves the state at once, so compaction neither copies nor archives it.
+The slots that have moved to another cell are covered in the same way.
 """
 
 from __future__ import annotations
@@ -11,11 +12,13 @@ from itertools import count, islice
 
 from actonce.core.events import Event
 from actonce.storage.archive import Archive
-from actonce.storage.archive_rows import NO_CLIENT, memory_key, parent_of, subject
+from actonce.storage.archive_rows import NO_CLIENT, is_task_key, memory_key, parent_of, subject
 from actonce.storage.families import family, resident_links
 from actonce.storage.residency import Residency
 from actonce.storage.scopes import CONVERSATION_INDEX, scope_of, scope_of_key
+from actonce.storage.slots import HeldSlots, slot_of_scope
 from actonce_crdt import (
+    MOVED,
     SHAPES,
     Doubt,
     EntryId,
@@ -27,6 +30,7 @@ from actonce_crdt import (
     State,
     fold_task,
     is_erased,
+    is_moved,
     place,
     read_note,
 )
@@ -37,6 +41,8 @@ SWEEP_ROWS = 128
 """Tasks and rows of memory that one turn visits."""
 FAREWELL_S = 5.0
 """How long the turn that asked for an erasure outlives it, so that its caller can read its result and its stream."""
+FOREIGN = "foreign"
+"""In place of a scope, for all that belongs to other cells."""
 
 _MEMORY = frozenset(MemoryRecord.__args__)
 _ROW_TYPES = (*SHAPES, "x", "y")
@@ -47,7 +53,10 @@ _LAST = "\U0010ffff"
 class Eraser:
     """Applies the erasures on one replica. The caller commits the archive, and announces `take_changed`."""
 
-    def __init__(self, *, state: State, archive: Archive, residency: Residency, now: Callable[[], float]) -> None:
+    def __init__(
+        self, *, state: State, archive: Archive, residency: Residency, slots: HeldSlots, now: Callable[[], float]
+    ) -> None:
+        self._slots = slots
         self._state = state
         self._archive = archive
         self._residency = residency
@@ -71,6 +80,9 @@ class Eraser:
     def recover(self) -> None:
         """Resume after a start. Which erasures were under way is not stored, so all are checked again."""
         head = self._archive.head
+        self._slots.follow(self._state.layout)
+        if self._slots.foreign and not head.purged:
+            self._drop_foreign()
         if head.has_erasures and not head.purged:
             self.mark_dirty("")
             prefix = memory_key(ERASE_PREFIX)
@@ -95,6 +107,17 @@ class Eraser:
         return changed
 
     # What arrives
+
+    def follow_layout(self) -> None:
+        """Call it when the state may have a later layout, and before that reaches the disk."""
+        before = self._slots.foreign
+        if self._slots.follow(self._state.layout) and self._slots.foreign - before:
+            self._drop_foreign()
+
+    def _drop_foreign(self) -> None:
+        self._archive.head.has_erasures = True
+        self.mark_dirty(FOREIGN)
+        self._hide_memory(self._slots.is_foreign_key)
 
     def learn(self, entry: Erase) -> bool:
         """Archive an erasure, and hide its memory. Returns whether it is later than all known ones."""
@@ -134,10 +157,12 @@ class Eraser:
             return False
         records = self._residency.records(task)
         present = self._state.entries_about(task)
-        if not self._residency.erase(task, records) and not present:
+        state, _ = fold_task(records)
+        moved = self._slots.is_foreign_task(state)
+        if not self._residency.erase(task, records, moved=moved) and not present:
             return False
-        conversation = fold_task(records)[0].conversation
-        self._hide(present, scope_of(conversation) if conversation else "")
+        scope = scope_of(state.conversation) if state.conversation else ""
+        self._hide(present, FOREIGN if moved else scope)
         self._changed[task] = None
         self.task_erased.emit(task)
         return True
@@ -149,6 +174,8 @@ class Eraser:
         if has_stub(records):
             return True
         state = state or fold_task(records)[0]
+        if self._slots.is_foreign_task(state):
+            return True
         conversation = state.conversation
         if conversation and any(one.stamp <= self._archive.head.erased_until(one.author) for one in records):
             erasure = self._archive.erasure(scope_of(conversation))
@@ -157,6 +184,8 @@ class Eraser:
         if not (parent_id := parent_of(state)):
             return False
         parent = self._residency.task(parent_id)
+        if is_moved(parent):
+            return False
         return is_erased(parent) and conversation in ("", parent.conversation) and not self._is_spared(task)
 
     def _is_spared(self, task: str) -> bool:
@@ -194,6 +223,8 @@ class Eraser:
 
     def mark_dirty(self, scope: str) -> None:
         """Have a scope swept, and the disk purged."""
+        if scope != FOREIGN and slot_of_scope(scope) in self._slots.foreign:
+            scope = FOREIGN
         self.dirty[scope] = next(self._numbers)
         self._archive.mark_purged(False)
         if (erasure := self._archive.erasure(scope)) is not None:
@@ -215,7 +246,9 @@ class Eraser:
         finds_all = self._archive.is_linked
         resident = yield from resident_links(self._state)
         for scope, number in due.items():
-            if (erasure := self._archive.erasing.get(scope)) is not None:
+            if scope == FOREIGN:
+                yield from self._sweep_foreign()
+            elif (erasure := self._archive.erasing.get(scope)) is not None:
                 for task in family(self._archive, resident, erasure.conversation):
                     if self.screen_task(task):
                         self.mark_dirty(scope)
@@ -223,6 +256,17 @@ class Eraser:
                 yield from self._sweep_memory(scope, erasure.conversation)
             if finds_all:
                 self._swept[scope] = number
+
+    def _sweep_foreign(self) -> Iterator[None]:
+        for task in self._state.known_tasks():
+            self.screen_task(task)
+            yield
+        for row in self._archive.rows_between("", _LAST):
+            if is_task_key(row.key) and row.state != MOVED:
+                self.screen_task(subject(row.key))
+            elif not is_task_key(row.key) and self._slots.is_foreign_key(subject(row.key)):
+                self._residency.memory.refilter(row.key)
+            yield
 
     def _sweep_memory(self, scope: str, conversation: str) -> Iterator[None]:
         self._residency.memory.refilter(memory_key(place("m", CONVERSATION_INDEX, conversation)))

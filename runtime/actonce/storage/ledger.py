@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
 from actonce.core.archive import ARCHIVE_VERSION
+from actonce.core.cells import slot_of_id
 from actonce.core.errors import ActonceError, NeedsUpgrade, PayloadInvalid
 from actonce.core.events import Event, Port
 from actonce.core.journal import Row
@@ -28,11 +29,13 @@ from actonce.storage.eraser import Eraser
 from actonce.storage.expiry import Expiry
 from actonce.storage.residency import Residency
 from actonce.storage.retention import Retention, RetentionRules
+from actonce.storage.slots import HeldSlots, slot_of_task
 from actonce.storage.tasks import AllTasks
 from actonce.storage.unreadable import UnreadableEntries
 from actonce_crdt import (
     EMPTY_UPDATE,
     FIRST_VERSION,
+    LAYOUT_KEY,
     VERSION,
     VERSION_KEY,
     Change,
@@ -96,11 +99,13 @@ class Ledger:
         archive: Archive,
         rules: RetentionRules,
         highest_version: int = VERSION,
+        cell: str = "",
     ) -> None:
         """
         Args:
             client_id: a fresh random client id, never used before, 53 bits.
             highest_version: the highest mesh version that this replica speaks.
+            cell: the name of the cell that it was started for, if any.
         """
         self._world = world
         self.changed: Event[[list[str]]] = Event()
@@ -127,11 +132,16 @@ class Ledger:
         self.state = State()
         """The join of the document and the archive, for the resident tasks: see `residency`."""
         self.archive = archive
+        self.slots = HeldSlots(cell)
         self.retention = Retention(rules=rules, state=self.state)
-        self.residency = Residency(state=self.state, archive=archive, retention=self.retention, wall=world.wall)
+        self.residency = Residency(
+            state=self.state, archive=archive, retention=self.retention, wall=world.wall, slots=self.slots
+        )
         self.dormant = DormantTasks(state=self.state, archive=archive, residency=self.residency)
         self.expiry = Expiry(state=self.state, archive=archive, residency=self.residency, retention=self.retention)
-        self.eraser = Eraser(state=self.state, archive=archive, residency=self.residency, now=world.now)
+        self.eraser = Eraser(
+            state=self.state, archive=archive, residency=self.residency, slots=self.slots, now=world.now
+        )
         self.erasure_read: Event[[]] = Event()
         """A peer has brought `Eraser.news`. Follows `changed`, and subscribers may write."""
         self._unscreened: list[Record] = []
@@ -195,6 +205,17 @@ class Ledger:
         self.changed.emit(self._with_loaded([record.key, *self.state.take_flipped()]))
         return self.next_clock
 
+    def write_together(self, records: Sequence[Record]) -> None:
+        """Add entries of any author to our log, and apply them as one update of a peer's would be."""
+        self.check_writes()
+        self._declare_version()
+        self.flush()
+        change = self.document.append([encode(record) for record in records])
+        self.next_clock += len(records)
+        keys = self._fold(change)
+        self._keep(change)
+        self.changed.emit(self._with_loaded(keys))
+
     def _add(self, record: Record, data: bytes) -> None:
         self.batch.add(data)
         self.state.add((self.client_id, self.next_clock), record)
@@ -233,6 +254,11 @@ class Ledger:
             ArchiveDamaged: the task's row is damaged, and no peer has repaired it yet.
         """
         return self.residency.task(task, intact=True)
+
+    def slot_of(self, task: str) -> int | None:
+        """The hash slot of a task. One that is unknown here is taken to be in no conversation."""
+        state = self.task(task)
+        return slot_of_id(task) if state.task is None else slot_of_task(state)
 
     def when_durable(self, call: Callable[[], None]) -> None:
         """Run `call` once everything written so far is on disk; at once when it is."""
@@ -587,6 +613,8 @@ class Ledger:
                 self.residency.evict(removed, (entry_id for entry_id, _ in self.unflushed))
             if superseded := self.residency.drop_superseded():
                 keys.update(dict.fromkeys(superseded))
+            if LAYOUT_KEY in keys:
+                self.eraser.follow_layout()
             if self.archive.head.has_erasures or self.state.erasures:
                 self.eraser.screen(added)
                 keys.update(dict.fromkeys(self.eraser.take_changed()))

@@ -31,6 +31,7 @@ from actonce.storage.archived_memory import ArchivedMemory
 from actonce.storage.open_tasks import is_delayed
 from actonce.storage.resident_rows import ResidentRows
 from actonce.storage.retention import Retention
+from actonce.storage.slots import HeldSlots
 from actonce_crdt import (
     Done,
     Doubt,
@@ -55,11 +56,13 @@ NO_STATE = TaskState()
 class Residency:
     """Loads, evicts and merges archive rows for one state."""
 
-    def __init__(self, *, state: State, archive: Archive, retention: Retention, wall: Callable[[], float]) -> None:
+    def __init__(
+        self, *, state: State, archive: Archive, retention: Retention, wall: Callable[[], float], slots: HeldSlots
+    ) -> None:
         self._state = state
         self._archive = archive
         self._retention = retention
-        self.memory = ArchivedMemory(archive, wall)
+        self.memory = ArchivedMemory(archive, wall, slots)
         self.rows = ResidentRows()
         """The rows of those resident tasks that have one."""
         self._archived_ids: dict[str, dict[Record, EntryId]] = {}
@@ -405,11 +408,11 @@ class Residency:
         """The known task to which an effect without an intent most likely belongs, or ""."""
         return next((task for task in _possible_tasks(effect) if self.task(task) is not NO_STATE), "")
 
-    def erase(self, task: str, records: list[Record]) -> bool:
+    def erase(self, task: str, records: list[Record], *, moved: bool) -> bool:
         """Replace a task by the stub of its `records`, which only the archive holds. Returns whether that changed."""
         before = self._archive.get(task_key(task))
         self.memory.correct(records)
-        row = self._write(task_key(task), Contents.of(stub(task, records)), before)
+        row = self._write(task_key(task), Contents.of(stub(task, records, moved=moved)), before)
         self._unload(task, self._state.entries_about(task))
         return row != before
 

@@ -151,7 +151,7 @@ class Claims:
     def _scan(self, task: str, state: TaskState) -> None:
         if state.turn is not None and state.task is not None:
             self.changed(self._turns.update(task, state))
-        if self._ledger.is_blocked(task) and state.done is None and state.cancel is None:
+        if state.done is None and self._must_stop(task, state):
             self._block(task, state)
             return
         if self._executor.has(task):
@@ -186,6 +186,12 @@ class Claims:
             if group_in(state) and not is_asleep and (state.ticket or state.claim):  # they count only while in play
                 self._rescan.mark_dirty(task)
 
+    def _must_stop(self, task: str, state: TaskState) -> bool:
+        """A run of a frozen slot is left to `Cell.pump`, which lets its effects end."""
+        if self._ledger.slots.stops(state) and ((run := self._executor.running.get(task)) is None or run.revoked):
+            return True
+        return self._ledger.is_blocked(task) and state.cancel is None
+
     def _let_sleep(self, task: str) -> None:
         """Take an unloaded task out of all queues and scans until it wakes."""
         for known in (self._given_up, self._delegated, self._still_here):
@@ -213,7 +219,7 @@ class Claims:
             self._guards.of(kind).ended(task, state.epoch)
 
     def _block(self, task: str, state: TaskState) -> None:
-        """Stop all work on a task with an entry that we cannot read. It stays open; an operator can still cancel it."""
+        """Stop all work on a task that stays open: it has an entry that we cannot read, or its slot is not served."""
         if state.task is None:
             return
         if self._membership.me in self.holders(state):
@@ -496,6 +502,8 @@ class Claims:
     def _may_start(self, task: str) -> bool:
         kind = self._kind(task)
         state = self._ledger.tasks.resident[task]
+        if self._ledger.slots.stops(state):
+            return False
         if state.cancel is not None:  # it only gets its outcome
             return True
         if self._ledger.is_blocked(task):

@@ -187,6 +187,11 @@ class Executor:
         """Nothing runs, and nothing waits for another attempt."""
         return not self.running and not self._retries and not self._due
 
+    @property
+    def active(self) -> list[str]:
+        """The tasks that wait here for their next attempt, or run and are not revoked."""
+        return [*(task for task, run in self.running.items() if not run.revoked), *self._retries, *self._due]
+
     def has(self, task: str) -> bool:
         """Whether the task runs here, or waits here for its next attempt."""
         return task in self.running or task in self._retries or task in self._due

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from actonce.core.errors import Draining, KeyReused, UnknownKind
+from actonce.core.cells import slot_of, slot_of_id, slot_of_submission
+from actonce.core.errors import Draining, KeyReused, NotInCell, PayloadInvalid, UnknownKind
 from actonce.core.naming import key_text
 from actonce.core.placement import Way
 from actonce.core.values.refused_payloads import refusal_in
@@ -23,7 +24,7 @@ from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_limits import TurnLimits
 from actonce.tasks.turn_queues import POLICY_VERSION, TurnQueues
-from actonce_crdt import ERASURE_VERSION, Done, Origin, Policy, Task, Trace, is_erased, pack_value, same_value
+from actonce_crdt import ERASURE_VERSION, Done, Origin, Policy, Task, Trace, is_erased, is_moved, pack_value, same_value
 
 TRACE_VERSION = 2
 """Below this mesh version, the trace context of a submission is not stored."""
@@ -109,10 +110,14 @@ class Inbox:
             Draining: a drain command refuses new tasks of this kind.
             Overloaded: a limit is reached, the key is new, and no accepted work waits for it.
             NotAMember: this replica is a follower.
+            NotInCell: this mesh does not serve the task's slot.
         """
         self._check_kind(kind)
         task = self._task_id(kind, key if key is not None else self._world.new_id())
+        self._check_slot(task, terms or Terms())
         known_task = self._ledger.task_if_intact(task)
+        if is_moved(known_task) and not first_counts:
+            raise KeyReused(f"key {key!r} was used before in another conversation: keys are unique for each kind")
         if known_task.task is not None or known_task.done is not None:
             first_counts = first_counts or is_erased(known_task)  # no payload is left to compare
             if known_task.task is not None and not first_counts and not same_value(known_task.task.payload, payload):
@@ -147,6 +152,31 @@ class Inbox:
     def _task_id(self, kind: str, key: str) -> str:
         task = task_id(kind, key)
         return f"{task}@{self._membership.me.name}" if self._agent.tasks[kind].placement.way is Way.LOCAL else task
+
+    def _check_slot(self, task: str, terms: Terms) -> None:
+        if self._ledger.slots.cell:
+            slot = slot_of_submission(task, terms.conversation)
+            if slot not in self._ledger.slots.served:
+                raise NotInCell(slot)
+            self.check_after(task, terms)
+
+    def _slot_of(self, task: str, terms: Terms) -> int | None:
+        """What `slot_of_task` will say of a new task."""
+        origin = self._ledger.task(terms.parent).conversation if terms.parent else terms.origin
+        conversation = terms.conversation or origin
+        return slot_of(conversation) if conversation else slot_of_id(terms.parent or task)
+
+    def check_after(self, task: str, terms: Terms) -> None:
+        """
+        Raises:
+            PayloadInvalid: a split could part the task from one that it comes after.
+        """
+        for other in terms.after if self._ledger.slots.cell else ():
+            if self._ledger.slot_of(other) != self._slot_of(task, terms):
+                raise PayloadInvalid(
+                    f"{task!r} cannot come after {other!r}, which may be in another cell: give both the same "
+                    "conversation, key or parent"
+                )
 
     def _check_admitted(self, kind: str, task: str | None, terms: Terms, *, source: bool) -> None:
         if not self._controls.accepts(kind):
@@ -192,6 +222,9 @@ class Inbox:
         return self._write(task, kind, payload, terms)
 
     def _write(self, task: str, kind: str, payload: bytes, terms: Terms) -> int:
+        slots = self._ledger.slots
+        if slots.foreign and (slot := self._slot_of(task, terms)) is not None and slot in slots.foreign:
+            raise NotInCell(slot)  # it would be dropped as one that has moved
         me = self._membership.me.name
         stamp = self._ledger.stamp()
         if (refusal := refusal_in(payload)) is not None:  # in one update with its task, which therefore never runs

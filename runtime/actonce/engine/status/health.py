@@ -46,6 +46,7 @@ def troubles(engine: Engine) -> Iterator[str]:
     if engine.membership.settled is not None:
         yield from minority(engine.membership, engine.views)
     yield from journals(engine)
+    yield from engine.cell.warnings()
     yield from archive.warnings(engine.ledger.archive, engine.archive_sync.progress)
     yield from names(engine.views, engine.world.now())
     yield from versions.warnings(engine.ledger, engine.membership, engine.versions)

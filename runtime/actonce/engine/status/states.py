@@ -5,13 +5,14 @@ from __future__ import annotations
 from actonce.storage.archive_rows import DISMISSED, DONE, FAILED, OPEN, POSTED, POSTED_AFTER_DOUBT
 from actonce_crdt import Done, EffectState, is_dismissed, is_skipped
 
-HOWS = {how: how for how in ("cancelled", "dropped", "erased", "interrupted", "late", "merged", "skipped")}
+HOWS = {how: how for how in ("cancelled", "dropped", "erased", "interrupted", "late", "merged", "moved", "skipped")}
 HOWS |= {"": "failed", "aside": "set aside"}
 DEAD = ("failed", "set aside", "cancelled", "late")
 OPEN_STATES = ("open", "held", "running", "waiting")
-TASK_STATES = (*OPEN_STATES, "done", "skipped", *DEAD, "dropped", "interrupted", "merged", "erased")
+TASK_STATES = (*OPEN_STATES, "done", "skipped", *DEAD, "dropped", "interrupted", "merged", "erased", "moved")
 """Open: unclaimed. Held: until a time, for a signal or other tasks, or by a control command. Waiting: for another
-attempt. The states after that have an outcome. Merged: taken by a turn that did not succeed.
+attempt. The states after that have an outcome. Merged: taken by a turn that did not succeed. Moved: it is in
+another cell.
 """
 WAIT_TYPES = ("sleep", "signal", "message", "deploy")
 """What a handler can wait for."""

@@ -194,6 +194,8 @@ class Deletions:
 
     def _may_expire(self, kind: str, conversation: str, idle_s: float) -> bool:
         """The index entry is read again, because the sweep's page may be several ticks old."""
+        if not self._ledger.slots.serves(conversation):
+            return False
         is_ours = self._claims.owns(conversation, kind) and self._guards.of(kind).may_ask()
         is_idle = not self._ledger.tasks.turns_of(conversation) and self._is_old(self._activity(conversation), idle_s)
         return is_ours and is_idle and not self._schedules.has_any(conversation)

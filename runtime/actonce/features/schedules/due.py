@@ -81,6 +81,10 @@ class DueSchedules:
     def recover(self) -> None:
         """The journal has been read."""
         self._occurrences.changed(self._ledger.tasks.resident)
+        self.rescan()
+
+    def rescan(self) -> None:
+        """Look at all rows again."""
         for kind in self._store.kinds():
             self._positions[kind].rewind(0)
 
@@ -151,7 +155,7 @@ class DueSchedules:
         with suppress(ArchiveDamaged, ConfigError):  # the latter: this host lacks the time zone
             stored = self._store.at_row(row)
             if stored is not None:
-                return self._fire(stored, position, wall)
+                return self._fire(stored, position, wall) if self._ledger.slots.serves(row.conversation) else 0
             if second_look_at is not None and second_look_at <= now and not self._is_copying():
                 self._store.remove_stale(row)
                 return 0

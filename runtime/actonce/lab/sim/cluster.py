@@ -93,6 +93,8 @@ class Cluster:
             version: the initial `Node.version` of all nodes. With 1 the whole mesh stays at version 1.
         """
         self.roster = roster
+        self.cell = ""
+        """The name of the cell that its replicas are started for."""
         self.uses_autopilot = False
         """For an agent that needs a majority, `roster` only names the first voters. Clear it once they vote."""
         self.seed = seed
@@ -177,6 +179,7 @@ class Cluster:
             follow=node.follow,
             witness=node.witness,
             highest_version=node.version,
+            cell=self.cell,
             perform=perform,
             on_failed=lambda error: self.failures.append(f"{name}: {error}"),
         )

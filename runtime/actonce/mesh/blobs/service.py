@@ -145,13 +145,17 @@ class Blobs:
         if self.is_inline(packed):
             reply(packed)
         elif self.keeps_notes or (self.enabled and not has_notes(packed)):
-            self._world.blobs.identify(packed, lambda ref: self._upload(ref, packed, terms, reply))
+            self.store(packed, terms, reply)
         elif self._membership.settled is None:  # the mesh version is not known yet
             self._until_settled.append(partial(self.save, what, packed, terms, reply))
         elif has_notes(packed):
             self.save(what, without_notes(packed), terms, reply)
         else:
             reply(_without_blobs(what, packed))
+
+    def store(self, packed: bytes, terms: UploadTerms, reply: Callable[[bytes | ActonceError], None]) -> None:
+        """As `save`, for a value that becomes a blob at any size."""
+        self._world.blobs.identify(packed, lambda ref: self._upload(ref, packed, terms, reply))
 
     @property
     def deferred_count(self) -> int:

@@ -4,7 +4,7 @@ import { count } from "./format.js";
 
 export const UNFINISHED = ["open", "held", "running", "waiting"];
 export const DEAD = ["failed", "set aside", "cancelled", "late"];
-export const TASK_STATES = [...UNFINISHED, "done", "skipped", ...DEAD, "dropped", "interrupted", "merged", "erased"];
+export const TASK_STATES = [...UNFINISHED, "done", "skipped", ...DEAD, "dropped", "interrupted", "merged", "erased", "moved"];
 
 const TONES = {
   running: "info",

@@ -1,0 +1,1 @@
+"""The place of a mesh among the cells of its agent."""

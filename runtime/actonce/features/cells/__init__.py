@@ -1,0 +1,1 @@
+"""Cells: several meshes that share the hash slots of one agent."""

@@ -1,0 +1,68 @@
+"""The options of a replica that belongs to a cell, and its connection to the directory."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from dataclasses import dataclass, field
+
+from actonce.core.cells import Layout
+from actonce.core.errors import ConfigError, ReplicaFailed
+from actonce.core.lock_service import LockError
+from actonce.core.naming import check_name
+from actonce.core.placement import Way
+from actonce.features.cells.directory import Directory, follow
+from actonce.features.cells.service import Cell
+from actonce.locks.directory import open_directory
+from actonce.model.agent import Agent
+from actonce_transports import Tls
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CellSetup:
+    """See the arguments of `Replica`."""
+
+    name: str
+    directory: str = field(repr=False)
+    tls: Tls | None
+    per_cell_limits: bool
+
+    def check(self, agent: Agent, address: str) -> None:
+        """
+        Raises:
+            ConfigError: an option is invalid, or the agent declares what cannot span cells.
+        """
+        if not self.name or not self.directory:
+            raise ConfigError("a cell needs both --cell and --directory (cell= and directory=)")
+        check_name("a cell", self.name)
+        open_directory(self.directory, tls=self.tls)
+        if not address or address.startswith(":"):
+            raise ConfigError("other cells must know where this replica is: give --advertise, or one --listen address")
+        limits = [f"the quota {name!r}" for name in agent.quotas]
+        for kind, spec in agent.tasks.items():
+            if spec.guard == "fenced":
+                raise ConfigError(f"the locks of {kind!r} cannot move between cells: use guard='majority'")
+            if spec.placement.way is Way.LOCAL:
+                raise ConfigError(f"{kind!r} cannot have placement='local' in a cell, where its key decides its mesh")
+            if spec.concurrency is not None:
+                limits.append(f"the concurrency of {kind!r}")
+        if limits and not self.per_cell_limits:
+            raise ConfigError(
+                f"each cell would use all of {', '.join(limits)}: divide the declared limits by the number of cells, "
+                "and confirm that with --per-cell-limits (per_cell_limits=True)"
+            )
+
+    async def read(self, agent: Agent) -> Layout | None:
+        """For a founder, whose journal may be a backup from before a split."""
+        async with aclosing(open_directory(self.directory, tls=self.tls)) as service:
+            try:
+                return await Directory(service, agent.name).read()
+            except LockError as error:
+                why = f"a new or restored cell must first read the directory at {service.where}"
+                raise ReplicaFailed(f"{why}: {error}") from None
+
+    async def follow(self, agent: Agent, cell: Cell, address: str) -> None:
+        """Follow the directory until cancelled."""
+        async with aclosing(open_directory(self.directory, tls=self.tls)) as service:
+            cell.address = address
+            cell.directory = service.where
+            await follow(Directory(service, agent.name), cell)
