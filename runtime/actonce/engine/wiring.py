@@ -705,6 +705,7 @@ class Parts:
             store=self.memory.store,
             steps=self.steps,
             queues=self.turns,
+            schedules=self.schedules,
             confirmations=self.confirmations,
             running=self.executor.running,
             wall=partial(mesh_wall, self.world, self.membership),

@@ -234,6 +234,13 @@ async def an_idle_conversation_waits_for_its_reminder():
     assert not (await lab.ask("a", Commands.delete_conversation, ADA)).found
 
 
+async def an_erasure_finds_a_conversation_by_its_schedule():
+    lab = await formed("a")
+    await lab.create("later", every=3600)
+    assert await lab.ask("a", Commands.erase_conversation, ADA) is True
+    assert await lab.ask("a", Commands.erase_conversation, ADA) is False
+
+
 async def a_deleted_conversation_can_begin_again():
     lab = await formed("a")
     await lab.create(**TICK)
@@ -290,6 +297,7 @@ async def an_old_mesh_refuses():
         an_outage_of_a_month,
         pauses_and_drains_hold_it_back,
         an_idle_conversation_waits_for_its_reminder,
+        an_erasure_finds_a_conversation_by_its_schedule,
         a_deleted_conversation_can_begin_again,
         without_its_scope_nothing_is_left,
         an_old_mesh_refuses,

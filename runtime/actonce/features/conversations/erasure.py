@@ -14,6 +14,7 @@ from actonce.core.events import Event
 from actonce.core.world import World
 from actonce.features.conversations.taking import results_of
 from actonce.features.memory.store import MemoryStore
+from actonce.features.schedules.service import Schedules
 from actonce.features.steps.recorded import NOW, moment_of
 from actonce.features.steps.service import Steps
 from actonce.mesh.departed import retired_names
@@ -49,6 +50,7 @@ class Erasures:
         store: MemoryStore,
         steps: Steps,
         queues: TurnQueues,
+        schedules: Schedules,
         confirmations: Confirmations,
         running: Mapping[str, Run],
         wall: Callable[[], float],
@@ -64,6 +66,7 @@ class Erasures:
         self._store = store
         self._steps = steps
         self._queues = queues
+        self._schedules = schedules
         self._running = running
         self._wall = wall
         self._name = ledger.name
@@ -88,7 +91,7 @@ class Erasures:
 
     def _erase(self, conversation: str, reply: Callable[[bool], None]) -> Command:
         self._ledger.require_version(ERASURE_VERSION, "erasing a conversation")
-        found = self._is_known(conversation)
+        found = self._is_known(conversation) or self._schedules.has_any(conversation)
         clock = self._start(conversation)
         self.confirm()
         while not self._is_confirmed(conversation) or self._ledger.durable_clock < clock:
