@@ -20,7 +20,7 @@ CELLS_VERSION: Final = 4
 
 Slot = Annotated[int, Meta(ge=0, lt=SLOTS)]
 
-_UNSLOTTED = re.compile(r"(?:^|/)(?:merge:|resend:|actonce\.reclaim/|[0-9a-f]{48}$)")
+_UNSLOTTED = re.compile(r"(?:^|/)(?:merge:|resend:|schedule:|actonce\.reclaim/|[0-9a-f]{48}$)")
 
 
 @lru_cache(maxsize=4096)
@@ -37,7 +37,7 @@ def slot_of_id(task: str) -> int | None:
     """The slot of a task outside any conversation: that of its key, behind the last slash.
 
     A child's id is `KIND/PARENT>NAME`, so a family shares the slot of its root. None if the id shows no keyed root,
-    as for the runtime's own tasks, or below a parent whose id was too long to repeat. Such a task never moves.
+    as for the runtime's own tasks and schedules, or below a parent whose id was too long to repeat. It never moves.
     """
     head = task.partition(">")[0]
     if task.count(">") >= head.count("/") or _UNSLOTTED.search(head):

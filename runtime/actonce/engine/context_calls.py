@@ -65,6 +65,8 @@ class Calls:
     def __init__(self, services: HandlerServices, run: Run) -> None:
         self.services = services
         self.run = run
+        slots = services.for_sources.ledger.slots
+        run.may_leave_home = bool(slots.cell) and (run.slot is not None or not slots.is_home)
         self.deadline = AttemptDeadline()
         self.steps = StepRunner(services=services.for_steps, run=run, deadline=self.deadline, on_retry=self._restart)
         self.steps.lead()

@@ -11,7 +11,8 @@ import math
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 
-from actonce.core.errors import GateClosed
+from actonce.core.cells import slot_of, slot_of_id
+from actonce.core.errors import GateClosed, NonRetryable
 from actonce.core.trace_context import TraceContext, Tracer
 from actonce.core.world import Cancel
 from actonce.model.agent import TaskSpec
@@ -57,6 +58,9 @@ class Run:
     """Set if the task belongs to a conversation."""
     conversation: str = field(default="", kw_only=True)
     """That of the turn which the task is, or descends from."""
+    parent: str = field(default="", kw_only=True)
+    may_leave_home: bool = field(default=False, kw_only=True)
+    """It runs in a cell, and has a hash slot or is outside the home cell. Set by the handler loop."""
     policy: Policy | None = field(default=None, kw_only=True)
     unseen_steps: frozenset[str] = field(default=frozenset(), kw_only=True)
     """For `Finished.unseen_steps`. Written by the handler loop."""
@@ -122,11 +126,22 @@ class Run:
         retries = (task.tries, task.reopen) if task is not None else ()
         self.retried_stamp = max((one.stamp for one in retries if one is not None), default=0)
         self.conversation = task.conversation if task is not None else ""
+        self.parent = task.task.parent if task is not None and task.task is not None else ""
         self.steps = [step for step in state.steps_of(self.task) if not is_diagnostic(step)]
         self.effects = [state.effects[key] for key in state.effects_of(self.task)]
         if task is not None and task.turn is not None:
             self.is_reminder = is_reminder(task)
             self.footprint = Footprint.read(self.steps, reopened_epoch=task.reopen.epoch if task.reopen else -1)
+
+    @property
+    def slot(self) -> int | None:
+        """As `slot_of_task`."""
+        return slot_of(self.conversation) if self.conversation else slot_of_id(self.parent or self.task)
+
+    def check_home(self, what: str, advice: str) -> None:
+        """Raise `NonRetryable` unless the task may use what stays in the home cell."""
+        if self.may_leave_home:
+            raise NonRetryable(f"{what} stays in the home cell, and task {self.task!r} may run in any cell: {advice}")
 
     @property
     def is_working(self) -> bool:

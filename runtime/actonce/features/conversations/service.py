@@ -98,7 +98,13 @@ class Conversations:
         """Add a task to the conversation or the concurrency group that it was stored without, and end its run.
 
         The retry entry voids our claim, so the task queues like a new turn and goes to the conversation's owner.
+
+        Raises:
+            PayloadInvalid: that would change its hash slot in a cell.
         """
+        if terms.conversation and self._ledger.slots.cell:
+            why = f"it was stored without its conversation {terms.conversation!r}, which may be in another cell"
+            raise PayloadInvalid(f"{why}: submit its payload again, with a new key")
 
         def write() -> None:
             if not run.revoked:

@@ -44,10 +44,13 @@ class MemoryView:
         self, memory: Memory, run: Run, wall: Callable[[], float], merges: Mapping[str, Merge] | None = None
     ) -> None:
         self._transaction = Transaction(memory=memory, run=run, wall=wall, merges=merges or {})
+        self._run = run
         self._scope = ""
 
     def _name(self, name: str) -> str:
         """The stored form of a name."""
+        if not self._scope:
+            self._run.check_home(f"ctx.memory ({name!r:.60})", "use ctx.conversation, or a database of your own")
         return self._scope + check_text("the name", name, NAME_BYTES_MAX)
 
     def __getitem__(self, name: str) -> Any:

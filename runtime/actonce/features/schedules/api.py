@@ -66,6 +66,7 @@ class ScheduleCalls:
 
     def schedules(self) -> Coroutine[Any, Any, Any]:
         async def read() -> Any:
+            self._check_home()
             return conversation_schedules(self._services.memory, self._conversation)
 
         return read() if inside.get() or skippable.get() else self._as_step(Step("ctx.schedules"), read)
@@ -82,6 +83,10 @@ class ScheduleCalls:
         step = inside.get()
         return self._make(step, prepare) if step else self._as_step(Step(what, key=key), perform)
 
+    def _check_home(self) -> None:
+        if not self._conversation:
+            self._run.check_home("a schedule without a conversation", "give the task one, or use a client")
+
     def _as_step(self, step: Step, function: Callable[[], Coroutine[Any, Any, Any]]) -> Coroutine[Any, Any, Any]:
         return self._steps.perform(self._steps.declare(step, function, (), {}, is_draw=True))
 
@@ -89,6 +94,7 @@ class ScheduleCalls:
         services = self._services
         self._steps.replay.check()
         check_reads(self._run)
+        self._check_home()
         change = prepare()
         made = self._made[step].setdefault(change.name, [])
         made.append(change.arguments)

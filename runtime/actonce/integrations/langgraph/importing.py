@@ -16,7 +16,7 @@ from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple
 from langgraph.checkpoint.memory import InMemorySaver
 
-from actonce import ConfigError, Context, Step
+from actonce import ConfigError, Context, NonRetryable, Step
 from actonce.integrations.langgraph.checkpointer import delta_depth
 from actonce.integrations.langgraph.history import current_records
 from actonce.integrations.langgraph.journal import first_step
@@ -30,6 +30,7 @@ log = logging.getLogger("actonce.langgraph")
 
 HISTORY_BYTES_MAX = 16 * 1024 * 1024
 """Of a larger thread only the current state is copied, since a step and a segment hold 32 MiB."""
+_IN_HOME_CELL = object()
 
 
 class Import:
@@ -81,10 +82,19 @@ class Import:
         return thread.is_new and not is_marked and not session.conversation.was_erased
 
     def _marker(self) -> Any:
-        return require_context().memory.get(marker_name(self._thread.id))
+        try:
+            return require_context().memory.get(marker_name(self._thread.id))
+        except NonRetryable:
+            return _IN_HOME_CELL
 
     def _check_not_taken(self) -> None:
-        if self._marker() is not None:
+        marker = self._marker()
+        if marker is _IN_HOME_CELL:
+            raise NonRetryable(
+                f"a cell cannot tell whether the thread {self._thread.id!r} was imported and then deleted: import "
+                "old threads before you use --cell, and then compile the graph without its checkpointer"
+            )
+        if marker is not None:
             raise ConfigError(
                 f"the thread {self._thread.id!r} has moved from the graph's checkpointer to another conversation: "
                 "run all its turns as one kind of task, with one conversation key"

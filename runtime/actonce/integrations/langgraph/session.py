@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import threading
 from collections import Counter, defaultdict
+from contextlib import suppress
 
-from actonce import ConfigError, Context, Conversation, SyncContext, current_context
+from actonce import ConfigError, Context, Conversation, NonRetryable, SyncContext, current_context
 from actonce.integrations.langgraph.journal import Journal
 from actonce.integrations.langgraph.owners import Owner
 from actonce.integrations.langgraph.records import ThreadRecord
@@ -88,9 +89,10 @@ class Session:
         with self.lock:
             for thread in self.threads.values():
                 thread.save()
-            for name in map(marker_name, self.markers):
-                if name not in require_context().memory:
-                    require_context().memory[name] = self.marker
+            with suppress(NonRetryable):  # a cell has no markers, and refuses every import
+                for name in map(marker_name, self.markers):
+                    if name not in require_context().memory:
+                        require_context().memory[name] = self.marker
 
 
 _sessions_lock = threading.Lock()

@@ -151,7 +151,7 @@ class WorkerBackend:
     def __init__(self, link: Link, run: Run) -> None:
         self._link = link
         self.run = run
-        self.memory: MemoryView = WorkerMemory(link)
+        self.memory: MemoryView = WorkerMemory(link, run)
 
     # Where the handler runs
 

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, cast
 from actonce.core.values.typed import Packed, unpack_typed
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.transaction import Transaction
+from actonce.model.run import Run
 from actonce.server.process.link import Link
 from actonce_crdt import parse_ref
 
@@ -69,6 +70,7 @@ class _RemoteTransaction:
 class WorkerMemory(MemoryView):
     """A `MemoryView` on the replica's transaction."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: Link, run: Run) -> None:
         self._transaction = cast(Transaction, _RemoteTransaction(link))
+        self._run = run
         self._scope = ""

@@ -138,6 +138,7 @@ async def _call_handler(link: Link, begin: Begin, spec: TaskSpec) -> Any:
         fence=begin.fence,
         turn=begin.turn,
         records_inputs=begin.records_inputs,
+        may_leave_home=begin.may_leave_home,
     )
     payload = unpack_typed(begin.payload, spec.payload_type, what="the payload")
     backend = WorkerBackend(link, run)
