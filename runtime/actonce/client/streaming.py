@@ -11,6 +11,7 @@ import math
 import re
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -84,6 +85,9 @@ class StreamReader:
         """
         while not self._events:
             await self._receive()
+        if isinstance(self._events[0].value, StreamEnd) and self._answer and self._answer.stream:
+            with suppress(NoAnswer):
+                await self._answer.stream.read()  # the last chunk, without which the connection cannot be reused
         event = self._events.popleft()
         self._last_id = event.id
         self._pause_s = 0.0
