@@ -7,6 +7,7 @@ import httpx
 import pytest
 
 from actonce_transports import HttpResponse
+from actonce_transports.http import Shortcut
 
 from .test_http import WAIT_S, serving, talk
 
@@ -20,10 +21,11 @@ class Endless:
     def __init__(self, part):
         self.part = part
         self.taken = 0
+        self.shortcut = Shortcut()
         self.closed = asyncio.Event()
 
     async def __call__(self, request):
-        return HttpResponse(stream=self.parts())
+        return HttpResponse(stream=self.parts(), shortcut=self.shortcut)
 
     async def parts(self):
         try:
@@ -117,3 +119,40 @@ async def test_only_a_client_that_leaves_is_reported(leaves):
             await asyncio.wait_for(left.wait(), WAIT_S)
     writer.close()
     assert left.is_set() is leaves
+
+
+async def test_the_shortcut_is_open_only_while_the_client_keeps_up():
+    handler = Endless(b"")
+    part = bytes(64 * 1024)
+    chunk = b"\r\n10000\r\n" + part
+    async with serving(handler) as transport, asyncio.timeout(WAIT_S):
+        reader, writer = await begin(transport)
+        assert handler.shortcut.offer(bytes)
+        taken = 0
+        for _ in range(1_000):
+            taken += handler.shortcut.offer(lambda: part)
+            await asyncio.sleep(0)
+        assert 0 < taken < 500  # what the sockets of both sides hold
+        assert await reader.readexactly(taken * len(chunk)) == taken * chunk
+        assert handler.shortcut.offer(lambda: part)
+        writer.transport.abort()
+        await handler.closed.wait()
+        assert not handler.shortcut.offer(lambda: part)
+
+
+async def test_an_answer_without_chunks_has_no_shortcut():
+    handler = Endless(b"")
+    async with serving(handler) as transport:
+        _, writer = await begin(transport, REQUEST.replace(b"1.1", b"1.0"))
+        assert not handler.shortcut.offer(lambda: b"part")
+        writer.transport.abort()
+
+
+async def test_a_part_that_cannot_be_encoded_costs_only_its_connection(caplog):
+    handler = Endless(b"")
+    async with serving(handler) as transport, asyncio.timeout(WAIT_S):
+        _, writer = await begin(transport)
+        assert not handler.shortcut.offer(lambda: bytes(1 // 0))
+        await handler.closed.wait()
+        writer.transport.abort()
+    assert "ZeroDivisionError" in caplog.text

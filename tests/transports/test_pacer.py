@@ -3,7 +3,7 @@
 import asyncio
 from collections import Counter
 
-from actonce_transports.pacer import TURN_S, Pacer
+from actonce_transports.pacer import TURN_S, UNTIMED_MAX, Pacer
 
 
 def test_a_crowd_passes_in_order_and_a_few_in_each_turn(monkeypatch):
@@ -28,3 +28,18 @@ def test_a_crowd_passes_in_order_and_a_few_in_each_turn(monkeypatch):
     asyncio.run(scenario())
     assert list(passed) == [*range(50), *range(150, 200)]
     assert max(Counter(passed.values()).values()) == 4
+
+
+def test_callers_that_cannot_wait_get_a_bounded_share_of_each_turn(monkeypatch):
+    passed = Counter()
+
+    async def scenario():
+        monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: passed.total() * TURN_S / 3.5)
+        pacer = Pacer()
+        for turn in range(2):
+            for _ in range(1_000):
+                passed[turn] += pacer.try_pass()
+            await asyncio.sleep(0)
+
+    asyncio.run(scenario())
+    assert list(passed.values()) == [UNTIMED_MAX + 4] * 2

@@ -20,7 +20,7 @@ from actonce.features.memory.service import NAME_BYTES_MAX, check_text, shape_of
 from actonce.features.schedules.changes import Reply, creation, deletion, pausing
 from actonce.features.schedules.definitions import Definition, read_conversation
 from actonce.features.steps.rewinds import Rewind, RewindRequest, plan_rewind, write_rewind
-from actonce.features.streams.readers import Position, Reading
+from actonce.features.streams.readers import Position, Push, Reading
 from actonce.features.tokens.grants import check_chat
 from actonce.features.tokens.service import NewToken
 from actonce.guards.recovery import recover
@@ -86,10 +86,16 @@ class Commands:
         return self._engine.stream_readers.find(task, reply)
 
     def read_stream(
-        self, task: str, position: Position, reply: Callable[[Reading], None], *, allow_gaps: bool
+        self,
+        task: str,
+        position: Position,
+        reply: Callable[[Reading], None],
+        *,
+        allow_gaps: bool,
+        push: Push | None = None,
     ) -> Callable[[], None]:
         """Reply with what follows `position` in the stream of a task. Returns a function that cancels the wait."""
-        return self._engine.stream_readers.read(task, position, reply, allow_gaps=allow_gaps)
+        return self._engine.stream_readers.read(task, position, reply, allow_gaps=allow_gaps, push=push)
 
     def load_blob(
         self, ref: BlobRef, reply: Callable[[bytes | ActonceError], None], *, fetch: bool

@@ -866,6 +866,7 @@ class Parts:
     def _register_providers(self, perform: Callable[[HandlerServices, Run], Cancel]) -> None:
         self.ledger.tasks.scheduled.register(Scheduled(self.claims.open, self.claims.sleepers.kinds, self.turns.queued))
         self.ledger.side_rows.register(self.texts)
+        self.streams.local_readers.register(self.stream_readers)
         self.ledger.batch.in_flight.register(self.barrier)
         self.ledger.holdout_source.register(self.versions)
         if self.follow:

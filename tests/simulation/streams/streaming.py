@@ -27,7 +27,10 @@ SCENARIO = Scenario(
 
 
 class Reader:
-    """Reads a stream to its end. If its replica dies, it resumes on the next of `names`."""
+    """Reads a stream to its end. If its replica dies, it resumes on the next of `names`.
+
+    Unless it pauses, it takes two of every three pushes.
+    """
 
     def __init__(self, cluster, task, names, *, pause_s=0.0, allow_gaps=False):
         self.cluster = cluster
@@ -40,6 +43,7 @@ class Reader:
         self.discarded = []
         """What it held at each reset."""
         self.resets = []
+        self.offers = 0
         self.end = None
         self.outcome = None
         """The task's outcome on the replica that ended the stream."""
@@ -66,6 +70,14 @@ class Reader:
                 self.position = reading.position
                 await asyncio.sleep(self.pause_s)
 
+    def _push(self, batch):
+        self.offers += 1
+        if self.pause_s or self.offers % 3 == 0:
+            return False
+        self.held += map(unpack_value, batch.events)
+        self.position = batch.position
+        return True
+
     async def _read(self, world, engine):
         if world is None or world.dead:
             return None
@@ -76,7 +88,7 @@ class Reader:
                 answer.set_result(None)
 
         world.on_kill.append(died)
-        read = engine.stream_readers.read
+        read = partial(engine.stream_readers.read, push=self._push)
         world.guard(partial(read, self.task, self.position, answer.set_result, allow_gaps=self.allow_gaps))
         try:
             return await answer

@@ -116,6 +116,18 @@ def test_readers_before_during_and_after_the_run_get_everything_on_any_replica()
     run(scenario)
 
 
+def test_only_a_reader_beside_the_run_is_offered_pushes():
+    async def scenario():
+        lab = await start(count_slowly, "ab")
+        local, remote = (Reader(lab, TASK, name) for name in await running(lab))
+        await ended(lab, local, remote)
+        assert local.held == remote.held == list(range(20))
+        assert local.offers >= 19
+        assert remote.offers == 0
+
+    run(scenario)
+
+
 def test_a_distant_follower_reads_through_other_followers():
     async def scenario():
         lab = await start(count_at_once, "ab", followers="fg")

@@ -62,6 +62,8 @@ class Ended:
 
 
 Reading = Batch | Ended | ActonceError
+Push = Callable[[Batch], bool]
+"""Consumes a batch at once, or returns False. It must not call the engine."""
 
 
 @dataclass(slots=True, eq=False)
@@ -73,6 +75,7 @@ class _Read:
     """None: only wait until the task is known."""
     allow_gaps: bool
     reply: Callable[[Reading], None]
+    push: Push | None = None
     source: Source | None = None
     number: int = 0
     """Of the request to `source`."""
@@ -110,10 +113,31 @@ class StreamReaders:
         return self._begin(_Read(asked=task, task=task, position=None, allow_gaps=False, reply=reply))
 
     def read(
-        self, task: str, position: Position, reply: Callable[[Reading], None], *, allow_gaps: bool = False
+        self,
+        task: str,
+        position: Position,
+        reply: Callable[[Reading], None],
+        *,
+        allow_gaps: bool = False,
+        push: Push | None = None,
     ) -> Callable[[], None]:
-        """Reply once, with what follows `position` or with an error. Returns a function that cancels the wait."""
-        return self._begin(_Read(asked=task, task=task, position=position, allow_gaps=allow_gaps, reply=reply))
+        """Reply once, with what follows `position` or with an error. Returns a function that cancels the wait.
+
+        Until then, `push` is offered the events that a run on this replica adds. The reply follows those that it took.
+        """
+        read = _Read(asked=task, task=task, position=position, allow_gaps=allow_gaps, reply=reply, push=push)
+        return self._begin(read)
+
+    def push(self, number: int, generation: str, end: int, events: tuple[bytes, ...]) -> bool:
+        """As in `LocalReaders`."""
+        read = self._asking.get(number)
+        if read is None or read.push is None or read.source is None:
+            return False
+        position = Position(generation=generation, offset=end, sealed_by=read.source.name)
+        if not read.push(Batch(position=position, events=events)):
+            return False
+        read.position = position
+        return True
 
     def changed(self, keys: Iterable[str]) -> None:
         """Entries of these keys came: follow a new claim or an outcome."""

@@ -11,7 +11,11 @@ import math
 from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from typing import Protocol
 
+from msgspec.structs import replace
+
+from actonce.core.events import Port
 from actonce.core.ownership import Member
 from actonce.core.world import World
 from actonce.features.streams.buffer import EventQueue, TaskBuffer
@@ -36,6 +40,14 @@ LINGER_S = 1.0
 """How long a leaving replica waits for a reader to ask for its next page."""
 
 RequestKey = tuple[str, int]
+
+
+class LocalReaders(Protocol):
+    """The readers on this replica."""
+
+    def push(self, number: int, generation: str, end: int, events: tuple[bytes, ...]) -> bool:
+        """Offer the events from the offset of a request to `end`. If they are taken, it stays open for the next."""
+        ...
 
 
 @dataclass(slots=True)
@@ -80,6 +92,7 @@ class Streams:
         """When each request expires, and its task; earliest first."""
         self._reading_until = -math.inf
         self.total_bytes = 0
+        self.local_readers: Port[LocalReaders] = Port()
 
     @property
     def idle(self) -> bool:
@@ -237,8 +250,29 @@ class Streams:
     def _wake(self, task: str) -> None:
         if task in self._requests:
             for key, request in list(self._requests[task].items()):
-                if self._answer(request):
+                if not self._push(key, request) and self._answer(request):
                     self._drop_request(key)
+
+    def _push(self, key: RequestKey, request: StreamRead) -> bool:
+        """Serve a local reader that lacks only the newest events of a live run. Resets, gaps and ends need a page."""
+        stream = self._streams.get(request.task)
+        if stream is None or key[0] != self._me.name:
+            return False
+        if stream.sealed or request.outcome or stream.epoch != request.epoch:
+            return False
+        generation = stream.buffer.generation
+        queue = stream.buffer.queue
+        end = queue.end
+        if (request.offset and request.generation != generation) or not queue.first <= request.offset < end:
+            return False
+        events = queue.page(request.offset)
+        if request.offset + len(events) < end:
+            return False
+        if not self.local_readers.get().push(request.number, generation, end, events):
+            return False
+        self._requests[request.task][key] = replace(request, generation=generation, offset=end, sealed=0)
+        self._reading_until = self._world.now() + LINGER_S
+        return True
 
     def _answer(self, request: StreamRead) -> bool:
         page = self._final_page(request) if request.outcome else self._live_page(request)

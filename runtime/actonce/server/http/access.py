@@ -135,6 +135,8 @@ class Access:
                 check = partial(self._cancel_if_ended, caller, valid)
                 watch.callback(self._commands.watch_revocations(caller.grant.conversation, check))
             response = await respond()
+            if response.shortcut is not None:
+                response.shortcut.conditions.append(lambda: self._refuse_ended(caller) is None)
             if response.stream is not None:
                 return replace(response, stream=self._parts_while_valid(caller, response.stream, errors))
             return self._refuse_ended(caller) or response

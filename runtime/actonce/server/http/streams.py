@@ -21,6 +21,7 @@ from actonce.engine.status.blobs import show_value
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
 from actonce.server.large_values import LargeValues
 from actonce_transports import HttpRequest, HttpResponse
+from actonce_transports.http import Shortcut
 from actonce_transports.pacer import Pacer
 
 HEADERS = {
@@ -33,6 +34,10 @@ END_ID = "end"
 EVENT_ID = re.compile(r"([0-9a-f.]{0,64})-([0-9]{1,15})")
 UNSAFE_IN_A_LINE = re.compile("[\x7f-\x9f\u2028\u2029]")
 """What JSON leaves unescaped, though some clients split lines at it or a terminal obeys it."""
+PACKED_EVENT = b'id: %s-%d\nevent: message\ndata: "%s"\n\n'
+"""Base64 needs no escaping."""
+PUSHED_BYTES_MAX = 1024
+"""Of a batch that is encoded and written within the engine's call."""
 UNPACED_BYTES = 128
 """Encoding so little costs no more than waiting for a turn would."""
 
@@ -69,15 +74,21 @@ class EventStreams:
             while (found := await reads.next()) is None:
                 pass
             raise_if_error(found)
-        events = self._events(task, position, allow_gaps=gaps == "allow", packed=encoding == "msgpack")
-        return HttpResponse(200, headers=HEADERS, stream=events)
+        shortcut = Shortcut()
+        events = self._events(task, position, shortcut, allow_gaps=gaps == "allow", packed=encoding == "msgpack")
+        return HttpResponse(200, headers=HEADERS, stream=events, shortcut=shortcut)
 
     async def _events(
-        self, task: str, position: Position, *, allow_gaps: bool, packed: bool
+        self, task: str, position: Position, shortcut: Shortcut, *, allow_gaps: bool, packed: bool
     ) -> AsyncGenerator[bytes, None]:
+        def push(batch: Batch) -> bool:
+            """It cannot overtake a batch that is yielded: no read is open until that is written."""
+            is_small = sum(map(len, batch.events)) <= PUSHED_BYTES_MAX
+            return is_small and shortcut.offer(lambda: _encode_batch(batch, packed=packed))
+
         with _Reads() as reads:
             while True:
-                reads.stop = self._commands.read_stream(task, position, reads.reply, allow_gaps=allow_gaps)
+                reads.stop = self._commands.read_stream(task, position, reads.reply, allow_gaps=allow_gaps, push=push)
                 while (reading := await reads.next()) is None:
                     yield b": keep-alive\n\n"
                 match reading:
@@ -165,8 +176,10 @@ def _encode_batch(batch: Batch, *, packed: bool) -> bytes:
     if batch.reset is not None:
         parts.append(_event("reset", f"{generation}-0", {"attempt": batch.reset.attempt}))
     for offset, data in enumerate(batch.events, first + 1):
-        value = base64.b64encode(data).decode() if packed else show_value(data)
-        parts.append(_event("message", f"{generation}-{offset}", value))
+        if packed:
+            parts.append(PACKED_EVENT % (generation.encode(), offset, base64.b64encode(data)))
+        else:
+            parts.append(_event("message", f"{generation}-{offset}", show_value(data)))
     return b"".join(parts)
 
 
