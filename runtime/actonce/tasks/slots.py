@@ -8,6 +8,7 @@ whose heartbeats fall behind holds us back too, before it would be evicted as la
 from __future__ import annotations
 
 import logging
+import math
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
@@ -25,6 +26,10 @@ AUTO_SLOTS_MIN = 32
 AUTO_SLOTS_MAX = 4096
 HEADROOM = 32
 """Free automatic slots after a quick probe. There is at most one probe in a tick, so this also bounds the growth."""
+STEADY_DRIFT = 8
+STEADY_PROBE_S = 0.25
+"""A probe wakes both threads. After a quick one the next waits this long, while the free slots stay within
+`STEADY_DRIFT` of `HEADROOM`."""
 TAKEOVER_HEADROOM = 256
 """Free automatic slots, at most, that are added at once for the tasks of a process that has died."""
 QUICK_LAG_S = 0.05
@@ -68,6 +73,7 @@ class Slots:
         self._is_auto = settings.slots == "auto"
         self._is_probing = False
         self._is_slow = False
+        self._steady_until = -math.inf
         automatic = _automatic_kinds(settings, agent)
         self.auto = Pool(size=AUTO_SLOTS_MIN, kinds=automatic)
         self.fixed = Pool(size=fixed_slots(settings), kinds=frozenset(agent.tasks) - automatic)
@@ -102,11 +108,11 @@ class Slots:
         return f"{tasks} only for one of {pool.size:,} worker slots. {self.advice(pool)}"
 
     def tick(self, peers: Callable[[], Iterable[Peer]]) -> None:
-        """Check the peers, and send a probe unless one is under way or the automatic pool is at rest."""
+        """Check the peers, and send a probe unless one is under way or the automatic pool is at rest or steady."""
         self.is_strained = self.is_crowded and any(map(self._is_behind, peers()))
         if self.is_strained:
             self.auto.size = AUTO_SLOTS_MIN
-        if not self._is_probing and (self.auto.runs or self.auto.size > AUTO_SLOTS_MIN):
+        if not self._is_probing and (self.auto.runs or self.auto.size > AUTO_SLOTS_MIN) and not self._is_steady():
             self._is_probing = True
             self._world.runner.after_handlers(partial(self._resize, self._world.now()))
 
@@ -115,6 +121,9 @@ class Slots:
         if not self._is_slow and not self.is_strained:
             wanted = len(self.auto.runs) + min(count, TAKEOVER_HEADROOM)
             self.auto.size = max(self.auto.size, min(wanted, AUTO_SLOTS_MAX))
+
+    def _is_steady(self) -> bool:
+        return self._world.now() < self._steady_until and abs(self.auto.free - HEADROOM) <= STEADY_DRIFT
 
     def _is_behind(self, peer: Peer) -> bool:
         usual_s = 2 * self._settings.heartbeat_s + min(peer.round_trips_s, default=0.0)
@@ -126,6 +135,7 @@ class Slots:
         pool = self.auto
         before = pool.size
         self._is_slow = lag_s > SLOW_LAG_S
+        self._steady_until = probed_at + STEADY_PROBE_S if lag_s <= QUICK_LAG_S else -math.inf
         if lag_s <= QUICK_LAG_S and not self.is_strained:
             pool.size = min(len(pool.runs) + HEADROOM, AUTO_SLOTS_MAX)
         elif self._is_slow:

@@ -83,6 +83,24 @@ def test_sync_and_process_handlers_keep_fixed_slots():
     assert [(pool.size, pool.kinds) for pool in pools] == [(32, {"sync", "process"}), (32, {"async"})]
 
 
+def test_a_steady_pool_is_seldom_probed_and_still_grows_in_each_tick(monkeypatch):
+    probes = []
+    resize = slots.Slots._resize
+    monkeypatch.setattr(slots.Slots, "_resize", lambda self, at: (probes.append(at), resize(self, at)))
+
+    async def scenario():
+        lab = Crowd(AUTO)
+        await lab.form()
+        lab.crowd("slow", 10, 100)
+        await lab.lapse(2)
+        assert 5 <= len(probes) <= 10
+        lab.crowd("slow", 4 * slots.HEADROOM, 100, first=10)
+        await lab.lapse(5 * AUTO.tick_s)
+        assert lab.active["slow"] == 10 + 4 * slots.HEADROOM
+
+    run(scenario)
+
+
 def test_the_cap_holds(monkeypatch):
     monkeypatch.setattr(slots, "AUTO_SLOTS_MAX", 70)
     test_how_many_handlers_run_at_once(AUTO, "slow", 70)
