@@ -19,7 +19,7 @@ from functools import partial
 from hashlib import blake2b
 from itertools import islice
 from pathlib import PurePath
-from types import FunctionType, MethodType, ModuleType
+from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -88,7 +88,8 @@ def of_call(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, 
     around = contents if digest.values else (*attributes, *contents)
     values = tuple(digest.values) or attributes
     words = word_digests((*contents, *attributes)) if contents or attributes else b""
-    return Identity(digest.data(), digest.text(), values, tuple(digest.opaque), of_value(around), words)
+    surroundings = of_value(around) if around else b""
+    return Identity(digest.data(), digest.text(), values, tuple(digest.opaque), surroundings, words)
 
 
 def of_value(value: object) -> bytes:
@@ -213,7 +214,7 @@ class _Digest:
 
 
 def _attributes(objects: Iterable[object]) -> Iterable[object]:
-    for one in (one for one in objects if not isinstance(one, ModuleType)):
+    for one in (one for one in objects if not isinstance(one, (ModuleType, CodeType))):
         with suppress(Exception):  # a proxy may refuse any attribute
             names = field_names(one)
             found = {name: getattr(one, name, None) for name in names} if names else getattr(one, "__dict__", {})

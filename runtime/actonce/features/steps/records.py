@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
+from operator import attrgetter
 from typing import NamedTuple
 
 import msgpack
@@ -121,7 +122,7 @@ class Record:
 
     def pack(self) -> bytes:
         """The content of its note."""
-        packed: bytes = msgpack.packb([self.group, self.position, *(getattr(self, name) for name in _STORED)])
+        packed: bytes = msgpack.packb([self.group, self.position, *_stored_values(self)])
         return packed
 
     @classmethod
@@ -151,6 +152,7 @@ _STORED = (
     "surrounding_words",
 )
 """In the order of the stored format, which may only be extended."""
+_stored_values = attrgetter(*_STORED)
 
 
 def input_digest(stored: bytes) -> bytes:
