@@ -41,7 +41,8 @@ def conditions(runs: int) -> str:
     found, system = machine(), f"{platform.system()} {platform.release().partition('-')[0]}"
     how = "One run." if runs == 1 else f"{runs} runs: medians (least to largest)."
     where = f"{found['cpus']} cores, load {found['load']} before it, {system}"
-    return f"{how} {where}, Python {found['python']}, pycrdt {version('pycrdt')}."
+    build = "with PGO" if found["python_pgo"] else "without PGO"
+    return f"{how} {where}, Python {found['python']} {build}, pycrdt {version('pycrdt')}."
 
 
 def insert(text: str, key: str, lines: Sequence[str]) -> str:

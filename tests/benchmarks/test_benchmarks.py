@@ -1,5 +1,6 @@
 """`python -m benchmarks`: what it measured goes between the markers of the README, and nowhere else."""
 
+import sysconfig
 from collections.abc import Sequence
 from dataclasses import asdict, fields
 from pathlib import Path
@@ -41,6 +42,15 @@ def test_tables_are_markdown_with_medians_and_their_spread() -> None:
     assert spread({**found, "runs": 1}, "x", 1) == "2,000.4"
     assert table(("a", "b"), [("1|2", "3")]) == ["| a | b |", "| --- | --- |", "| 1/2 | 3 |"]
     assert conditions(3).startswith("3 runs: medians (least to largest). ")
+
+
+@pytest.mark.parametrize(
+    ("flags", "build"),
+    [("'--with-lto' '--enable-optimizations'", "with"), ("'--with-lto'", "without"), (None, "without")],
+)
+def test_a_table_says_whether_its_python_is_optimised(flags, build, monkeypatch):
+    monkeypatch.setitem(sysconfig.get_config_vars(), "CONFIG_ARGS", flags)
+    assert f" {build} PGO, " in conditions(1)
 
 
 def test_a_run_that_reaches_the_limit_is_not_hidden_in_a_median() -> None:

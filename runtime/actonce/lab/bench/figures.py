@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 import platform
+import sysconfig
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -126,4 +127,5 @@ def machine() -> dict[str, Any]:
         "load": round(os.getloadavg()[0], 2),
         "system": f"{platform.system()} {platform.machine()}",
         "python": platform.python_version(),
+        "python_pgo": "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or ""),
     }
