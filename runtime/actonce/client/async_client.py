@@ -53,7 +53,9 @@ class Client(Operations[ClientHandle]):
         Raises:
             ConfigError: an argument is malformed.
         """
-        self._http = HttpBackend(addresses, secret=secret, token=token, timeout_s=timeout_s, network=AsyncNetwork(tls))
+        self._http = HttpBackend.from_options(
+            addresses, secret=secret, token=token, timeout_s=timeout_s, network=AsyncNetwork(tls)
+        )
         super().__init__(Session(self._http), ClientHandle)
 
     def __repr__(self) -> str:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterable
 from datetime import datetime
-from typing import Any, Generic, overload
+from typing import Any, Generic, cast, overload
 
 from actonce.client.erasure import WAIT_S
 from actonce.client.network import iterate_blocking, run_blocking
@@ -119,7 +119,7 @@ class BlockingOperations(Generic[TaskHandle]):
     def status(self, task: str) -> str: ...
     def status(self, task: str | None = None) -> dict[str, Any] | str:
         """See `Replica.status`."""
-        return run_blocking(self._operations.status(task))
+        return cast("dict[str, Any] | str", run_blocking(self._operations.status(task)))
 
     def explain(self, task: str) -> dict[str, Any] | None:
         """See `Replica.explain`."""

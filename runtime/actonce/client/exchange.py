@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -100,9 +100,9 @@ class _Credential:
 class Exchange:
     """Sends requests with the token of one mesh. Given a list of secrets, it uses one that the replica accepts."""
 
-    def __init__(self, network: Network, secret: bytes | None, token: str | None = None) -> None:
+    def __init__(self, network: Network, secret: bytes | Sequence[bytes] | None, token: str | None = None) -> None:
         self._network = network
-        secrets = () if secret is None else parse_secrets(secret)
+        secrets = parse_secrets(secret) if isinstance(secret, bytes) else secret or ()
         self._credentials = [_Credential(http_token(one), one) for one in secrets] or [_Credential(token, None)]
 
     async def ask(self, address: Address, request: Request, *, patience_s: float) -> Answer:

@@ -48,22 +48,26 @@ class Outcome:
 class HttpBackend:
     """The `Backend` of a client, on either kind of network."""
 
-    def __init__(
-        self,
+    def __init__(self, router: Router) -> None:
+        self.router = router
+        self.addresses = [str(address) for address in router.addresses]
+
+    @classmethod
+    def from_options(
+        cls,
         addresses: str | Iterable[str],
         *,
         secret: bytes | str | None,
         token: str | None = None,
         timeout_s: Duration,
         network: Network,
-    ) -> None:
+    ) -> HttpBackend:
         if secret is not None and token is not None:
             raise ConfigError("give secret= or token=, not both")
         token = None if token is None else checked_token(token)
         limit_s = parse_duration_s(timeout_s, name="timeout_s")
         parsed = parse_addresses(addresses)
-        self.addresses = [str(address) for address in parsed]
-        self.router = Router(parsed, network=network, secret=_read_secret(secret), token=token, timeout_s=limit_s)
+        return cls(Router(parsed, network=network, secret=_read_secret(secret), token=token, timeout_s=limit_s))
 
     async def call(self, call: RouteCall) -> Any:
         if call.fields is not None:

@@ -100,7 +100,7 @@ class Router:
         addresses: Sequence[Address],
         *,
         network: Network,
-        secret: bytes | None,
+        secret: bytes | Sequence[bytes] | None,
         token: str | None = None,
         timeout_s: float,
         persistent: bool = True,
@@ -113,6 +113,7 @@ class Router:
                 asked once, and again only if it may have needed more time, up to `timeout_s`.
             on_failover: called when a replica answers in place of another, with the problem of that one.
         """
+        self.addresses = addresses
         self.network = network
         self.timeout_s = timeout_s
         self._exchange = Exchange(network, secret, token)

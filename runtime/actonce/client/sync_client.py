@@ -41,7 +41,7 @@ class SyncClient(BlockingOperations[SyncClientHandle]):
         timeout_s: Duration = TIMEOUT_S,
         tls: Tls | None = None,
     ) -> None:
-        self._http = HttpBackend(
+        self._http = HttpBackend.from_options(
             addresses, secret=secret, token=token, timeout_s=timeout_s, network=BlockingNetwork(tls)
         )
         self._operations = Operations(Session(self._http), SyncClientHandle)

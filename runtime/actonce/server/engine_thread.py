@@ -305,6 +305,7 @@ class EngineThread:
                 if self.cuts_requests:
                     transport.cut_requests()
                 await transport.stop()
+                await engine.cell.calls.close()
         except TransportError as error:
             raise ReplicaFailed(str(error)) from error
         finally:

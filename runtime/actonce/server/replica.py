@@ -23,6 +23,7 @@ from typing import TypeVar
 import anyio
 import anyio.to_thread
 
+from actonce.client.network import AsyncNetwork
 from actonce.client.operations import Operations
 from actonce.client.session import Session
 from actonce.core.auth.secret_checks import short_secret_warning
@@ -289,6 +290,7 @@ class Replica(Operations[Handle]):
         self._thread.stop()
         await _in_thread(self._thread.join)
         await self._runner.close()
+        await self._calls.close()
         await self._processes.close()
         await close_sinks(self._setup.agent.sinks)
         self._local.end()
@@ -314,6 +316,8 @@ class Replica(Operations[Handle]):
         return self._front.refuse_head(request)
 
     def _http(self, engine: Engine) -> TlsFront:
+        self._calls = engine.cell.calls
+        self._calls.make_network = partial(AsyncNetwork, self._setup.tls)
         self._api = HttpApi(engine, self._setup.secret, threads=True)
         self._api.access.origins = self._origins
         self._use_secrets(self._setup.secrets)
@@ -322,6 +326,7 @@ class Replica(Operations[Handle]):
 
     def _use_secrets(self, secrets: Sequence[bytes]) -> None:
         self._api.access.secrets = secrets
+        self._calls.secrets = secrets
 
     def _engine_failed(self, error: ActonceError) -> None:
         self._runner.post(lambda: self._fail(error))

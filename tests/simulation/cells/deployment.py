@@ -6,6 +6,7 @@ import random
 import anyio
 from msgspec import msgpack
 from tests.runtime.harness import Lab
+from tests.simulation.cells.network import SimNetwork
 
 from actonce.core.errors import ActonceError, NotSettled, raise_if_error
 from actonce.core.settings import LAN
@@ -14,12 +15,14 @@ from actonce.features.cells.directory import Directory, follow
 from actonce.features.cells.messages import Request
 from actonce.features.cells.split import Split
 from actonce.lab.sim.locks import LockStore, SimLockService
+from actonce.server.http.api import HttpApi
 
 AGENT = "kevin"
+SECRET = b"a secret that all cells of the deployment share"
 
 
 class SimCell(Lab):
-    """The address of a replica is its name."""
+    """The address of a replica is its name, with the port 1."""
 
     def __init__(self, deployment, cell, names, **options):
         super().__init__(deployment.make_agent, names, deployment.settings, deployment.seed, **options)
@@ -30,7 +33,10 @@ class SimCell(Lab):
 
     def start(self, name, *, new=False):
         engine = super().start(name, new=new)
-        engine.cell.address = name
+        engine.cell.address = f"{name}:1"
+        engine.cell.calls.make_network = lambda: SimNetwork(self.deployment, name, engine.world)
+        engine.cell.calls.secrets = (SECRET,)
+        self.deployment.apis[engine] = HttpApi(engine, SECRET)
         if not engine.follow:
             following = asyncio.create_task(follow(self.deployment.directory(name), engine.cell))
             engine.world.on_kill.append(following.cancel)
@@ -47,6 +53,9 @@ class Deployment:
         self.posts = []
         self.failures = []
         self.progress = []
+        self.apis = {}
+        self.requests = []
+        """Caller, replica and first line of each HTTP request."""
         self.unreachable = set()
         """The replicas that callers from outside their mesh cannot reach."""
 
@@ -88,6 +97,7 @@ class Deployment:
     async def call(self, name, send):
         """Run `send(engine, reply)` on a replica as a request from outside would, and return the reply."""
         await anyio.sleep(0.002)
+        name = name.removesuffix(":1")
         engine = self.engine(name)
         if engine.world.dead or name in self.unreachable:
             raise NotSettled(f"{name} is unreachable")

@@ -10,6 +10,7 @@ from msgspec import json
 from actonce.core.cells import CELLS_VERSION, Layout
 from actonce.core.errors import ActonceError, ConfigError
 from actonce.core.events import Event
+from actonce.features.cells.calls import CellCalls
 from actonce.features.effects.outbox import Outbox
 from actonce.mesh.departed import is_retired, retired_names
 from actonce.mesh.membership import Membership
@@ -46,6 +47,7 @@ class Cell:
         self.configured = ledger.slots.cell
         """The name that this process was started with."""
         self.replica = ledger.name
+        self.calls = CellCalls(ledger.slots, ledger.name)
         self.address = ""
         """Where other cells and clients reach this replica."""
         self.directory = ""

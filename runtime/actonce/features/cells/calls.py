@@ -1,0 +1,52 @@
+"""The one way by which a replica calls another cell: as a client with the shared secret."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from actonce.client.addresses import parse_addresses
+from actonce.client.http_backend import TIMEOUT_S, HttpBackend
+from actonce.client.network import Network
+from actonce.client.router import Router
+from actonce.core.cells import slot_of
+from actonce.core.errors import Unreachable
+from actonce.storage.slots import HeldSlots
+
+
+class CellCalls:
+    """Any event loop may use it, and has its own connections. The host sets `make_network` and `secrets`."""
+
+    def __init__(self, slots: HeldSlots, replica: str) -> None:
+        self._slots = slots
+        self._replica = replica
+        self.make_network: Callable[[], Network]
+        self.secrets: Sequence[bytes] = ()
+        self._networks: dict[asyncio.AbstractEventLoop, Network] = {}
+        self._backends: dict[tuple[Network, str], tuple[object, HttpBackend]] = {}
+
+    def backend(self, cell: str) -> HttpBackend:
+        """A call asks each member once, so it fails soon if the cell is down. Get the backend anew for each call.
+
+        Raises:
+            Unreachable: the layout has no address for the cell.
+        """
+        layout = self._slots.layout
+        members = sorted(filter(None, layout.cells.get(cell, {}).values())) if layout is not None else []
+        if not members:
+            raise Unreachable(f"no address of cell {cell!r} is known here")
+        loop = asyncio.get_running_loop()
+        network = self._networks[loop] = self._networks.get(loop) or self.make_network()
+        made_from = (members, self.secrets)
+        known = self._backends.get((network, cell))
+        if known is None or known[0] != made_from:
+            first = slot_of(self._replica) % len(members)  # so that not all replicas prefer one member
+            addresses = parse_addresses(members[first:] + members[:first])
+            router = Router(addresses, network=network, secret=self.secrets, timeout_s=TIMEOUT_S, persistent=False)
+            known = self._backends[network, cell] = (made_from, HttpBackend(router))
+        return known[1]
+
+    async def close(self) -> None:
+        """Close the connections of the running loop."""
+        if (network := self._networks.get(asyncio.get_running_loop())) is not None:
+            await network.close()
