@@ -283,6 +283,6 @@ class Engine(Parts):
                 reply()
         self.barrier.pump()
         self.inbox.pump()
-        self.turn_intake.queue.pump(self.watchdog.refusal)
+        self.intake.turns.pump(self.watchdog.refusal)
         self.confirmations.pump()
         self.ledger.batch.pump()

@@ -121,7 +121,6 @@ from actonce.tasks.readiness import Terms
 from actonce.tasks.slots import ShortageLog
 from actonce.tasks.stall_holds import StallHolds
 from actonce.tasks.throughput import Throughput
-from actonce.tasks.turn_intake import TurnIntake
 from actonce.tasks.turn_limits import TurnLimits
 from actonce.tasks.turn_queues import TurnQueues
 from actonce.tasks.values import Values
@@ -461,9 +460,13 @@ class Parts:
         self.confirmations = Confirmations(
             now=self.world.now, ledger=self.ledger, membership=self.membership, guards=self.guards
         )
-        self.turn_intake = TurnIntake(ledger=self.ledger, confirmations=self.confirmations)
         self.intake = Intake(
-            world=self.world, inbox=self.inbox, blobs=self.blobs, turns=self.turn_intake, watchdog=self.watchdog
+            world=self.world,
+            inbox=self.inbox,
+            blobs=self.blobs,
+            ledger=self.ledger,
+            confirmations=self.confirmations,
+            watchdog=self.watchdog,
         )
         self.values = Values(world=self.world, blobs=self.blobs, gate=self.gate, executor=self.executor)
         self.commands = TaskCommands(ledger=self.ledger, membership=self.membership, inbox=self.inbox)
@@ -1064,7 +1067,7 @@ class Parts:
 
     def _wake_if_waiting(self, wake: Callable[[], None]) -> None:
         """A peer answered. Usually nothing waits for that, and the next tick is early enough."""
-        parts = (self.barrier, self.inbox, self.claims, self.turn_intake, self.control, self.majority, self.fenced)
+        parts = (self.barrier, self.inbox, self.claims, self.intake, self.control, self.majority, self.fenced)
         if self.world.now() >= self.gate.until or any(part.waits for part in parts):
             wake()
 

@@ -1,4 +1,8 @@
-"""The way in for submissions of any size: a large payload becomes a blob before the inbox sees it."""
+"""The way in for submissions of any size: a large payload becomes a blob before the inbox sees it.
+
+A turn is a confirmed command, so whoever writes one gives it a position above every acknowledged one. Under a guard
+only one side of a partition runs turns, so the others refuse them.
+"""
 
 from __future__ import annotations
 
@@ -11,21 +15,39 @@ from actonce.core.world import World
 from actonce.mesh.blobs.service import Blobs
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.mesh.condition import STORAGE_STALLED
+from actonce.storage.archive_rows import NO_CLIENT
+from actonce.storage.ledger import Ledger
+from actonce.tasks.confirmed import Command, CommandQueue, Confirmations
 from actonce.tasks.inbox import Inbox, Submitted
 from actonce.tasks.readiness import Terms
-from actonce.tasks.turn_intake import TurnIntake
+from actonce.tasks.turn_queues import CONVERSATIONS_VERSION
 from actonce.tasks.watchdog import Watchdog
-from actonce_crdt import BlobRef, without_notes
+from actonce_crdt import BlobRef, Task, without_notes
 
 _SUBMISSION = UploadTerms(quorum=Quorum.ONE_PEER)
+TURNS_PER_PUMP = 256
+
+Write = Callable[[Callable[[Submitted], None]], None]
+Reply = Callable[[Submitted | ActonceError], None]
 
 
 class Intake:
     """Takes submissions on the engine thread."""
 
-    def __init__(self, *, world: World, inbox: Inbox, blobs: Blobs, turns: TurnIntake, watchdog: Watchdog) -> None:
+    def __init__(
+        self,
+        *,
+        world: World,
+        ledger: Ledger,
+        inbox: Inbox,
+        blobs: Blobs,
+        confirmations: Confirmations,
+        watchdog: Watchdog,
+    ) -> None:
         self._watchdog = watchdog
-        self._turns = turns
+        self._ledger = ledger
+        self._confirmations = confirmations
+        self.turns = CommandQueue(confirmations, per_pump=TURNS_PER_PUMP)
         self._world = world
         self._inbox = inbox
         self._blobs = blobs
@@ -35,7 +57,7 @@ class Intake:
         kind: str,
         payload: bytes,
         key: str | None,
-        reply: Callable[[Submitted | ActonceError], None],
+        reply: Reply,
         terms: Terms | None = None,
         *,
         first_counts: bool = False,
@@ -43,7 +65,7 @@ class Intake:
     ) -> None:
         """Like `Inbox.submit`. An error that shows only after the payload was stored is passed to `reply`.
 
-        So is one that shows only when a turn is written: see `TurnIntake`.
+        So is one that shows only when a turn is written.
         """
         if (refusal := self._watchdog.refusal(STORAGE_STALLED)) is not None:
             reply(refusal)
@@ -55,7 +77,9 @@ class Intake:
                 self._inbox.submit, kind, stored, key, terms=terms, first_counts=first_counts, source=source
             )
             if terms is not None and terms.conversation:
-                self._turns.submit(write, reply, kind=kind, is_repeat=is_repeat())  # a refusal does not wait
+                self.turns.add(self._write_turn(write, reply, kind, is_repeat()), reply)  # a refusal does not wait
+                if len(self.turns) == 1:
+                    self.turns.pump()
             else:
                 write(reply)
 
@@ -86,6 +110,31 @@ class Intake:
         else:
             self._world.blobs.identify(payload, compare)
 
+    def _write_turn(self, write: Write, reply: Reply, kind: str, is_repeat: bool) -> Command:
+        self._ledger.require_version(CONVERSATIONS_VERSION, "a conversation")
+        if not is_repeat and (refusal := self._confirmations.refusal(kind)) is not None:
+            raise refusal
+        write(lambda submitted: self._acknowledge(submitted, kind, reply))
+        yield from ()  # a command of one step
+
+    def _acknowledge(self, submitted: Submitted, kind: str, reply: Reply) -> None:
+        """The turn is safe. If it was a repeat, it is another replica's entry that all must have read."""
+        entries = self._ledger.state.entries_of_task(submitted.task).items()
+        clocks = {client: clock + 1 for (client, clock), record in entries if isinstance(record, Task)}
+        clocks.pop(NO_CLIENT, None)
+        if not clocks or self._ledger.task(submitted.task).done is not None:
+            reply(submitted)
+            return
+        client = self._ledger.client_id if self._ledger.client_id in clocks else min(clocks)
+        confirmations = self._confirmations
+        confirmations.when_read_by_all(client, clocks[client], lambda: reply(confirmations.refusal(kind) or submitted))
+
+    @property
+    def waits(self) -> bool:
+        """Whether a turn, or the reply to any confirmed command, waits for a peer."""
+        return bool(self.turns or self._confirmations.pending_count())
+
     def pending_count(self) -> int:
         """The number of submissions and commands that wait for their acknowledgement, or for the mesh version."""
-        return self._inbox.pending_count() + self._blobs.deferred_count + self._turns.pending_count()
+        unconfirmed = len(self.turns) + self._confirmations.pending_count()
+        return self._inbox.pending_count() + self._blobs.deferred_count + unconfirmed

@@ -124,7 +124,7 @@ class Chat(Lab):
         """Wait for all work, and apply every checker."""
 
         def is_quiet():
-            busy = [engine.ledger.tasks.open_count() or engine.turn_intake.waits for engine in self.live()]
+            busy = [engine.ledger.tasks.open_count() or engine.intake.waits for engine in self.live()]
             return not any(busy) and self.converged()
 
         await self.sure(is_quiet)

@@ -12,7 +12,7 @@ from actonce.guards.turn_grants import TurnGrants
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claims import Claims
 from actonce.tasks.confirmed import Confirmations
-from actonce.tasks.turn_intake import TurnIntake
+from actonce.tasks.intake import Intake
 from actonce.tasks.turn_queues import Stage, TurnQueues
 
 
@@ -30,9 +30,9 @@ def acknowledged_by_one_peer(patch):
 
 
 def repeat_acknowledged_at_once(patch):
-    acknowledge = TurnIntake._acknowledge
+    acknowledge = Intake._acknowledge
     patch.setattr(
-        TurnIntake,
+        Intake,
         "_acknowledge",
         lambda self, task, kind, reply: acknowledge(self, task, kind, reply) if task.new else reply(task),
     )

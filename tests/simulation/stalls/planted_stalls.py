@@ -13,7 +13,7 @@ from actonce.mesh.membership import Membership
 from actonce.model.run import Run
 from actonce.tasks.barrier import ReplicationBarrier
 from actonce.tasks.claims import Claims
-from actonce.tasks.turn_intake import TurnIntake
+from actonce.tasks.intake import Intake
 from actonce.tasks.watchdog import Watchdog
 
 
@@ -77,7 +77,7 @@ def acknowledged_by_those_who_remain(patch):
             self._ledger.client_id, self._ledger.durable_clock, lambda: reply(submitted)
         )
 
-    patch.setattr(TurnIntake, "_acknowledge", acknowledge)
+    patch.setattr(Intake, "_acknowledge", acknowledge)
 
 
 SCENARIOS = (

@@ -270,7 +270,7 @@ class Run:
             return False  # one that was leaving when all was healed comes back
         written = all(engine.ledger.durable_clock == engine.ledger.next_clock for engine in engines)
         done = written and all(not engine.ledger.tasks.open_count() for engine in engines)
-        done = done and not any(engine.turn_intake.waits or engine.quotas.overdrafts.debts for engine in engines)
+        done = done and not any(engine.intake.waits or engine.quotas.overdrafts.debts for engine in engines)
         return done and self.cluster.converged() and not self.cluster.lacking_blobs()
 
     def _unfinished(self) -> Iterator[str]:
