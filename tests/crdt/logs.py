@@ -316,7 +316,7 @@ class Logs:
                     self._check_second_life(node, key, joined, known)
                 for effect in shadow.effects_of(key):
                     assert view.effects.get(effect) == shadow.effects[effect], f"seed {self.seed}: {effect} changed"
-                assert view.steps_of(key) == shadow.steps_of(key), f"seed {self.seed}: steps of {key} changed"
+                self._check_steps(node, key, known.task)
         for name in LASTING:
             now, then = dict(getattr(view, name)), dict(getattr(shadow, name))
             assert now == then, f"seed {self.seed}: of {name}, which live for ever, some changed at {node.name}"
@@ -327,6 +327,12 @@ class Logs:
                 assert left.doubt == raised.doubt, f"seed {self.seed}: the doubt about {key} changed"
         self._check_evidence(node)
         assert set(map(encode, view.history("what"))) == set(map(encode, shadow.history("what")))
+
+    def _check_steps(self, node: Replica, key: str, submission: Task) -> None:
+        """Only a step of the key's earlier life may be missing, whose retention had ended before this submission."""
+        there, ever = set(node.state.steps_of(key)), set(node.shadow.steps_of(key))
+        needed = {one for one in ever if one.stamp + self.retention * 16 >= submission.stamp}
+        assert needed <= there <= ever, f"seed {self.seed}: steps of {key} changed"
 
     def _check_evidence(self, node: Replica) -> None:
         """Of all who claimed a task lately, whoever lost, a claim is there."""

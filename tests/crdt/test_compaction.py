@@ -70,6 +70,7 @@ def test_a_live_value_never_changes_and_nothing_is_runnable_again(seed: int, awa
 
 
 @example(2)
+@example(44103)
 @settings(max_examples=25)
 @given(st.integers(7, 2**32))
 def test_the_laws_hold_for_any_seed(seed: int) -> None:
