@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import partial
 from typing import Any, TypeVar, overload
 
@@ -115,13 +115,17 @@ class Channel(ABC):
         return register if handler is None else register(handler)
 
     def _declare_presence(self, typing: Typing | None) -> None:
-        @self._agent.source(name=f"{self.name:.55}-presence")
+        name = f"{self.name:.55}-presence"
+
+        @self._agent.source(name=name)
         async def listen(ctx: SourceContext) -> None:
             self._access.warn_if_open()
             if typing is None:
                 await anyio.sleep_forever()
             else:
                 await Indicators(ctx, kind=self.name, sink=self.sink, typing=typing).run()
+
+        self._agent.sources[name] = replace(self._agent.sources[name], in_every_cell=True)
 
     def reply(
         self,

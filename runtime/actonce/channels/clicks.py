@@ -6,6 +6,7 @@ A click is no task, so it neither queues behind the turn that waits for it nor c
 from __future__ import annotations
 
 import logging
+import math
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -20,9 +21,12 @@ from actonce.channels.messages import Post
 from actonce.channels.questions import RANDOM_CHARS, Button, Question, record_step, signal_name
 from actonce.channels.reception import Reception
 from actonce.channels.sink import ChatSink
+from actonce.core.cells import HOME_SLOT
 from actonce.core.errors import ActonceError, KeyReused, NoSuchTask, SinkError, WrongState, raise_if_error, told
-from actonce.features.sources.listeners import SourceServices, services_of
-from actonce.features.sources.state import find_open_task, load_value
+from actonce.features.cells import tasks as cells
+from actonce.features.cells.relay import Relayed
+from actonce.features.sources.listeners import services_of
+from actonce.features.sources.services import SourceServices
 from actonce.features.steps.options import keyed_name
 from actonce.features.steps.recorded import start_of_wait
 from actonce_crdt import NO_BASE, lineage, pack_value, read_note
@@ -33,6 +37,8 @@ BUTTON = re.compile(r"([\w-]{12}):(\d{1,2}):(.+)", re.ASCII)
 DEADLINE_MARGIN_S = 0.5
 """A later click might be confirmed to its sender, and still lose to the timeout."""
 RESPONSE_S = 3.0
+OTHER_CELL_S = 10.0
+"""How long a click waits for its cell. That covers the pause of a split."""
 
 
 class Refusal(Enum):
@@ -101,30 +107,46 @@ class Clicks:
         if found is None:
             return Refusal.CLOSED
         button = Button(found[1], int(found[2]), found[3])
-        name = signal_name(button.question)
-        task = await self._task_at(button.address)
         services = services_of(self._ctx)
-        asked: Asked | Refusal = await services.ask(lambda reply: reply(look_up(services, task, button.question)))
-        if isinstance(asked, Refusal):
-            return asked
-        question = msgspec.convert(await load_value(self._ctx, asked.record), Question)
-        if click.sender not in question.who:
-            return Refusal.STRANGER
-        if button.option >= len(question.options) or button.question != question.id(button.question[:RANDOM_CHARS]):
-            return Refusal.CLOSED
-        choice = question.options[button.option]
-        answer = pack_answer(choice, click.sender)
-        if not asked.is_open and answer != asked.answer:
-            return Refusal.CLOSED
-        send = partial(services.signals.send, task=task, name=name, value=answer, key=asked.signal_key)
-        stored: bool | ActonceError = await services.ask(lambda reply: send(reply=reply))
-        raise_if_error(stored)
-        return answered(self._sink, question, choice, chat=click.chat)
+        with anyio.move_on_after(OTHER_CELL_S if services.ledger.slots.cell else math.inf):
+            location = await self._locate(services, button.address)
+            if location is None:
+                return Refusal.CLOSED
+            question = await store_click.at(services, location.slot, (location.task, button, click.sender))
+            if isinstance(question, str):
+                return Refusal[question]
+            return answered(self._sink, question, question.options[button.option], chat=click.chat)
+        return Refusal.UNAVAILABLE
 
-    async def _task_at(self, address: str) -> str:
-        if address.startswith("/"):
-            return self._kind + address
-        return await find_open_task(self._ctx, address) or ""
+    async def _locate(self, services: SourceServices, address: str) -> cells.Location | None:
+        is_digest = not address.startswith("/")
+        name = address if is_digest else self._kind + address
+        if services.ledger.slots.cell:
+            return await cells.locate(services, name, is_digest=is_digest)
+        return cells.Location(await services.find_open_task(name) or "" if is_digest else name, HOME_SLOT)
+
+
+@Relayed
+async def store_click(services: SourceServices, click: tuple[str, Button, str]) -> Question | str:
+    """The question that the click has answered, or the name of its `Refusal`."""
+    task, button, sender = click
+    name = signal_name(button.question)
+    asked: Asked | Refusal = await services.ask(lambda reply: reply(look_up(services, task, button.question)))
+    if isinstance(asked, Refusal):
+        return asked.name
+    question = msgspec.convert(await services.load_value(asked.record), Question)
+    if sender not in question.who:
+        return Refusal.STRANGER.name
+    if button.option >= len(question.options) or button.question != question.id(button.question[:RANDOM_CHARS]):
+        return Refusal.CLOSED.name
+    choice = question.options[button.option]
+    answer = pack_answer(choice, sender)
+    if not asked.is_open and answer != asked.answer:
+        return Refusal.CLOSED.name
+    send = partial(services.signals.send, task=task, name=name, value=answer, key=asked.signal_key)
+    stored: bool | ActonceError = await services.ask(lambda reply: send(reply=reply))
+    raise_if_error(stored)
+    return question
 
 
 def pack_answer(choice: str, sender: str) -> bytes:

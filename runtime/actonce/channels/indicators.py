@@ -19,8 +19,8 @@ from actonce.channels.api import Api, RateLimited
 from actonce.channels.messages import Message, as_message
 from actonce.channels.sink import ChatSink
 from actonce.core.errors import told
-from actonce.features.sources.listeners import SourceContext
-from actonce.features.sources.state import load_value, working_runs
+from actonce.features.sources.listeners import SourceContext, services_of
+from actonce.features.sources.state import working_runs
 from actonce.model.run import Run
 
 log = logging.getLogger("actonce.sources")
@@ -84,6 +84,8 @@ class Indicators:
         if now < max(self._paused_until, self._sink.paused_until):
             return
         due = [(run, turn) for run, turn in turns if turn.due_at <= now and not turn.is_sending]
+        if due and (layout := services_of(self._ctx).ledger.slots.layout) is not None:
+            self._paused_until = now + SCAN_S * len(layout.cells)  # the cells share one mesh's rate
         for run, turn in sorted(due, key=lambda pair: pair[1].due_at)[:REQUESTS_PER_SCAN]:
             turn.due_at = now + self._typing.refresh_s
             turn.is_sending = True
@@ -91,7 +93,7 @@ class Indicators:
 
     async def _show(self, run: Run, turn: _Turn) -> None:
         try:
-            message = turn.message or as_message(await load_value(self._ctx, run.payload))
+            message = turn.message or as_message(await services_of(self._ctx).load_value(run.payload))
             if self._sink.is_busy(message.chat):
                 turn.due_at = anyio.current_time() + DELAY_S
                 return

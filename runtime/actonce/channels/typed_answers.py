@@ -18,21 +18,23 @@ import msgspec
 
 from actonce.channels.access import Recent
 from actonce.channels.clicks import RESPONSE_S, Asked, Refusal, answered, best_effort, look_up, pack_answer
-from actonce.channels.messages import Message
+from actonce.channels.messages import Message, Post, as_message
 from actonce.channels.questions import Question, signal_name
 from actonce.channels.sink import ChatSink
 from actonce.channels.words import OWN_WORDS, OWN_WORDS_MAX, normal
+from actonce.core.cells import slot_of
 from actonce.core.errors import ActonceError, SinkError, told
 from actonce.core.values.payloads import pack_payload
+from actonce.features.cells.relay import Relayed
 from actonce.features.conversations.messages import MESSAGE
-from actonce.features.sources.listeners import SourceContext, SourceServices, services_of
-from actonce.features.sources.state import load_value
+from actonce.features.sources.listeners import SourceContext, services_of
+from actonce.features.sources.services import SourceServices
 from actonce.model.sources import Item
 from actonce.sinks.sink import no_gate
 from actonce.tasks.inbox import task_id
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_terms import with_source_conversation
-from actonce_crdt import Done, Json, Receipt, pack_value, stamp_wall_s
+from actonce_crdt import Done, Json, Receipt, pack_value, stamp_wall_s, unpack_value
 
 log = logging.getLogger("actonce.sources")
 
@@ -52,6 +54,26 @@ class _Open:
     asked: Asked
     receipts: dict[int, Receipt]
     """Of its posts, by the number of the part."""
+
+
+class _Typed(msgspec.Struct, frozen=True, kw_only=True):
+    """A message that may be an answer."""
+
+    kind: str
+    task: str
+    conversation: str
+    payload: bytes
+    sent_s: float | None
+    """By the receiving replica's clock, if that knows the service's."""
+
+
+class _Reaction(msgspec.Struct, frozen=True, kw_only=True):
+    """What its sender gets to see."""
+
+    hint: str = ""
+    once_for: str = ""
+    """The id of the question, if the hint is not repeated."""
+    edit: tuple[str, Post] | None = None
 
 
 class TypedAnswers:
@@ -75,67 +97,77 @@ class TypedAnswers:
         agent = services_of(ctx).agent
         for item in items:
             try:
-                terms = with_source_conversation(Terms(), agent, self._kind, pack_payload("the message", item.payload))
+                packed = pack_payload("the message", item.payload)
+                terms = with_source_conversation(Terms(), agent, self._kind, packed)
                 if terms.interrupts:
                     return
                 if terms.conversation:
-                    await self._react(ctx, task_id(self._kind, item.key), item.payload, terms.conversation)
+                    await self._react(ctx, task_id(self._kind, item.key), item.payload, packed, terms.conversation)
             except ActonceError as error:
                 log.warning("%s: a message was not checked for an answer: %a", self._kind, told(error))
 
-    async def _react(self, ctx: SourceContext, task: str, message: Message, conversation: str) -> None:
+    async def _react(self, ctx: SourceContext, task: str, message: Message, packed: bytes, conversation: str) -> None:
         services = services_of(ctx)
-        find = partial(_open_questions, services, task, conversation)
-        found: list[_Open] = await services.ask(lambda reply: reply(find()))
-        loaded = [(one, msgspec.convert(await load_value(ctx, one.asked.record), Question)) for one in found]
-        here = [(one, question) for one, question in loaded if _is_in_place(message, question)]
-        theirs = [(one, question) for one, question in here if message.sender in question.who]
-        if not theirs:
-            if any(_option(message, question) for _, question in here):
-                await self._tell_once(here[0][0], task, message, Refusal.STRANGER.value[1])
-            return
-        opened, question = theirs[0]
-        if (choice := _option(message, question)) is None:
-            await self._tell_once(opened, task, message, USE_BUTTONS)
-            return
-        receipt = opened.receipts.get(len(question.parts)) if len(here) == 1 else None
-        post = None if receipt is None else await self._post_answered_by(ctx, message, receipt)
-
-        def store(reply: Callable[[bool | ActonceError], None]) -> None:
-            is_unchanged = find() == found
-            _store_finished(services, task, self._kind, message, conversation)
-            if post is None or not is_unchanged:
-                reply(False)
-                return
-            value = pack_answer(choice, message.sender)
-            name = signal_name(opened.id)
-            services.signals.send(task=opened.task, name=name, value=value, key=opened.asked.signal_key, reply=reply)
-
-        if await services.ask(store) is True and post is not None:
-            await best_effort(self._sink.edit(post, answered(self._sink, question, choice, chat=message.chat)))
-        else:
-            await self._tell(task, message, USE_BUTTONS)
-
-    async def _post_answered_by(self, ctx: SourceContext, message: Message, receipt: Receipt) -> str | None:
-        """The id of a post, if the message directly follows it and its sender has had time to read it."""
-        post_age_s = services_of(ctx).world.wall() - stamp_wall_s(receipt.stamp)
         now_s = self._sink.api.service_time_s()
-        if now_s is None or post_age_s - max(0.0, now_s - message.sent_s) < READING_S:
-            return None
-        match await load_value(ctx, receipt.receipt):
-            case {"chat": message.chat, "id": str(post)}:
-                with anyio.move_on_after(RESPONSE_S), suppress(SinkError):
-                    return post if await self._sink.is_followed_by(post, message) else None
-        return None
-
-    async def _tell_once(self, question: _Open, task: str, message: Message, text: str) -> None:
-        if self._told.add((question.id, message.sender)):
-            await self._tell(task, message, text)
+        sent_s = None if now_s is None else services.world.wall() - max(0.0, now_s - message.sent_s)
+        typed = _Typed(kind=self._kind, task=task, conversation=conversation, payload=packed, sent_s=sent_s)
+        reaction = await store_typed_answer.at(services, slot_of(conversation), typed)
+        if reaction.edit is not None:
+            await best_effort(self._sink.edit(*reaction.edit))
+        elif reaction.hint and (not reaction.once_for or self._told.add((reaction.once_for, message.sender))):
+            await self._tell(task, message, reaction.hint)
 
     async def _tell(self, task: str, message: Message, text: str) -> None:
         """Like the response to a click, this is no effect: a crash may lose or repeat it."""
         body: Json = {"chat": message.chat, "thread": message.thread, "reply_to": message.id, "text": text}
         await best_effort(self._sink.publish(body, f"hint {task}", 0, no_gate))
+
+
+@Relayed
+async def store_typed_answer(services: SourceServices, typed: _Typed) -> _Reaction:
+    """Turn a message into a signal if it can only be the answer to an open question."""
+    find = partial(_open_questions, services, typed.task, typed.conversation)
+    found: list[_Open] = await services.ask(lambda reply: reply(find()))
+    sink = services.agent.sinks.get(typed.kind)
+    if not found or not isinstance(sink, ChatSink):
+        return _Reaction()
+    message = as_message(unpack_value(typed.payload))
+    loaded = [(one, msgspec.convert(await services.load_value(one.asked.record), Question)) for one in found]
+    here = [(one, question) for one, question in loaded if _is_in_place(message, question)]
+    theirs = [(one, question) for one, question in here if message.sender in question.who]
+    if not theirs:
+        is_option = any(_option(message, question) for _, question in here)
+        return _Reaction(hint=Refusal.STRANGER.value[1], once_for=here[0][0].id) if is_option else _Reaction()
+    opened, question = theirs[0]
+    if (choice := _option(message, question)) is None:
+        return _Reaction(hint=USE_BUTTONS, once_for=opened.id)
+    receipt = opened.receipts.get(len(question.parts)) if len(here) == 1 else None
+    post = None
+    if receipt is not None and typed.sent_s is not None and typed.sent_s - stamp_wall_s(receipt.stamp) >= READING_S:
+        post = await _post_followed_by(sink, message, await services.load_value(receipt.receipt))
+
+    def store(reply: Callable[[bool | ActonceError], None]) -> None:
+        is_unchanged = find() == found
+        _store_finished(services, typed.task, typed.kind, message, typed.conversation)
+        if post is None or not is_unchanged:  # the poll may submit it to another replica
+            services.inbox.when_kept(services.ledger.next_clock, lambda: reply(False))
+            return
+        value = pack_answer(choice, message.sender)
+        name = signal_name(opened.id)
+        services.signals.send(task=opened.task, name=name, value=value, key=opened.asked.signal_key, reply=reply)
+
+    if await services.ask(store) is True and post is not None:
+        return _Reaction(edit=(post, answered(sink, question, choice, chat=message.chat)))
+    return _Reaction(hint=USE_BUTTONS)
+
+
+async def _post_followed_by(sink: ChatSink, message: Message, receipt: object) -> str | None:
+    """The id of a post, if the message directly follows it."""
+    match receipt:
+        case {"chat": message.chat, "id": str(post)}:
+            with anyio.move_on_after(RESPONSE_S), suppress(SinkError):
+                return post if await sink.is_followed_by(post, message) else None
+    return None
 
 
 def _is_in_place(message: Message, question: Question) -> bool:

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from actonce.core.errors import ConfigError, KeyReused
 from actonce.core.naming import Key
 from actonce.core.sink import is_stamping
+from actonce.engine.other_slots import OtherSlots
 from actonce.engine.services import HandlerServices
 from actonce.features.effects.api import Effect as Post
 from actonce.features.steps import legacy
@@ -22,7 +23,7 @@ from actonce.features.steps.records import WAIT, Group, Record, input_digest
 from actonce.tasks.children import check_run, child_key
 from actonce.tasks.inbox import task_id
 from actonce.tasks.readiness import Terms
-from actonce.tasks.values import Hold, reserve
+from actonce.tasks.values import Hold, check_reads, reserve
 from actonce_crdt import same_value, unpack_value
 
 CHILD_GAP_MAX = 16
@@ -39,6 +40,7 @@ class Actions:
         self._steps = steps
         self._run = steps.run
         self._replay = steps.replay
+        self.other_slots = OtherSlots(services, steps) if services.for_sources.ledger.slots.cell else None
         self.unfinished: dict[object, str] = {}
         """Describes the calls that the handler has made, and that have not returned."""
         self._keys: dict[str, str | None] = {}
@@ -214,7 +216,10 @@ class Actions:
         task = replay.history.current_key(operation.id)
         if operation.record is not None:  # its run may have ended before the submission
             with replay.order.busy():
-                is_known = operation.record.has_acted = await self._exists(task)
+                is_known = await self._exists(task)
+                if not is_known and self.other_slots is not None:
+                    is_known = await self.other_slots.has_child(task, terms)
+                operation.record.has_acted = is_known
 
         def add(stored: bytes, reply: Callable[[int], None]) -> None:
             check_run(self._run)
@@ -223,11 +228,20 @@ class Actions:
                 services.children.check_attachable()
             reply(services.inbox.add(task, kind, stored, replace(terms, parent=self._run.task)))
 
+        def check_key(payload: bytes) -> None:
+            if key is not None and not same_value(self._payloads.setdefault(task, payload), payload):
+                raise KeyReused(f"key {f'{key}'!r} names another child of this handler: give each its own key")
+
         async def submit() -> None:
+            if self.other_slots is not None:
+                check_reads(self._run)
+                check_key(packed)
+                if is_known or await self.other_slots.spawn(task, kind, packed, terms):
+                    return
             with Hold() as hold:
                 stored = await services.values.store(packed, self._run, self._steps.deadline, hold=hold)
-                if key is not None and not same_value(self._payloads.setdefault(task, stored), stored):
-                    raise KeyReused(f"key {f'{key}'!r} names another child of this handler: give each its own key")
+                if self.other_slots is None:
+                    check_key(stored)
                 if terms.conversation:
                     await services.wait(partial(services.conversations.when_writable, self._run))
                 await services.ask(partial(add, stored))

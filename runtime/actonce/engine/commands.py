@@ -11,7 +11,7 @@ from actonce.core.errors import ActonceError, raise_if_error
 from actonce.core.trace_context import Tracer
 from actonce.engine.engine import Engine
 from actonce.engine.retirement import Retired
-from actonce.features.cells import messages, transfer
+from actonce.features.cells import messages, relay, transfer
 from actonce.features.chats import questions
 from actonce.features.conversations.deletion import Deleted
 from actonce.features.conversations.taking import check_not_merged
@@ -263,6 +263,10 @@ class Commands:
     def split_step(self, request: messages.Request, reply: transfer.Reply) -> None:
         """Do this replica's part in a step of a split."""
         self._engine.transfer.answer(request, reply)
+
+    def relay(self, name: str, slot: int, data: bytes, reply: Callable[[bytes | ActonceError], None]) -> None:
+        """Run a function for a handler or a source of another cell."""
+        relay.serve(self._engine.services.for_sources, name, slot, data, reply)
 
     # Tokens
 

@@ -166,7 +166,9 @@ class Calls:
         return await endings.failure_of_hook(self.services.for_endings, self.services.agent, self.steps)
 
     def cancel(self, task: Child | str) -> Coroutine[Any, Any, str]:
-        return endings.cancel(self.services.for_endings, self.steps, _ids("cancel", [task])[0])
+        return endings.cancel(
+            self.services.for_endings, self.services.for_sources, self.steps, _ids("cancel", [task])[0]
+        )
 
     # Children, posts and events
 

@@ -275,8 +275,7 @@ class Engine(Parts):
                 self.cancellations.pump()
                 self.claims.pump()
         if self.membership.settled_durably:
-            if self.ledger.slots.is_home:
-                self.listeners.begin()
+            self.listeners.begin()
             settled = self._wait_settled
             self._wait_settled = []
             for reply in settled:

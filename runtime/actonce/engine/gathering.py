@@ -12,6 +12,7 @@ import anyio
 from actonce.core.errors import PayloadInvalid, TaskFailed, WaitTimeout
 from actonce.engine.actions import Actions
 from actonce.engine.services import HandlerServices
+from actonce.features.cells.tasks import Outcome
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.calls import origin
 from actonce.features.steps.identity import of_value
@@ -25,6 +26,8 @@ from actonce_crdt import Done, unpack_value
 
 REASONS_BYTES_MAX = 64 * 1024
 """Of all failures of one gather, which must fit into a recorded error."""
+OTHER_CELL_S = 1.0
+"""The least timeout in a cell, where even a finished task's outcome takes a request."""
 
 
 class TasksFailed(Exception):
@@ -68,6 +71,7 @@ class Gathering:
         self._services = services
         self._steps = steps
         self._actions = actions
+        self._other_slots = actions.other_slots
         self._operation = operation
         self._tasks = tasks
         self._sorted = sorted(set(tasks))
@@ -105,7 +109,7 @@ class Gathering:
         with replay.order.busy():
             if steps.run.turn is not None:
                 await services.wait(partial(services.conversations.check_gather, steps.run, self._tasks))
-            known: list[Done] | None = await services.ask(lambda reply: reply(services.children.outcomes(self._tasks)))
+            known = await self._known()
 
         async def wait() -> dict[str, bytes]:
             now_s = since_s = services.world.wall()
@@ -114,6 +118,10 @@ class Gathering:
                 await steps.resumed.resume(operation.record.began[1], now_s)
             is_limited = limit is not None and known is None
             left_s = deadline_ms(int(since_s * 1000)) / 1000 - now_s if is_limited else math.inf
+            if self._other_slots is not None:
+                label = CALL + operation.id
+                has_ended = label in replay.history.ended and label not in replay.history.recorded.released
+                left_s = math.inf if has_ended else max(left_s, OTHER_CELL_S)
             return await self._outcomes(self._sorted, left_s)
 
         if operation.group.scope:
@@ -125,6 +133,11 @@ class Gathering:
         has_succeeded = known is not None and all(one.ok for one in known)
         is_replayed = has_succeeded and (is_legacy or CALL + operation.id in replay.history.ended)
         return await self._actions.carry_out(operation, wait, ended=BEGINNING if is_replayed else None)
+
+    async def _known(self) -> Sequence[Done | Outcome] | None:
+        if self._other_slots is not None:
+            return await self._other_slots.known(self._tasks)
+        return await self._services.ask(lambda reply: reply(self._services.children.outcomes(self._tasks)))
 
     async def _outcomes(self, tasks: Sequence[str], left_s: float) -> dict[str, bytes]:
         """The packed results.
@@ -138,9 +151,13 @@ class Gathering:
         check_run(run)
         check_reads(run)
         exits = _Exits(self._steps, self._operation, has_timeout=left_s < math.inf)
+
+        async def gather(here: Sequence[str]) -> list[Done] | str:
+            return await services.ask_unless(partial(services.children.gather, run, here, exits))
+
+        done: Sequence[Done | Outcome] | str
         with deadline.waiting(), anyio.move_on_after(max(0.0, left_s)) as scope:
-            gather = partial(services.children.gather, run, tasks, exits)
-            done: list[Done] | str = await services.ask_unless(gather)
+            done = await (gather(tasks) if self._other_slots is None else self._other_slots.gather(tasks, gather))
         check_run(run)
         if scope.cancelled_caught:
             raise WaitTimeout(f"the gathered tasks did not all end in time: {', '.join(tasks):.200}")

@@ -19,8 +19,8 @@ from actonce.features.memory.service import Memory
 from actonce.features.quotas.api import QuotaServices
 from actonce.features.quotas.service import Quotas
 from actonce.features.schedules.api import ScheduleServices
-from actonce.features.sources.listeners import SourceServices
 from actonce.features.sources.polls import Polls
+from actonce.features.sources.services import SourceServices
 from actonce.features.steps.api import StepServices
 from actonce.features.steps.service import Steps
 from actonce.features.streams.api import StreamWriter

@@ -54,9 +54,10 @@ from actonce.features.schedules.due import DueSchedules
 from actonce.features.schedules.occurrences import Occurrences
 from actonce.features.schedules.service import Schedules
 from actonce.features.schedules.store import ScheduleStore
-from actonce.features.sources.listeners import Listeners, SourceServices
+from actonce.features.sources.listeners import Listeners
 from actonce.features.sources.polls import Polls
 from actonce.features.sources.scheduler import Scheduler, mesh_wall
+from actonce.features.sources.services import SourceServices
 from actonce.features.steps.api import StepServices
 from actonce.features.steps.service import Steps
 from actonce.features.streams.readers import StreamReaders
@@ -829,6 +830,11 @@ class Parts:
                 define=partial(define, self.agent, self.settings),
             ),
             for_sources=SourceServices(
+                barrier=self.barrier,
+                calls=self.cell.calls,
+                cancel=self.endings.cancel,
+                new_id=self.world.new_id,
+                is_copying=lambda: self.archive_sync.progress is not None,
                 inbox=self.inbox,
                 turns=self.turns,
                 world=self.world,

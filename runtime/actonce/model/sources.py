@@ -27,6 +27,8 @@ class Source:
 
     name: str
     listen: Callable[..., Any]
+    in_every_cell: bool = False
+    """It receives nothing, and serves its replica's runs. Any other runs only in the home cell."""
 
 
 @dataclass(frozen=True, slots=True)

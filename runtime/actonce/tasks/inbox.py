@@ -179,6 +179,8 @@ class Inbox:
                 )
 
     def _check_admitted(self, kind: str, task: str | None, terms: Terms, *, source: bool) -> None:
+        if terms.parent:  # a child from another slot is a part of accepted work
+            return
         if not self._controls.accepts(kind):
             raise Draining(f"{kind} takes no new tasks: somebody ordered to drain; submit it after `actonce resume`")
         if task is not None and self._admission.is_exempt(task):

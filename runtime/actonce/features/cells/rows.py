@@ -19,6 +19,7 @@ from actonce.storage.ledger import Ledger
 from actonce.storage.scopes import scope_of_key, scope_of_name
 from actonce.storage.slots import slot_of_scope, slot_of_task
 from actonce_crdt import Cut, Erase, Floor, FloorPage, Record, Token, fold_task
+from actonce_crdt.erasure.stubs import stub
 
 LISTED_MAX = 1_000
 TEXT = "x"
@@ -56,7 +57,11 @@ class MovingRows:
             return Row(key, self._texts.document.read(name).text.encode()) if moves else None
         if is_task_key(key):
             contents = self._contents(key)
-            moves = slot_of_task(fold_task(contents.records)[0]) in slots
+            state = fold_task(contents.records)[0]
+            moves = slot_of_task(state) in slots
+            if not moves and state.task and state.task.parent and self._ledger.slot_of(state.task.parent) in slots:
+                submission: list[Record] = [one for one in (state.task, state.turn, state.origin) if one is not None]
+                return _row(key, stub(name, submission, moved=True))  # so that its parent does not spawn it again
             return _row(key, contents.records) if moves and not self._ledger.expiry.may_forget(name, contents) else None
         slot = slot_of_scope(scope_of_key(name))
         is_shared = key == MESH_ROW or (slot is None and is_index(name[2:]))

@@ -11,11 +11,13 @@ from typing import Any
 from actonce.core.errors import NoSuchTask, PayloadInvalid
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import unpack_typed
+from actonce.features.cells import tasks as cells
 from actonce.features.conversations.api import message_kind
 from actonce.features.conversations.failure_log import Failed
 from actonce.features.conversations.taking_api import BATCH_BYTES_MAX
 from actonce.features.endings.past_effects import EffectList
 from actonce.features.endings.service import Endings
+from actonce.features.sources.services import SourceServices
 from actonce.features.steps.api import StepRunner
 from actonce.features.steps.entropy import recorded
 from actonce.model.agent import Agent
@@ -36,7 +38,7 @@ class EndingServices(ThreadBridge):
     barrier: ReplicationBarrier
 
 
-def cancel(services: EndingServices, steps: StepRunner, task: str) -> Coroutine[Any, Any, str]:
+def cancel(services: EndingServices, sources: SourceServices, steps: StepRunner, task: str) -> Coroutine[Any, Any, str]:
     """See `Context.cancel`. It is recorded, or a rerun would cancel a task that an operator has retried since."""
 
     def write(reply: Callable[[str], None]) -> None:
@@ -45,7 +47,14 @@ def cancel(services: EndingServices, steps: StepRunner, task: str) -> Coroutine[
 
     async def attempt() -> str:
         await services.wait(partial(services.barrier.when_open, steps.run))
-        return await services.ask(write)
+        if not sources.ledger.slots.cell:
+            return await services.ask(write)
+        with steps.deadline.waiting():
+            found = await cells.locate(sources, task)
+            check_run(steps.run)
+            if found is None:
+                raise NoSuchTask(task)
+            return await cells.cancel_task.at(sources, found.slot, task)
 
     async def perform(steps: StepRunner) -> Any:
         if "/" not in task:

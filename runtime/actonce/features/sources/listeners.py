@@ -15,7 +15,7 @@ import re
 import traceback
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -34,30 +34,18 @@ from actonce.core.errors import (
     told,
 )
 from actonce.core.naming import Key, key_text
-from actonce.core.settings import Settings
-from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import has_model
 from actonce.core.world import Cancel
-from actonce.features.conversations.service import Conversations
-from actonce.features.memory.service import Memory
+from actonce.features.cells import tasks as cells
 from actonce.features.sources.backoff import pause_s
-from actonce.features.sources.polls import Polls
 from actonce.features.sources.refusals import refuse
-from actonce.features.waits.signals import Signals
-from actonce.model.agent import Agent
-from actonce.model.run import Gate
+from actonce.features.sources.services import SourceServices
 from actonce.model.sources import Source
-from actonce.storage.ledger import Ledger
 from actonce.tasks.admission import RETRY_AFTER_S, Limit
-from actonce.tasks.executor import Executor
-from actonce.tasks.inbox import Inbox, Submitted
-from actonce.tasks.intake import Intake
+from actonce.tasks.inbox import Submitted
 from actonce.tasks.readiness import Terms, make_terms
-from actonce.tasks.sleepers import Sleepers
-from actonce.tasks.turn_queues import TurnQueues
 from actonce.tasks.turn_terms import with_source_conversation
-from actonce.tasks.values import Values
 
 log = logging.getLogger("actonce.sources")
 
@@ -69,28 +57,6 @@ RAISED_MAX = 8
 REASONS_MAX = 100
 """Different reasons for which one source ignores items."""
 MARK = re.compile(r"[0-9]{1,16}")
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SourceServices(ThreadBridge):
-    """The parts of a replica that listeners and polled sources use."""
-
-    settings: Settings
-    agent: Agent
-    gate: Gate
-    ledger: Ledger
-    intake: Intake
-    values: Values
-    polls: Polls
-    conversations: Conversations
-    executor: Executor
-    sleepers: Sleepers
-    signals: Signals
-    memory: Memory
-    inbox: Inbox
-    turns: TurnQueues
-    ignored: dict[str, Counter[str]] = field(default_factory=dict)
-    """How many items each source has ignored in this process, by reason."""
 
 
 class SourceContext:
@@ -188,6 +154,9 @@ class SourceContext:
 
     async def _submit(self, kind: str, packed: bytes, key: str | None, terms: Terms) -> Submitted:
         services = self._services
+        if services.ledger.slots.cell:
+            chosen: str = key or await services.ask(lambda reply: reply(services.new_id()))
+            return await cells.submit(services, kind, chosen, packed, terms)
         submit = partial(services.intake.submit, kind, packed, key, terms=terms, first_counts=True, source=True)
         while True:
             try:
@@ -309,6 +278,8 @@ class Listeners:
         """Start the listeners once the replica has caught up. Idempotent."""
         if not self._began and not self._stopped:
             self._began = True
+            is_home = self._services.ledger.slots.is_home
+            self._listeners = [one for one in self._listeners if is_home or one.source.in_every_cell]
             for listener in self._listeners:
                 self._start(listener)
 

@@ -15,14 +15,18 @@ from actonce.core.placement import Way
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.refused_payloads import refusal_in
 from actonce.core.values.typed import has_model, unpack_typed
-from actonce.features.sources.listeners import SourceContext, SourceServices
+from actonce.features.cells import tasks as cells
+from actonce.features.cells.relay import concurrently
+from actonce.features.sources.listeners import SourceContext
 from actonce.features.sources.polls import Batch
 from actonce.features.sources.refusals import refuse
+from actonce.features.sources.services import SourceServices
 from actonce.features.steps.api import call, is_cancelled
 from actonce.model.agent import TaskSpec
 from actonce.model.conversations import conversation_id
 from actonce.model.run import Run
 from actonce.model.sources import Item, Poll
+from actonce.tasks.children import check_run
 from actonce.tasks.inbox import task_id
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_terms import with_source_conversation
@@ -81,6 +85,9 @@ async def _call(services: SourceServices, run: Run, poll: Poll, since: Cursor | 
     items, moved, more = read_polled(poll, value, cursor, services.agent.tasks, pack=services.values.pack)
     turns = await _turns(services, value[0], items)
     unreadable = [(task_id(poll.kind, key), poll.kind, payload) for key, payload in context._unreadable]
+    if services.ledger.slots.cell:
+        await _submit_to_cells(services, run, [*items, *unreadable], turns)
+        return Batch(since, (), moved, more)
     stored = []
     for task, kind, payload in (*items, *unreadable):
         if refusal_in(payload) is not None:  # never a blob: the inbox must see what it is
@@ -90,6 +97,23 @@ async def _call(services: SourceServices, run: Run, poll: Poll, since: Cursor | 
             await services.wait(partial(services.polls.when_admitted, run, task))
         stored.append((task, kind, await services.values.store(payload, run, hold=hold)))
     return Batch(since, tuple(stored), moved, more, turns)
+
+
+async def _submit_to_cells(
+    services: SourceServices, run: Run, items: Sequence[Found], turns: Mapping[str, Terms]
+) -> None:
+    """The items of each conversation in order, and likewise those of none."""
+    queues: dict[str, list[Found]] = {}
+    for item in items:
+        queues.setdefault(turns.get(item[0], Terms()).conversation, []).append(item)
+
+    async def submit(queue: list[Found]) -> None:
+        for task, kind, payload in queue:
+            await services.wait(partial(services.barrier.when_open, run))
+            check_run(run)
+            await cells.submit(services, kind, task.removeprefix(f"{kind}/"), payload, turns.get(task, Terms()))
+
+    await concurrently(partial(submit, queue) for queue in queues.values())
 
 
 async def _turns(services: SourceServices, returned: Sequence[object], items: Sequence[Found]) -> dict[str, Terms]:
