@@ -79,6 +79,13 @@ ADAPTER_MEMBERS = (
     "from_thread",
 )
 CONTEXTS = (actonce.Context, actonce.SyncContext)
+SHARES_METHODS_OF = {
+    "Client": "Replica",
+    "SyncClient": "Replica",
+    "ClientHandle": "Handle",
+    "SyncClientHandle": "Handle",
+}
+"""What these classes inherit is described once, under the other class."""
 
 VALUES = {
     "actonce.Duration": 'Type alias for seconds as a number, a `timedelta`, or text such as `"1h30m"`: see '
@@ -254,7 +261,7 @@ def parameters(arguments: ast.arguments, module: str) -> list[str]:
 
 def signature(node: Function, module: str, class_name: str = "") -> str:
     """Format a function, a property or, given `class_name`, a constructor."""
-    returns = ast.unparse(node.returns) if node.returns else "Any"
+    returns = ast.unparse(node.returns).replace("TaskHandle", "Handle") if node.returns else "Any"
     if any(ast.unparse(decorator).endswith("property") for decorator in node.decorator_list):
         return fence(f"{node.name}: {returns}", "python")
     keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
@@ -353,12 +360,21 @@ def class_blocks(cls: type, name: str, *, constructor: bool) -> Iterator[str]:
         yield signature(node, module, class_name=name)
         yield markdown(ast.get_docstring(node))
     attributes = [
-        bullet(f"`{ast.unparse(node)}`" + (f": {docstring}" if docstring else "")) for _, node, docstring in fields(cls)
+        bullet(f"`{ast.unparse(node)}`" + (f": {docstring}" if docstring else ""))
+        for base in reversed(own_bases(cls))
+        for _, node, docstring in fields(base)
     ]
     if attributes:
         generated = dataclasses.is_dataclass(cls) or issubclass(cls, tuple)
         yield "Constructor arguments and attributes:" if constructor and generated else "Attributes:"
         yield "\n".join(attributes)
+    if other := SHARES_METHODS_OF.get(name):
+        shared = [
+            one for one in methods(getattr(actonce, other)) if one in members.keys() - vars(cls) and one[0] != "_"
+        ]
+        links = ", ".join(f"[`{one}`](#{other.lower()}{one})" for one in shared)
+        yield paragraph(f"As in `{other}`{', but blocking' if name.startswith('Sync') else ''}: {links}.")
+        members = {member: method for member, method in members.items() if member not in shared}
     if cls in CONTEXTS:
         members = {member: members[member] for member in (*BOT_MEMBERS, *members) if member not in ADAPTER_MEMBERS}
     for member, (node, module) in members.items():
