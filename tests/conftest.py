@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import seeds
+from tests import costs, seeds
 
 from actonce.lab.sim.cluster import Cluster
 
@@ -33,6 +33,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # in the background job o
 
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
+    pluginmanager.register(costs)
     pluginmanager.register(seeds)
 
 
