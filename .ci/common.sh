@@ -4,6 +4,7 @@
 set -euo pipefail
 exec </dev/null
 export CI=true PYTHONUNBUFFERED=1 PIP_DISABLE_PIP_VERSION_CHECK=1
+export TEST_COSTS=15 # tests/costs.py
 unset VIRTUAL_ENV PYTHONPATH PYTHONHOME
 unset PYTHONDONTWRITEBYTECODE # the tests start hundreds of processes, and each would compile the source again
 
@@ -14,21 +15,31 @@ copy=$scratch/checkout
 bin=$copy/.venv/bin # made by the commands of the README, which so have to work on a bare machine
 tools=$scratch/tools # programs that only the slow tests need
 mkdir "$tools"
-not_run=
+touch "$scratch/not_run" "$scratch/variables" # files, because jobs run in processes of their own
 export PATH=$tools:$PATH
 release_source=$(cd "${ACTONCE_RELEASE_SOURCE:-$checkout}" && pwd)
 python3() { command "${PYTHON:-python3}" "$@"; } # also where the README says it
 export -f python3
 
+# clean_up [REPORT]: ends the script. The function REPORT runs first, and the script fails if it does.
 clean_up() {
     local status=$? group
-    for group in $(jobs -p); do
+    for group in $(jobs -pr); do
         kill -- "-$group" || true
     done
-    rm -rf "$scratch"
     ((status == 0)) || printf '\n!! FAILED in: %s (status %d)\n' "$current" "$status"
+    "${1:-true}" || status=1
+    cat "$scratch/not_run"
+    rm -rf "$scratch"
+    if ((status == 0)); then
+        printf '\nAll checks that ran passed in %d s.\n' "$SECONDS"
+    else
+        printf '\n!! FAILED after %d s.\n' "$SECONDS"
+    fi
+    exit "$status"
 }
 trap clean_up EXIT
+trap 'exit 130' HUP INT TERM
 
 # step NAME COMMAND... : runs the command; says what it was and how long it took.
 step() {
@@ -38,23 +49,6 @@ step() {
     printf '\n== %s\n' "$name"
     "$@"
     printf -- '-- %s: ok, %d s\n' "$name" "$((SECONDS - started))"
-}
-
-# begin JOB: runs the function in the background, in a process group of its own, so that it can be killed whole.
-declare -A job_pids
-begin() {
-    set -m
-    "$1" >"$scratch/$1.log" 2>&1 &
-    job_pids[$1]=$!
-    set +m
-}
-
-# finish JOB: waits for it, shows its output, and returns its status.
-finish() {
-    local status=0
-    wait "${job_pids[$1]}" || status=$?
-    cat "$scratch/$1.log"
-    return "$status"
 }
 
 # What git tracks or would track; all of it where there is no git, as in an unpacked sdist.
@@ -90,16 +84,20 @@ readme() {
 
 # skip WHAT: reports a check that this machine cannot run, here and again at the end.
 skip() {
-    not_run+="; $1"
-    printf '!! NOT RUN: %s\n' "$1"
+    printf '!! NOT RUN: %s\n' "$1" | tee --append "$scratch/not_run"
+}
+
+# tell_tests NAME=VALUE: sets an environment variable for the slow tests of every job.
+tell_tests() {
+    echo "$1" >>"$scratch/variables"
 }
 
 # conda_environment NAME PACKAGE...: installs packages of conda-forge in $scratch/NAME. Fails if it cannot.
 conda_environment() {
     local name=$1
     shift
-    if ! timeout 600 micromamba create --yes --quiet --prefix "$scratch/$name" --override-channels --channel conda-forge \
-        "$@" >"$scratch/$name.txt" 2>&1; then
+    if ! flock "$scratch/conda.lock" timeout 600 micromamba create --yes --quiet --prefix "$scratch/$name" \
+        --override-channels --channel conda-forge "$@" >"$scratch/$name.txt" 2>&1; then
         tail -n 3 "$scratch/$name.txt"
         return 1
     fi
@@ -113,16 +111,13 @@ integration_libraries() {
 # marked MARKS [OPTION...]: the tests with these marks. The copy has no git history, so the tests that run an old release
 # are told where its source is. With the variable set, they fail if it is not there.
 marked() {
-    ACTONCE_RELEASE_SOURCE=$release_source "$bin/pytest" -m "$@"
+    local variables
+    mapfile -t variables <"$scratch/variables"
+    env "${variables[@]}" ACTONCE_RELEASE_SOURCE="$release_source" "$bin/pytest" -m "$@"
 }
 
 # simulate OPTION...: the whole runtime in virtual time, with all faults mixed. Fails on any violated rule, and when a
 # sample of the seeds means something else in another process.
 simulate() {
     "$bin/actonce" simulate runtime/examples/reply_agent.py:agent --json "$@"
-}
-
-summary() {
-    [[ -z $not_run ]] || printf '\n!! NOT RUN: %s\n' "${not_run#; }"
-    printf '\nAll checks that ran passed in %d s.\n' "$SECONDS"
 }

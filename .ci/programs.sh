@@ -22,7 +22,7 @@ get_etcd() {
         head -n 1 "$scratch/etcd.txt"
     else
         tail -n 3 "$scratch/etcd.txt"
-        export ACTONCE_WITHOUT_ETCD=1
+        tell_tests ACTONCE_WITHOUT_ETCD=1
         skip "the tests with a real etcd (the package etcd-server is not available here)"
     fi
 }
@@ -37,7 +37,7 @@ get_nginx() {
         cat "$scratch/nginx.txt"
     else
         tail -n 3 "$scratch/nginx.txt"
-        export ACTONCE_WITHOUT_NGINX=1
+        tell_tests ACTONCE_WITHOUT_NGINX=1
         skip "the tests with a real nginx (the package nginx is not available here)"
     fi
 }
@@ -75,7 +75,7 @@ get_promtool() {
         promtool --version
     else
         tail -n 3 "$scratch/promtool.txt"
-        export ACTONCE_WITHOUT_PROMTOOL=1
+        tell_tests ACTONCE_WITHOUT_PROMTOOL=1
         skip "the checks of metrics and alert rules (the package prometheus is not available here)"
     fi
 }
@@ -102,7 +102,7 @@ get_chromium() {
         chromium --version
     else
         tail -n 3 "$scratch/chromium.txt"
-        export ACTONCE_WITHOUT_CHROMIUM=1
+        tell_tests ACTONCE_WITHOUT_CHROMIUM=1
         skip "the tests of the dashboard in a browser (the package chromium cannot be installed here)"
     fi
 }
@@ -114,11 +114,11 @@ get_node_clients() {
     fi
     cp -r tests/integrations/node_clients "$scratch"
     if (cd "$scratch/node_clients" && timeout 600 npm ci --ignore-scripts --no-audit) >"$scratch/npm.txt" 2>&1; then
-        export NODE_PATH="$scratch/node_clients/node_modules"
+        tell_tests NODE_PATH="$scratch/node_clients/node_modules"
         node --version
     else
         tail -n 3 "$scratch/npm.txt"
-        export ACTONCE_WITHOUT_NODE=1
+        tell_tests ACTONCE_WITHOUT_NODE=1
         skip "the tests with JavaScript's chat clients (Node.js or their packages are not available here)"
     fi
 }

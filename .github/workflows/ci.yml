@@ -12,19 +12,24 @@ permissions:
   contents: read
 
 jobs:
-  checks:
-    name: .ci/${{ matrix.script }}
+  change:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    name: .ci/${{ matrix.command }}
     strategy:
       fail-fast: false
       matrix:
-        # A change must pass `run`. The long checks run weekly and on request.
-        script: ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name) && '["run"]' || '["soak", "latest"]') }}
+        command:
+          - run readme static
+          - run simulations
+          - run processes
+          - run frameworks manual
+          - run seeds newest matrix lab
     runs-on: ubuntu-latest
-    container:
+    timeout-minutes: 30
+    container: &container
       image: python:3.11-bookworm # the scripts take programs from Debian's packages, as root
       options: --init --shm-size=1g
-    timeout-minutes: ${{ matrix.script == 'run' && 45 || 180 }}
-    steps:
+    steps: &steps
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the tests run the source of earlier releases
@@ -34,4 +39,16 @@ jobs:
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
-      - run: .ci/${{ matrix.script }}
+      - run: .ci/${{ matrix.command }}
+
+  weekly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    name: .ci/${{ matrix.command }}
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [soak, latest]
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    container: *container
+    steps: *steps

@@ -1,0 +1,90 @@
+# shellcheck shell=bash disable=SC2154 # the variables are those of common.sh
+# Runs jobs side by side, and reports the result and the cost of each. The job NAME is the function job_NAME.
+
+mkdir "$scratch/jobs"
+
+# select_jobs [NAME...]: without a name, all of them.
+select_jobs() {
+    local name known
+    mapfile -t known < <(compgen -A function job_ | sed 's/^job_//')
+    for name in "$@"; do
+        if ! declare -F "job_$name" >/dev/null; then
+            echo "There is no job '$name'. The jobs are: ${known[*]}" >&2
+            exit 2
+        fi
+    done
+    selected=("${@:-${known[@]}}")
+    trap 'clean_up report_jobs' EXIT
+}
+
+# once NAME COMMAND...: a step that several jobs need. The first one runs it, and the others wait for its result.
+once() {
+    local mark=$scratch/once.$2
+    current=$1
+    {
+        flock 9
+        if [[ ! -e $mark.begun ]]; then
+            touch "$mark.begun"
+            step "$@" 9>&-
+            touch "$mark.passed"
+        fi
+    } 9>"$mark.lock"
+    [[ -e $mark.passed ]]
+}
+
+# Never call this in a condition: bash would ignore `set -e` in the whole job.
+judge_job() (
+    result_file=$scratch/jobs/$1.result
+    set -e
+    trap 'echo "FAILED in: $current (status $?)" >"$result_file"' EXIT
+    "job_$1"
+    trap - EXIT
+    echo ok >"$result_file"
+)
+
+run_job() {
+    local files=$scratch/jobs/$1 TIMEFORMAT='%0R %0U %0S'
+    printf '\n#### %s began at %d s\n' "$1" "$SECONDS"
+    set +e
+    { time judge_job "$1" >"$files.log" 2>&1; } 2>"$files.time"
+    set -e
+    printf '\n#### %s ended at %d s\n' "$1" "$SECONDS" >>"$files.log"
+    flock "$scratch/output.lock" cat "$files.log"
+    rm "$files.log"
+}
+
+# lane NICENESS JOB...: runs those that are selected in the background, one after the other, also after a failure.
+# It has a process group of its own, so that it can be killed whole.
+lane() {
+    local name
+    set -m
+    (
+        renice --priority "$(($(nice) + $1))" --pid "$BASHPID" >/dev/null
+        for name in "${@:2}"; do
+            if [[ " ${selected[*]} " == *" $name "* ]]; then
+                run_job "$name"
+            fi
+        done
+    ) &
+    set +m
+}
+
+# Prints the output of interrupted jobs, then a row for each job. Fails unless every selected job has passed.
+report_jobs() {
+    local name files result wall user system status=0
+    find "$scratch/jobs" -name '*.log' -exec cat {} +
+    printf '\n%-12s %7s %7s\n' job "wall s" "CPU s"
+    for name in "${selected[@]}"; do
+        files=$scratch/jobs/$name
+        if [[ -s $files.time && -s $files.result ]]; then
+            read -r wall user system < <(tail -n 1 "$files.time")
+            result=$(<"$files.result")
+            printf '%-12s %7d %7d  %s\n' "$name" "$wall" "$((user + system))" "$result"
+        else
+            result="DID NOT FINISH"
+            printf '%-12s %7s %7s  %s\n' "$name" - - "$result"
+        fi
+        [[ $result == ok ]] || status=1
+    done
+    return "$status"
+}
