@@ -58,7 +58,7 @@ class Chats(Deployment):
             if message.get("waits"):
                 await ctx.wait_for("go")
             if message.get("spawns"):
-                assert await ctx.gather([await ctx.spawn("child", text)]) == [text]
+                assert await ctx.gather(await ctx.spawn("child", text)) == [text]
             found = [list(memory.list("history")), memory.counter("count").value, str(memory.text("notes"))]
             await ctx.post("room", {"chat": message["chat"], "text": text, "found": found})
             memory.list("history").append(text)
@@ -80,7 +80,7 @@ class Chats(Deployment):
     async def begin(self, home="abc", two="def"):
         self.home = await self.add("home", home)
         self.two = await self.add("two", two)
-        self._watching = asyncio.create_task(self._watch_slots())
+        self.watching = asyncio.create_task(self._watch_slots())
         return self
 
     async def _watch_slots(self):

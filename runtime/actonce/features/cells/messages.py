@@ -39,7 +39,7 @@ class Report(Struct, frozen=True, kw_only=True):
     layout: Layout | None
     vector: dict[int, int]
     texts: bytes
-    """Their digest."""
+    """The digest of those that move."""
     is_empty: bool
     is_purged: bool
     """Nothing of other cells' slots is left."""

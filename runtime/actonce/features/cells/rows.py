@@ -7,6 +7,7 @@ archive, like any entry. Joins are idempotent, and a row may be written any numb
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from hashlib import blake2b
 
 from msgspec import msgpack, structs
 
@@ -66,6 +67,13 @@ class MovingRows:
         slot = slot_of_scope(scope_of_key(name))
         is_shared = key == MESH_ROW or (slot is None and is_index(name[2:]))
         return _row(key, self._contents(key).records, is_shared=is_shared) if is_shared or slot in slots else None
+
+    def texts_digest(self) -> bytes:
+        """Of the texts that move. A state vector says nothing of them."""
+        layout = self._ledger.slots.layout
+        slots = layout.move.slots if layout is not None and layout.move is not None else ()
+        rows = (self.read(TEXT + name, slots) for name in sorted(self._texts.document.names))
+        return blake2b(msgpack.encode([row for row in rows if row is not None and row.data]), digest_size=16).digest()
 
     def write(self, rows: Iterable[Row]) -> set[bytes]:
         """Write what is new, in one update. Returns the digests of the blobs that the rows refer to."""

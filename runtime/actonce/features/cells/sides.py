@@ -95,14 +95,13 @@ class Side:
             await anyio.sleep(POLL_S)
         return reports
 
-    async def in_sync(self, layout: Layout, *, with_texts: bool = False) -> list[Report]:
+    async def in_sync(self, layout: Layout) -> list[Report]:
         """Wait until each member has on its disk all that any has now."""
         earlier = await self.all(layout)
 
         def behind(reports: list[Report]) -> str:
             for one in reports:
-                lacks_text = with_texts and one.texts != reports[0].texts
-                if lacks_text or not all(_covers(one, other) for other in earlier):
+                if one.texts != reports[0].texts or not all(_covers(one, other) for other in earlier):
                     return f"replica {one.replica} has not read all that the others have"
             return ""
 
@@ -150,6 +149,7 @@ class Copy:
                 self._sent.clear()
             count += await self.rows(epoch, listing.keys)
             self._position = listing.position
+            self._progress(self._rows, self._bytes)
             if listing.is_last:
                 return count
 
@@ -171,7 +171,6 @@ class Copy:
                 count += sum(not row.is_shared for row in new)
                 self._rows += len(new)
                 self._bytes += sum(len(row.data) for row in new)
-            self._progress(self._rows, self._bytes)
         return count
 
     async def _write(self, epoch: int, rows: list[Row]) -> Wanted:

@@ -20,6 +20,8 @@ from actonce.features.cells.sides import Ask, Copy, Side, check_obstacles
 PAUSE_S = 10.0
 TIMEOUT_S = 300.0
 RETRY_S = 1.0
+REST_FACTOR = 4
+"""After a freeze that has failed, its slots are served so many times as long before the next."""
 ROUNDS_MAX = 5
 SHORT_ROUND_S = 1.0
 """The slots freeze after a round of copying that took less than this, or after `ROUNDS_MAX`."""
@@ -63,6 +65,7 @@ class Split:
         self._copy: Copy | None = None
         self._advanced_at = 0.0
         self._has_frozen = False
+        self._rest_until = 0.0
 
     async def run(self) -> Layout:
         """Finish the split, and return the new layout.
@@ -79,13 +82,10 @@ class Split:
                 why = str(error)
             except LockUnreachable as error:
                 why = f"the directory at {self._directory.service.where} is unreachable: {error}"
-            finally:
-                with suppress(ActonceError):
-                    await self._thaw()
             if anyio.current_time() - self._advanced_at > self._timeout_s:
                 raise NotSettled(f"the split is unfinished: {why}. Run it again to continue")
             self._progress(Progress("waiting", why))
-            await anyio.sleep(RETRY_S)
+            await anyio.sleep(max(RETRY_S, self._rest_until - anyio.current_time()))
 
     async def abort(self) -> Layout:
         """End a split before its switch. The target, which need not be reachable, then drops what it has received."""
@@ -164,19 +164,28 @@ class Split:
             raise NotSettled("a replica was restarted")
         self._has_frozen = True
         began = anyio.current_time()
-        with anyio.move_on_after(self._pause_s):
-            layout = await self._publish(layout.in_phase(Phase.FROZEN))
-            self._progress(Progress(Phase.FROZEN, "the moving slots pause for the rest of the copy"))
-            await self._finish_copy(layout, copy)
+        try:
+            with anyio.fail_after(self._pause_s):
+                layout = await self._publish(layout.in_phase(Phase.FROZEN))
+                self._progress(Progress(Phase.FROZEN, "the moving slots pause for the rest of the copy"))
+                await self._finish_copy(layout, copy)
             layout = await self._publish(layout.in_phase(Phase.SWITCHED))
-            self._progress(Progress(Phase.SWITCHED, f"they paused for {anyio.current_time() - began:.1f} s"))
-            return layout
-        raise NotSettled(f"the switch takes more than {self._pause_s:g} s: lower the load, or raise --max-pause")
+        except (ActonceError, TimeoutError) as error:
+            with suppress(ActonceError):
+                await self._thaw()
+                self._rest_until = anyio.current_time() + REST_FACTOR * (anyio.current_time() - began)
+            if isinstance(error, ActonceError):
+                raise
+            raise NotSettled(
+                f"the switch takes over {self._pause_s:g} s: lower the load, or raise --max-pause"
+            ) from None
+        self._progress(Progress(Phase.SWITCHED, f"they paused for {anyio.current_time() - began:.1f} s"))
+        return layout
 
     async def _prepare(self, layout: Layout) -> Copy:
         """Check that all members are there, and return the copy between the first of each side."""
         sources = await self._source.all(layout)
-        targets = await self._target.in_sync(layout, with_texts=True)
+        targets = await self._target.in_sync(layout)
         check_obstacles([*sources, *targets])
         source = self._source.address_of(sources[0]), sources[0].incarnation
         target = self._target.address_of(targets[0]), targets[0].incarnation
@@ -192,13 +201,13 @@ class Split:
 
     async def _finish_copy(self, layout: Layout, copy: Copy) -> None:
         await self._source.until(layout, _busy)
-        await self._source.in_sync(layout, with_texts=True)
+        await self._source.in_sync(layout)
         await self._target.all(layout)
         await copy.changes(layout.epoch)
         while await copy.changes(layout.epoch):  # two equal rounds show that the rows are those of one moment
             pass
         await copy.rows(layout.epoch, [MESH_ROW])
-        targets = await self._target.in_sync(layout, with_texts=True)
+        targets = await self._target.in_sync(layout)
         if (self._target.address_of(targets[0]), targets[0].incarnation) != copy.target:
             raise NotSettled("a replica was restarted")
         check_obstacles(await self._source.all(layout))

@@ -64,7 +64,6 @@ class Transfer:
         self._agent = agent
         self._ledger = ledger
         self._membership = membership
-        self._texts = texts
         self._blobs = blobs
         self._admission = admission
         self._controls = controls
@@ -124,7 +123,7 @@ class Transfer:
             members={name: addresses.get(name, "") for name in sorted(self._cell.members)},
             layout=ledger.slots.layout,
             vector=dict(ledger.document.state_vector()),
-            texts=self._texts.document.digest,
+            texts=self._rows.texts_digest(),
             is_empty=ledger.archive.is_empty and not (self._rows.keys(0).keys or ledger.state.floors),
             is_purged=FOREIGN not in ledger.eraser.dirty,
             busy=self._cell.busy_tasks(),
