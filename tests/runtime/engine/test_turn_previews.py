@@ -1,6 +1,5 @@
 """Listings show the conversation of a turn and the start of its message."""
 
-import asyncio
 import json
 from dataclasses import dataclass
 
@@ -99,17 +98,17 @@ def test_resident_dormant_and_archived_turns_show_until_they_are_erased(monkeypa
             assert await previews(engine, "/tasks") | await previews(engine, "/dead") == {(None, None)}
             assert not any(message for _, message in await previews(engine, "/conversations"))
             monkeypatch.undo()
-            await asyncio.sleep(1)
+            await lab.lapse(1)
 
     run(scenario)
 
 
 def test_large_messages_are_read_within_what_results_leave_of_the_budget(monkeypatch):
     async def scenario():
-        _, engine = await desk()
+        lab, engine = await desk()
         for name, size in (("ada", 20_000), ("bob", 20_000), ("eve", 200_000)):
             await say(engine, f"{name} " + "x" * size, name)
-        await asyncio.sleep(2)
+        await lab.lapse(2)
         for target in ("/tasks?search=reply/", "/conversations"):
             ada, _, eve = await get(engine, target)
             assert ada["message"] == "ada " + "x" * 115 + "…"
