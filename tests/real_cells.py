@@ -1,0 +1,74 @@
+"""Two cells of one real replica each in this process, with a real NATS server as their directory."""
+
+import contextlib
+import itertools
+from functools import partial
+
+import anyio
+import anyio.from_thread
+from tests.nats_cluster import WAIT_S, NatsCluster
+
+from actonce import Replica
+from actonce.core.cells import HOME_SLOT, slot_of
+from actonce.core.errors import raise_if_error
+from actonce.engine.commands import Commands
+from actonce.features.cells.directory import Directory
+from actonce.features.cells.split import Split
+from actonce.lab.processes import free_port
+from actonce.locks.directory import open_directory
+
+SECRET = b"a secret that both cells of the deployment share"
+
+
+def moving(prefix, key=str):
+    """The first `key(number)` that the split moves, as a conversation or a key with this prefix."""
+    return next(one for one in map(key, itertools.count(1)) if 130 < slot_of(prefix + one) != HOME_SLOT)
+
+
+class RealCells:
+    """Its methods block, and `call` runs an async function on the replicas' loop."""
+
+    def __init__(self, make_agent, folder):
+        self.make_agent = make_agent
+        self.folder = folder
+
+    def __enter__(self):
+        with contextlib.ExitStack() as stack:
+            self.nats = stack.enter_context(NatsCluster(self.folder, jetstream=True))
+            portal = stack.enter_context(anyio.from_thread.start_blocking_portal())
+            self.call = lambda function, *args, **options: portal.call(partial(function, *args, **options))
+            self.home, self.two = (
+                stack.enter_context(portal.wrap_async_context_manager(self._replica(cell))) for cell in ("home", "two")
+            )
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(self, *_):
+        self._stack.close()
+
+    def _replica(self, cell):
+        self.agent = self.make_agent(self)
+        options = {"listen": f"127.0.0.1:{free_port()}", "secret": SECRET, "directory": self.nats.url("cells")}
+        return Replica(self.agent, name=cell, data=self.folder / cell, new=True, cell=cell, **options)
+
+    def split(self):
+        self.call(self._split)
+
+    async def _split(self):
+        async def ask(address, request, _):
+            engine = await (self.home if address == self.home.address else self.two).inspect(lambda engine: engine)
+            return raise_if_error(await engine.services.ask(partial(Commands(engine).split_step, request)))
+
+        sides = {"source": [self.home.address], "target": [self.two.address]}
+        async with contextlib.aclosing(open_directory(self.nats.url("cells"))) as service:
+            directory = Directory(service, self.agent.name)
+            with anyio.fail_after(2 * WAIT_S):
+                await Split(directory=directory, ask=ask, progress=lambda _: None, pause_s=WAIT_S, **sides).run()
+
+    def result(self, replica, kind, payload, **options):
+        return self.call(self.call(replica.submit, kind, payload, **options).result, WAIT_S)
+
+    def holders(self, text):
+        """The cells that have this text on their disks. Call it after their end: a read would drop SQLite's locks."""
+        files = {cell: (one for one in (self.folder / cell).rglob("*") if one.is_file()) for cell in ("home", "two")}
+        return [cell for cell, found in files.items() if any(text.encode() in one.read_bytes() for one in found)]
