@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Self
 
+from actonce.client.cells import CellSession
 from actonce.client.http_backend import TIMEOUT_S, HttpBackend
 from actonce.client.network import AsyncNetwork
 from actonce.client.operations import Operations, TaskOperations
-from actonce.client.session import Session
 from actonce.core.auth.tls_options import Tls
 from actonce.core.durations import Duration
 
@@ -56,7 +56,7 @@ class Client(Operations[ClientHandle]):
         self._http = HttpBackend.from_options(
             addresses, secret=secret, token=token, timeout_s=timeout_s, network=AsyncNetwork(tls)
         )
-        super().__init__(Session(self._http), ClientHandle)
+        super().__init__(CellSession(self._http), ClientHandle)
 
     def __repr__(self) -> str:
         return f"Client({self._http.addresses!r})"

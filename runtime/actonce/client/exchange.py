@@ -62,6 +62,8 @@ class Request:
     """Whether `wait_s` goes to the replica, as the parameter `wait`."""
     repeatable: bool = True
     """Whether carrying it out twice does no harm."""
+    is_forwarded: bool = False
+    """It is another caller's, and has only that caller's `headers`. Any status is an answer, with its body as bytes."""
 
     def check_size(self) -> None:
         """Raises if no replica would read it from a connection."""
@@ -155,13 +157,17 @@ class Exchange:
             timeout_s=patience_s + request.wait_s,
             secret=credential.secret,
         )
+        if request.is_forwarded:
+            message = replace(message, headers=request.headers, is_forwarded=True, forwarder_token=credential.token)
         response = await self._network.send(message)
         status = response.status
         headers = response.headers
-        wants_stream = request.accept.startswith(EVENT_STREAM)
+        wants_stream = request.is_forwarded or request.accept.startswith(EVENT_STREAM)
         if wants_stream and status == 200 and headers.get("content-type", "").startswith(EVENT_STREAM):
             return Answer(address=address, status=status, headers=headers, stream=response)
         content = await _read_all(response)
+        if request.is_forwarded:
+            return Answer(address=address, status=status, headers=headers, value=content)
         try:
             value = decode_body(content, headers.get("content-type", ""))
         except ValueError:

@@ -19,9 +19,10 @@ from actonce.client.router import GaveUp, Router
 from actonce.client.session import ACCEPT, RouteCall, Submission, TaskRef, no_outcome
 from actonce.client.streaming import StreamEnd, StreamReader
 from actonce.core.auth.tokens import checked_token
+from actonce.core.cells import SLOT_BY_TEXT
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError, NoSuchTask, NotSettled, PayloadInvalid, Unreachable
-from actonce.core.http_protocol import JSON, MSGPACK, OWNER_HEADER
+from actonce.core.http_protocol import JSON, MSGPACK, OWNER_HEADER, SLOT_HEADER
 from actonce.core.naming import key_text, parse_duration_s, trim_secret
 from actonce.core.trace_context import current_trace_headers
 from actonce.core.values.payloads import pack_payload
@@ -108,19 +109,25 @@ class HttpBackend:
             expect=("task", "new"),
         )
         answer = await self._send(request, advice=f"submit it again with key={key!r}")
-        task = TaskRef(answer.value["task"], exists=True, owner=answer.headers.get(OWNER_HEADER, ""))
+        slot = SLOT_BY_TEXT.get(answer.headers.get(SLOT_HEADER, ""))
+        task = TaskRef(answer.value["task"], exists=True, owner=answer.headers.get(OWNER_HEADER, ""), slot=slot)
         return task, submission.key is None or answer.value["new"]
 
-    async def outcome(self, task: str, timeout_s: float | None, returns: Any) -> tuple[bool, Any]:
-        if not any(mark in task for mark in "/:"):  # a task may yet be submitted, but never under such an id
-            raise NoSuchTask(f"{task!r} is no task id: a task is named KIND/KEY")
+    async def outcome(
+        self, task: TaskRef, timeout_s: float | None, returns: Any, declared: Any = None
+    ) -> tuple[bool, Any]:
+        """`declared` is the handler's annotation, which stands in for `returns` unless the result is None."""
+        if not any(mark in task.id for mark in "/:"):  # a task may yet be submitted, but never under such an id
+            raise NoSuchTask(f"{task.id!r} is no task id: a task is named KIND/KEY")
         network = self.router.network
         deadline = network.now() + (math.inf if timeout_s is None else max(0.0, timeout_s))
         outcome = None
         why = ""
         while True:
             try:
-                outcome = await await_outcome(self.router, task, deadline=deadline, with_notes=has_model(returns))
+                outcome = await await_outcome(
+                    self.router, task.id, deadline=deadline, with_notes=has_model(returns or declared), query=task.query
+                )
                 why = ""
             except GaveUp as gave_up:
                 error = public_error(gave_up)
@@ -129,14 +136,24 @@ class HttpBackend:
                 why = f": {error}"  # the replicas are crowded, or the caller has time for them to return
                 await network.sleep(max(0.0, min(POLL_S, deadline - network.now())))
             if outcome is not None:
+                if returns is None and outcome.result is not None:
+                    returns = declared
                 result_type = returns if outcome.ok else None
                 return outcome.ok, restore(outcome.result, result_type, what="the result", notes=outcome.notes)
             if network.now() >= deadline:
-                raise no_outcome(task, timeout_s, why)
+                raise no_outcome(task.id, timeout_s, why)
 
-    async def stream(self, task: TaskRef, allow_gaps: bool) -> AsyncGenerator[Any, None]:
+    async def stream(self, task: TaskRef, allow_gaps: bool, last_id: str = "") -> AsyncGenerator[Any, None]:
         path = f"/stream/{part(task.id)}"
-        reader = StreamReader(self.router, path, allow_gaps=allow_gaps, task_exists=task.exists, owner=task.owner)
+        reader = StreamReader(
+            self.router,
+            path,
+            allow_gaps=allow_gaps,
+            task_exists=task.exists,
+            owner=task.owner,
+            query=task.query,
+            last_id=last_id,
+        )
         try:
             while not isinstance(event := await reader.next(), StreamEnd):
                 yield event
@@ -162,7 +179,13 @@ class HttpBackend:
 
 
 async def await_outcome(
-    router: Router, task: str, *, deadline: float, accept: str = ACCEPT, with_notes: bool = False
+    router: Router,
+    task: str,
+    *,
+    deadline: float,
+    accept: str = ACCEPT,
+    with_notes: bool = False,
+    query: Mapping[str, str] | None = None,
 ) -> Outcome | None:
     """The outcome of a task, or None if it has none by the deadline.
 
@@ -175,7 +198,7 @@ async def await_outcome(
     poll_s = POLL_S
     asked = None
     network = router.network
-    query = {"notes": "1"} if with_notes else {}
+    query = dict(query or {}) | ({"notes": "1"} if with_notes else {})
     request = Request(
         path=path, query=query, accept=accept, exact=accept != JSON, expect=("ok", "result"), long_poll=True
     )

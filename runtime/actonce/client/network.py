@@ -92,13 +92,17 @@ class Message:
     """For each write and each read."""
     secret: bytes | None = field(default=None, repr=False)
     """From which the token in the headers is derived, if it is."""
+    forwarder_token: str | None = field(default=None, repr=False)
+    """For a forwarded request: it authenticates the connection in place of the caller's, and is not sent."""
+    is_forwarded: bool = False
 
     @property
     def destination(self) -> Destination:
         """What a connection for it has to be."""
+        token = self.headers.get("authorization", "").removeprefix("Bearer ") or None
         return Destination(
             address=self.address,
-            token=self.headers.get("authorization", "").removeprefix("Bearer ") or None,
+            token=self.forwarder_token if self.is_forwarded else token,
             secret=self.secret,
             is_health_check=self.target in HEALTH_PATHS,
             timeout_s=self.connect_s,
@@ -370,14 +374,14 @@ def _url(message: Message) -> httpcore.URL:
 
 def _request(message: Message, use: Use) -> httpcore.Request:
     headers = {"host": message.address.authority, **message.headers}
-    if use is not Use.ANYTHING:
+    if use is not Use.ANYTHING and not message.is_forwarded:
         del headers["authorization"]
-    if message.method != "GET":
+    if message.method != "GET" or message.body:
         headers["content-length"] = str(len(message.body))
     return httpcore.Request(
         message.method,
         _url(message),
-        headers=list(headers.items()),
+        headers=[(name, value.encode("latin-1")) for name, value in headers.items()],
         content=message.body or None,
         extensions={"timeout": {"connect": message.connect_s, "write": message.timeout_s, "read": message.timeout_s}},
     )

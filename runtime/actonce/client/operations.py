@@ -49,11 +49,13 @@ class TaskOperations:
     new: bool
     """False if the task existed before this `submit`, or if a client's retry met its own attempt under a given key."""
 
-    def __init__(self, session: Session, task: str, *, new: bool, exists: bool, owner: str = "") -> None:
+    def __init__(
+        self, session: Session, task: str, *, new: bool, exists: bool, owner: str = "", slot: int | None = None
+    ) -> None:
         if not isinstance(task, str):
             raise PayloadInvalid(f"{task!r} is no task id")
         self._session = session
-        self._task = TaskRef(task, exists, owner)
+        self._task = TaskRef(task, exists, owner, slot)
         self.id = task
         self.new = new
 
@@ -80,7 +82,7 @@ class TaskOperations:
             ValueUnavailable: the result is large, and no reachable replica has an intact copy.
         """
         limit_s = as_seconds(timeout_s, name="timeout_s")
-        ok, value = await self._session.backend_for(self._task).outcome(self.id, limit_s, returns)
+        ok, value = await self._session.backend_for(self._task).outcome(self._task, limit_s, returns)
         if not ok:
             raise TaskFailed(f"task {self.id!r} failed: {value!s}")
         return value
@@ -128,7 +130,7 @@ class TaskOperations:
         call = RouteCall(
             method="POST", path="/signal", subject=self._task, fields=fields, expect=("new",), advice="send it again"
         )
-        return bool((await backend.call(call))["new"])
+        return bool((await backend.call(replace(call, query=self._task.query)))["new"])
 
     async def cancel(self) -> str:
         """Cancel the task. It gets no further attempt, and none of its effects leaves once its replica has read the
@@ -174,7 +176,7 @@ class TaskOperations:
     async def _state(self, method: str, route: str, *, repeatable: bool = True) -> str:
         path = f"/{route}/{part(self.id)}"
         call = RouteCall(method=method, path=path, subject=self._task, expect=("state",), repeatable=repeatable)
-        return str((await self._session.call(call))["state"])
+        return str((await self._session.call(replace(call, query=self._task.query)))["state"])
 
 
 class Operations(Generic[TaskHandle]):
@@ -240,8 +242,9 @@ class Operations(Generic[TaskHandle]):
             first_counts=first_counts,
             conversation=conversation,
         )
+        await self._session.refresh()
         task, new = await self._session.backend_for(submission).submit(submission)
-        return self._make_handle(self._session, task.id, new=new, exists=True, owner=task.owner)
+        return self._make_handle(self._session, task.id, new=new, exists=True, owner=task.owner, slot=task.slot)
 
     def handle(self, task: str) -> TaskHandle:
         """The handle of a task by its id, wherever it was submitted. It does not check that the task exists."""

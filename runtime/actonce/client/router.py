@@ -10,7 +10,9 @@ patience, and each timeout doubles it: a frozen replica costs a few seconds, and
 
 from __future__ import annotations
 
+import copy
 import math
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
@@ -20,7 +22,7 @@ from actonce.client.network import Fault, Network, NoAnswer
 from actonce.client.refusals import Refusal, Remedy
 from actonce.core.breaker import Breaker
 from actonce.core.errors import NotAMember, NotSettled, ReplicaFailed
-from actonce.core.http_protocol import REPLICA_HEADER
+from actonce.core.http_protocol import LAYOUT_HEADER, REPLICA_HEADER
 from actonce_transports.address import Address
 
 PATIENCE_S = 2.0
@@ -42,6 +44,7 @@ OWNER_AGAIN_S = 60.0
 
 READY = Request(path="/readyz", expect=("ready",), allowed=(503,))
 ALIVE = Request(path="/healthz", expect=("ok",))
+_LAYOUT_VERSION = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})")
 
 Problem = NoAnswer | Refusal
 
@@ -71,6 +74,7 @@ class _Replica:
     name: str | None = None
     """As it last told us. None until `locate` has tried it."""
     failed_at: float = -math.inf
+    is_spare: bool = False
 
 
 @dataclass(slots=True, kw_only=True)
@@ -121,6 +125,17 @@ class Router:
         self._persistent = persistent
         self._on_failover = on_failover
         self._long_polls = 0
+        self.layout_version = (0, 0)
+        """The latest that an answer has named, if the replicas belong to cells."""
+
+    def preferring(self, addresses: Sequence[Address]) -> Router:
+        """A router for these addresses, which falls back on ours."""
+        other = copy.copy(self)
+        first = int(self.network.jitter() * len(addresses))
+        spares = [_Replica(one, is_spare=True) for one in self.addresses if one not in addresses]
+        other._replicas = [*map(_Replica, [*addresses[first:], *addresses[:first]]), *spares]
+        other._long_polls = 0
+        return other
 
     async def send(
         self,
@@ -143,13 +158,15 @@ class Router:
             GaveUp: there is none.
         """
         request.check_size()
-        if not request.repeatable and len(self._replicas) > 1:
+        if request.is_forwarded:
+            first = (await self.send(ALIVE)).address  # its long time limit would not reveal a frozen replica
+        elif not request.repeatable and len(self._replicas) > 1:
             await self.send(ALIVE)  # it can be sent only once, so not to a frozen replica
         call = self._begin(request, deadline=deadline, task_exists=task_exists)
         pause_s = PAUSE_S
         while True:
             with ExitStack() as held:
-                if not (request.long_poll and request.wait_s):
+                if not (request.long_poll and request.wait_s) and not request.is_forwarded:
                     queued = self.network.now()
                     held.callback(await self.network.take_slot(for_stream=request.accept == EVENT_STREAM))
                     call.deadline = min(deadline, call.deadline + self.network.now() - queued)
@@ -210,7 +227,7 @@ class Router:
         with self.network.lock:
             start = next((index + 1 for index, one in enumerate(self._replicas) if one.address == after), 0)
             rotated = self._replicas[start:] + self._replicas[:start]
-            return sorted(rotated, key=lambda replica: (replica.breaker.shy_until > now, replica.address != first))
+            return sorted(rotated, key=lambda one: (one.breaker.shy_until > now, one.is_spare, one.address != first))
 
     def _earliest(self, call: _Call, now: float) -> float:
         """When some replica may be asked again. A probe that is under way may end at any moment."""
@@ -268,7 +285,12 @@ class Router:
             raise
         self._note_success(replica)
         replica.name = answer.headers.get(REPLICA_HEADER, replica.name)
-        if call.problems:
+        if version := _LAYOUT_VERSION.fullmatch(answer.headers.get(LAYOUT_HEADER, "")):
+            self.layout_version = max(self.layout_version, (int(version[1]), int(version[2])))
+        if request.is_forwarded and answer.status == 503:  # the caller's retry is to reach another
+            with self.network.lock:
+                self._replicas.sort(key=lambda one: one is replica)
+        elif call.problems:
             self._prefer(replica, call)
         return answer
 

@@ -40,6 +40,13 @@ class TaskRef(Struct, frozen=True):
     """It was acknowledged, so a replica that does not know it is lagging."""
     owner: str = ""
     """The name of the replica that probably runs it."""
+    slot: int | None = None
+    """Its hash slot, if a cell has accepted it."""
+
+    @property
+    def query(self) -> dict[str, str]:
+        """For every request about it."""
+        return {} if self.slot is None else {"slot": str(self.slot)}
 
 
 class ConversationRef(Struct, frozen=True):
@@ -78,7 +85,7 @@ class Backend(Protocol):
     async def submit(self, submission: Submission) -> tuple[TaskRef, bool]:
         """The task, and whether it is new."""
 
-    async def outcome(self, task: str, timeout_s: float | None, returns: Any) -> tuple[bool, Any]:
+    async def outcome(self, task: TaskRef, timeout_s: float | None, returns: Any) -> tuple[bool, Any]:
         """Whether the task succeeded, and its result or error. Raises `no_outcome` when the time is up."""
 
     def stream(self, task: TaskRef, allow_gaps: bool) -> AsyncGenerator[Any, None]: ...
@@ -101,7 +108,11 @@ class Session:
         """The mesh that owns the subject."""
         return self._backend
 
+    async def refresh(self) -> None:
+        """Bring `backend_for` up to date."""
+
     async def call(self, call: RouteCall) -> Any:
+        await self.refresh()
         return await self.backend_for(call.subject).call(call)
 
     async def find(self, call: RouteCall, *, absent: str) -> dict[str, Any] | None:

@@ -10,7 +10,7 @@ import base64
 import math
 import re
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -56,6 +56,8 @@ class StreamReader:
         allow_gaps: bool = False,
         task_exists: bool,
         owner: str = "",
+        query: Mapping[str, str] | None = None,
+        last_id: str = "",
         parse: Callable[[dict[bytes, bytes]], Event | None] | None = None,
     ) -> None:
         """`owner` names the replica that probably runs the task. Reading there saves the mesh a hop.
@@ -67,8 +69,9 @@ class StreamReader:
         self._router = router
         self._path = path
         self._query = {"encoding": "msgpack", "gaps": "allow" if allow_gaps else "fail"} if parse is None else {}
+        self._query.update(query or {})
         self._task_exists = task_exists
-        self._last_id = ""
+        self._last_id = last_id
         self._events: deque[Event] = deque()
         self._unparsed = b""
         self._answer: Answer | None = None

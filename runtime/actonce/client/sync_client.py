@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Self
 
 from actonce.client.blocking_operations import BlockingOperations, BlockingTaskOperations
+from actonce.client.cells import CellSession
 from actonce.client.http_backend import TIMEOUT_S, HttpBackend
 from actonce.client.network import BlockingNetwork, run_blocking
 from actonce.client.operations import Operations, TaskOperations
@@ -20,8 +21,10 @@ class SyncClientHandle(BlockingTaskOperations):
     id: str
     new: bool
 
-    def __init__(self, session: Session, task: str, *, new: bool, exists: bool, owner: str = "") -> None:
-        self._operations = TaskOperations(session, task, new=new, exists=exists, owner=owner)
+    def __init__(
+        self, session: Session, task: str, *, new: bool, exists: bool, owner: str = "", slot: int | None = None
+    ) -> None:
+        self._operations = TaskOperations(session, task, new=new, exists=exists, owner=owner, slot=slot)
         self.id = task
         self.new = new
 
@@ -44,7 +47,7 @@ class SyncClient(BlockingOperations[SyncClientHandle]):
         self._http = HttpBackend.from_options(
             addresses, secret=secret, token=token, timeout_s=timeout_s, network=BlockingNetwork(tls)
         )
-        self._operations = Operations(Session(self._http), SyncClientHandle)
+        self._operations = Operations(CellSession(self._http), SyncClientHandle)
 
     def __repr__(self) -> str:
         return f"SyncClient({self._http.addresses!r})"

@@ -19,6 +19,7 @@ HOME: Final = "home"
 CELLS_VERSION: Final = 4
 
 Slot = Annotated[int, Meta(ge=0, lt=SLOTS)]
+SLOT_BY_TEXT: Final = {str(slot): slot for slot in range(SLOTS)}
 
 _UNSLOTTED = re.compile(r"(?:^|/)(?:merge:|resend:|schedule:|actonce\.reclaim/|[0-9a-f]{48}$)")
 
@@ -26,7 +27,7 @@ _UNSLOTTED = re.compile(r"(?:^|/)(?:merge:|resend:|schedule:|actonce\.reclaim/|[
 @lru_cache(maxsize=4096)
 def slot_of(text: str) -> int:
     """The slot of a conversation's id. It is the first byte of the digest that prefixes its names in memory."""
-    return blake2b(text.encode(), digest_size=15).digest()[0]
+    return blake2b(text.encode("utf-8", "surrogatepass"), digest_size=15).digest()[0]
 
 
 HOME_SLOT: Final = slot_of("")

@@ -18,6 +18,10 @@ REPLICA_HEADER = "actonce-replica"
 """With an accepted task and with a stream: the name of the replica that answers."""
 OWNER_HEADER = "actonce-owner"
 """With an accepted task: the name of the replica that will probably run it."""
+SLOT_HEADER = "actonce-slot"
+"""In a cell: the hash slot of the request's task or conversation."""
+LAYOUT_HEADER = "actonce-layout"
+"""In a cell: the version of its layout, as EPOCH.REVISION."""
 
 HEALTH_PATHS = ("/healthz", "/readyz")
 """They need neither a token nor TLS."""

@@ -57,6 +57,7 @@ from actonce.engine.status.results import (
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.steps import Steps
 from actonce.engine.status.tokens import TokenRow, token_row
+from actonce.features.cells.service import Cell
 from actonce.features.chats.activity import Activity, read_activity
 from actonce.features.memory.scopes import AFTER_SCOPES
 from actonce.features.schedules.definitions import Arguments, Definition, define, read_conversation
@@ -71,7 +72,7 @@ from actonce.tasks.inbox import task_id
 from actonce.tasks.readiness import Terms
 from actonce.tasks.turn_queues import placement_key
 from actonce.tasks.turn_terms import with_conversation
-from actonce_crdt import Switch, Token, token_is_obsolete
+from actonce_crdt import Switch, TaskState, Token, token_is_obsolete
 from actonce_transports import Identity
 
 
@@ -423,6 +424,18 @@ class Queries:
     def with_conversation(self, terms: Terms, kind: object, payload: bytes, key: object) -> Terms:
         """See `actonce.tasks.turn_terms.with_conversation`. Any thread."""
         return with_conversation(terms, self._engine.agent, kind, payload, key)
+
+    def cell(self) -> Cell:
+        """This replica's part in its cell. Any thread may read its `slots` and use its `calls`."""
+        return self._engine.cell
+
+    def task_state(self, task: str) -> TaskState:
+        """What is stored of a task, in any tier."""
+        return self._engine.ledger.task_if_intact(task)
+
+    def slot_of(self, task: str) -> int | None:
+        """None for a task that never moves, and in a mesh that is no cell."""
+        return self._engine.ledger.slot_of(task) if self._engine.cell.slots.cell else None
 
     def conversation_of_turn(self, task: str) -> str | None:
         """None for an unknown task, one that is no turn, and a hook or reminder of another kind."""

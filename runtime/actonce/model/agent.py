@@ -623,8 +623,13 @@ class Agent(SourceDeclarations, MergeDeclarations):
             )
 
 
+def result_type(agent: Agent, task: str) -> Any:
+    """The annotation of the result of a task's handler, if there is one."""
+    kind = ":".join(task.partition("/")[0].split(":")[:2])  # the id is KIND/KEY, or cron:NAME:SLOT
+    return agent.tasks[kind].result_type if kind in agent.tasks else None
+
+
 def unpack_result(agent: Agent, task: str, packed: bytes) -> Any:
     """`Agent.restore_result` for a packed result, with its notes."""
-    kind = ":".join(task.partition("/")[0].split(":")[:2])  # the id is KIND/KEY, or cron:NAME:SLOT
-    returns = agent.tasks[kind].result_type if kind in agent.tasks and packed != PACKED_NONE else None
+    returns = result_type(agent, task) if packed != PACKED_NONE else None
     return unpack_typed(packed, returns, what=f"the result of task {task!r}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -71,9 +71,12 @@ class LocalBackend:
                 question.set_exception(error)
 
     async def call(self, call: RouteCall) -> Any:
+        return await self._on_engine(lambda: self._api.answer_locally(call))
+
+    async def _on_engine(self, work: Callable[[], Awaitable[Any]]) -> Any:
         async def answer(reply: Callable[[Any], None]) -> None:
             try:
-                reply(await self._api.answer_locally(call))
+                reply(await work())
             except Exception as error:
                 reply(_Raised(error))
 
@@ -85,6 +88,17 @@ class LocalBackend:
 
     async def submit(self, submission: Submission) -> tuple[TaskRef, bool]:
         self._check_usable()
+        send, _ = self._prepare(submission)
+        limit_s = self._settings.submit_timeout_s
+        try:
+            answer: Submitted | ActonceError = await ask(self._runner, send, self._pending, limit_s)
+        except TimeoutError:
+            raise await self._not_settled(submission) from None
+        submitted = raise_if_error(answer)
+        return TaskRef(submitted.task, exists=True), submitted.new
+
+    def _prepare(self, submission: Submission) -> tuple[Callable[..., None], str]:
+        """The command, and the task's conversation."""
         kind, key = submission.kind, submission.key
         packed = pack_payload("the payload", submission.payload, fits=self._agent.payload_type(kind))
         terms = make_terms(
@@ -99,29 +113,30 @@ class LocalBackend:
         send = partial(
             self._commands.submit, kind=kind, payload=packed, key=key, terms=terms, first_counts=submission.first_counts
         )
-        limit_s = self._settings.submit_timeout_s
-        try:
-            answer: Submitted | ActonceError = await ask(self._runner, send, self._pending, limit_s)
-        except TimeoutError:
-            why = (await self.read(self._queries.warnings))[:1]
-            again = "submit it again with the same key" if key is not None else NO_KEY
-            parts = [
-                f"the task was not stored and replicated within {limit_s:g} s",
-                *(text.removesuffix(".") for text in why),
-                again,
-            ]
-            raise NotSettled("; ".join(parts)) from None
-        submitted = raise_if_error(answer)
-        return TaskRef(submitted.task, exists=True), submitted.new
+        return send, terms.conversation
 
-    async def outcome(self, task: str, timeout_s: float | None, returns: Any) -> tuple[bool, Any]:
+    async def _not_settled(self, submission: Submission) -> NotSettled:
+        why = (await self.read(self._queries.warnings))[:1]
+        parts = [
+            f"the task was not stored and replicated within {self._settings.submit_timeout_s:g} s",
+            *(text.removesuffix(".") for text in why),
+            "submit it again with the same key" if submission.key is not None else NO_KEY,
+        ]
+        return NotSettled("; ".join(parts))
+
+    async def outcome(self, task: TaskRef, timeout_s: float | None, returns: Any) -> tuple[bool, Any]:
         self._check_usable()
         try:
-            done: Done = await ask_unless(self._runner, partial(self._commands.result, task), self._pending, timeout_s)
+            done: Done = await ask_unless(
+                self._runner, partial(self._commands.result, task.id), self._pending, timeout_s
+            )
         except TimeoutError:
-            if not await self.read(partial(self._queries.has_outcome, task)):
-                raise no_outcome(task, timeout_s) from None
+            if not await self.read(partial(self._queries.has_outcome, task.id)):
+                raise no_outcome(task.id, timeout_s) from None
             return await self.outcome(task, None, returns)  # only the disk is left to wait for, and it may be busy
+        return await self._unpack(task.id, done, returns)
+
+    async def _unpack(self, task: str, done: Done, returns: Any) -> tuple[bool, Any]:
         if not done.ok:
             return False, await self._values.read(done.result)
         if returns is None:
@@ -131,7 +146,7 @@ class LocalBackend:
     def stream(self, task: TaskRef, allow_gaps: bool) -> AsyncGenerator[Any, None]:
         return follow(partial(self._read_stream, task.id, allow_gaps))
 
-    def request_id(self) -> None:
+    def request_id(self) -> str | None:
         return None
 
     def now(self) -> float:

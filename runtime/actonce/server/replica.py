@@ -44,6 +44,7 @@ from actonce.engine.services import HandlerServices
 from actonce.model.agent import Agent
 from actonce.model.run import Run
 from actonce.server.broker import read_join
+from actonce.server.cell_backend import CellBackend
 from actonce.server.cells import CellSetup
 from actonce.server.credentials import first_secrets
 from actonce.server.engine_thread import EngineThread, Setup, several
@@ -53,7 +54,7 @@ from actonce.server.http.api import HttpApi
 from actonce.server.http.encryption import TlsFront
 from actonce.server.http.origins import Origins
 from actonce.server.identity import default_name
-from actonce.server.local_backend import NOT_STARTED, LocalBackend
+from actonce.server.local_backend import NOT_STARTED
 from actonce.server.process.executor import ProcessExecutor
 from actonce.server.sink_lifecycle import close_sinks, open_sinks
 from actonce.server.thread_runner import ThreadRunner
@@ -166,7 +167,7 @@ class Replica(Operations[Handle]):
         )
         self._setup.check()
         self._origins = Origins(several("allow_origins", allow_origins), has_secret=bool(secrets))
-        self._local = LocalBackend(agent, settings)
+        self._local = CellBackend(agent, settings)
         super().__init__(Session(self._local), Handle)
         self._gil_watch = GilWatch(stall_s=stall_s(settings))
         self._interrupt_after_s = math.inf

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from typing import Any, TypedDict
 
+from actonce.core.cells import slot_of
 from actonce.core.errors import ArchiveDamaged
 from actonce.core.http_protocol import join_pages
 from actonce.core.times import moment
@@ -53,6 +54,11 @@ def status(engine: Engine, conversation: str) -> ErasureStatus | None:
     if scope in engine.ledger.eraser.dirty:
         waiting.add(engine.me.name)
     pending = waiting - (retired_names(engine.ledger) - in_play)
+    slots = engine.cell.slots
+    if slots.layout is not None and (move := slots.layout.move) is not None and slot_of(conversation) in move.slots:
+        other_side = f"cell {move.target if slots.cell == move.source else move.source}"  # which may hold a copy
+        pending.add(other_side)
+        in_play.add(other_side)
     return ErasureStatus(
         conversation=conversation,
         erased_at=moment(stamp_wall_s(erasure.until)),

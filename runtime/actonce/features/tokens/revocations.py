@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from actonce.core.auth.conversation_tokens import Grant
+from actonce.core.cells import slot_of
 from actonce.core.errors import ActonceError
 from actonce.features.chats.questions import digest
 from actonce.features.memory.service import Memory
@@ -49,6 +50,9 @@ class Revocations:
 
     def is_revoked(self, grant: Grant, *, is_reading: bool) -> bool:
         """Whoever has asked a turn for the erasure may read on until that turn is erased too, to get its answer."""
+        slots = self._ledger.slots
+        if slots.foreign and slot_of(grant.conversation) in slots.foreign:
+            return False  # its own cell decides
         for cell in self._memory.store.cell(_key(grant.conversation)).live:
             if _has_seen(grant, [(cell.author, cell.stamp)]):
                 continue

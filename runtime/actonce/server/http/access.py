@@ -95,7 +95,7 @@ class Access:
         is_allowed_page = self.origins.allows(request)
         if request.method not in SAFE_METHODS and is_cross_origin(request) and not is_allowed_page:
             return _refusal(403, "a web page of another origin may change nothing here")
-        if is_allowed_page or _bearer(request).startswith(conversation_tokens.PREFIX):
+        if is_allowed_page or has_conversation_token(request):
             return self._admit_end_user(request)
         hook = self.webhook_of(request)
         is_signed = hook is not None and hook.verifier is not None
@@ -247,6 +247,10 @@ class Access:
         except ArchiveDamaged:
             return _catching_up()
         return _expired(caller) if 0 < caller.expires_ms <= self._queries.wall() * 1000 else None
+
+
+def has_conversation_token(request: HttpRequest) -> bool:
+    return _bearer(request).startswith(conversation_tokens.PREFIX)
 
 
 def _bearer(request: HttpRequest) -> str:

@@ -19,16 +19,19 @@ from actonce.core.http_protocol import HEALTH_PATHS, JSON
 from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.queries import Queries
-from actonce.server.http.access import ANYBODY, OWNER, SAFE_METHODS, Access, Caller
+from actonce.server.http.access import ANYBODY, OWNER, SAFE_METHODS, Access, Caller, has_conversation_token
 from actonce.server.http.allowances import Allowance, Allowances
 from actonce.server.http.bodies import convert_body, read_body
 from actonce.server.http.call import Call, wait_for_reply
+from actonce.server.http.forwarding import answer_in_cell
 from actonce.server.http.msgpack_body import sends_msgpack
+from actonce.server.http.places import enter_place, is_repeatable
 from actonce.server.http.reach import check_reach, for_end_user
 from actonce.server.http.responses import Refused, Unencoded, error_response, json_response, response_to
 from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.routes import load_table
 from actonce.server.http.streams import EventStreams
+from actonce.server.http.visit import Visit
 from actonce.server.http.webhooks import may_be_ssl_check
 from actonce.server.large_values import LargeValues
 from actonce_crdt import BlobRef
@@ -58,28 +61,41 @@ class HttpApi:
 
     async def __call__(self, request: HttpRequest) -> HttpResponse:
         origins = self.access.origins
-        return origins.share(
-            request, origins.preflight(request) or self._table.shaped(request, await self._answer(request))
-        )
+        return origins.share(request, origins.preflight(request) or await self._route(request))
 
-    async def _answer(self, request: HttpRequest) -> HttpResponse:
+    async def _route(self, request: HttpRequest) -> HttpResponse:
         route = self._table.find("GET" if request.path in HEALTH_PATHS else request.method, request.path)
+        visit = Visit(self._queries, is_repeatable=is_repeatable(route))
+
+        async def here() -> HttpResponse:
+            return self._table.shaped(request, await self._answer(request, route, visit))
+
+        if route is None or not visit.slots.cell:
+            return await here()
+        refuse = partial(self._refuse, request)
+        return await answer_in_cell(visit, request, here=here, refuse=refuse, errors=route.errors)
+
+    def _refuse(self, request: HttpRequest, error: ActonceError) -> HttpResponse:
+        refusal = response_to(error)
+        return self._table.shaped(request, for_end_user(refusal) if has_conversation_token(request) else refusal)
+
+    async def _answer(self, request: HttpRequest, route: Route | None, visit: Visit) -> HttpResponse:
         if request.method == "POST" and self._queries.is_strained():
             await self._let_peers_catch_up()  # first, since a token may be revoked meanwhile
         caller = ANYBODY if route is not None and route.is_open else await self._authorize(request)
         if isinstance(caller, HttpResponse):
             return caller
-        response = await self._dispatch(request, route, caller)
+        response = await self._dispatch(request, route, caller, visit)
         return response if caller.grant is None else for_end_user(response)
 
-    async def _dispatch(self, request: HttpRequest, route: Route | None, caller: Caller) -> HttpResponse:
+    async def _dispatch(self, request: HttpRequest, route: Route | None, caller: Caller, visit: Visit) -> HttpResponse:
         is_write = request.method == "POST" if route is None else route.method not in SAFE_METHODS
         if is_write and (refusal := self._refuse_write(request)) is not None:
             return refusal
         if route is None:
             return error_response(404, self._table.no_such_page(request.path))
         allowance = Allowance(self._allowances, caller.grant)
-        respond = partial(self._handle, request, route, caller, allowance)
+        respond = partial(self._handle, self._call(request, route, caller, allowance, visit))
         try:
             if request.method == "GET" or route.reach is not None:
                 return await allowance.during(self.access.while_valid(caller, respond, route.errors))
@@ -122,14 +138,15 @@ class HttpApi:
             return error_response(415, "send Content-Type: application/json")  # which keeps browsers out
         return None
 
-    async def _handle(self, request: HttpRequest, route: Route, caller: Caller, allowance: Allowance) -> HttpResponse:
-        call = self._call(request, route, caller, allowance)
+    async def _handle(self, call: Call) -> HttpResponse:
+        request, route = call.request, call.route
         arguments = route.path_arguments(request.path)
         if route.body is bytes:
             arguments["body"] = request.body
         elif route.body is not None:
             arguments["body"] = await call.work_on_body(partial(read_body, request, route))
         try:
+            await enter_place(call, arguments)
             check_reach(call, arguments)
             answer = await route.handler(call, **arguments)
         except Refused as error:
@@ -141,16 +158,23 @@ class HttpApi:
 
         Raises:
             ActonceError: the route refused it.
+            Elsewhere: another cell must answer.
         """
         request = HttpRequest(asked.method, unquote(asked.path), asked.query, asked.headers, b"", loopback=True)
         route = self._table.find(request.method, request.path)
         assert route is not None, f"no route for {request.method} {request.path}"
-        call = replace(self._call(request, route, OWNER, Allowance(self._allowances, None)), is_local=True)
+        visit = Visit(self._queries, is_repeatable=is_repeatable(route))
+        call = replace(self._call(request, route, OWNER, Allowance(self._allowances, None), visit), is_local=True)
         arguments = route.path_arguments(request.path)
         if route.body is not None:
             arguments["body"] = convert_body(asked.fields or {}, route, asked.invalid)
+
+        async def attempt() -> object:
+            await enter_place(call, arguments)
+            return await route.handler(call, **arguments)
+
         try:
-            answer = await route.handler(call, **arguments)
+            answer = await visit.run(attempt)
         except Refused as error:
             answer = error_response(error.status, str(error))
         if not isinstance(answer, HttpResponse):
@@ -160,7 +184,7 @@ class HttpApi:
             raise error_of(answer.status, answer.headers, value, value["error"])
         return value
 
-    def _call(self, request: HttpRequest, route: Route, caller: Caller, allowance: Allowance) -> Call:
+    def _call(self, request: HttpRequest, route: Route, caller: Caller, allowance: Allowance, visit: Visit) -> Call:
         return Call(
             request=request,
             caller=caller,
@@ -172,6 +196,7 @@ class HttpApi:
             values=self._values,
             access=self.access,
             streams=self._streams,
+            visit=visit,
         )
 
     async def _load_blob(self, ref: BlobRef, fetch: bool) -> bytes | ActonceError:

@@ -20,6 +20,7 @@ from actonce.server.http.msgpack_body import accepts_msgpack, msgpack_response
 from actonce.server.http.responses import Refused, Unencoded, json_response
 from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.streams import EventStreams
+from actonce.server.http.visit import Visit
 from actonce.server.large_values import LargeValues, blob_bytes
 from actonce_transports import HttpRequest, HttpResponse
 
@@ -42,6 +43,7 @@ class Call:
     values: LargeValues
     access: Access
     streams: EventStreams
+    visit: Visit
     is_local: bool = False
     """It comes from a method of this `Replica`, and not through a connection."""
 

@@ -30,6 +30,8 @@ STATUS = {
     errors.ValueUnavailable: 503,
     errors.Draining: 503,
     errors.NotSettled: 503,
+    errors.NotInCell: 503,
+    errors.Unreachable: 503,
 }
 """HTTP status by error class. Any other `ActonceError` is 400."""
 

@@ -131,6 +131,7 @@ class Conversation:
         self.chat = find_chat(call, kind)
         self.key = key
         self.id = conversation_id(kind, key)
+        call.visit.enter_conversation(self.id)
         self._spec = call.queries.task_spec(kind)
 
     @classmethod
@@ -197,6 +198,8 @@ class Conversation:
 
     def task_key(self, key: object) -> str:
         """The key of the task for a message's key, which counts only within the conversation. A new one for None."""
+        if key is None and self.call.visit.slots.cell:
+            return digest(self.id, self.call.visit.identity().id, size=13).upper()  # in the form of a new id
         return self.call.queries.new_id() if key is None else digest(self.id, key_text(key))
 
     async def prepare(self, text: str, *, files: Sequence[File] = (), history: Sequence[Said] | None = None) -> Message:

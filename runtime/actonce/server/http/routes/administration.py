@@ -5,16 +5,18 @@ from dataclasses import asdict
 from functools import partial
 from typing import Annotated, Any, NotRequired, TypedDict
 
-from msgspec import Struct, to_builtins
+from msgspec import Struct, structs, to_builtins
 
+from actonce.client.session import RouteCall
 from actonce.core.auth.tokens import Scope
 from actonce.core.control_commands import Ordered
 from actonce.core.durations import read_seconds
-from actonce.core.errors import PayloadInvalid
+from actonce.core.errors import ActonceError, NoSuchTarget, NotSettled, PayloadInvalid
 from actonce.core.http_protocol import CONFIRM_S, CONFIRM_S_MAX
 from actonce.engine.retirement import DeathUnproved, Retired
 from actonce.engine.status.control import unconfirmed, undone
 from actonce.engine.status.results import ControlResult, ControlRow, RosterStatus, UpgradeStatus
+from actonce.server.http.all_cells import ask_all, spans_cells
 from actonce.server.http.bodies import Duration, one_of, shown_as
 from actonce.server.http.call import Call
 from actonce.server.http.responses import Error, Refused, json_response
@@ -25,6 +27,8 @@ from actonce_crdt.fields import MODES
 from actonce_transports import HttpResponse
 
 ROSTER_WAIT_S = 10.0
+CELL_LAG_S = 2.0
+"""Beyond the time limit of a command, for another cell to say who has not confirmed it."""
 
 
 @Route("GET /control", scope=Scope.READ, answer="The commands.")
@@ -60,6 +64,47 @@ async def control(call: Call, body: Control) -> HttpResponse:
     limit_s = body.timeout_s if call.is_local else read_seconds(body.timeout_s)
     if limit_s is None or (limit_s > CONFIRM_S_MAX and not call.is_local):  # a wait occupies a connection
         raise PayloadInvalid(f'the body is {{"mode": ..., "timeout_s": 0 to {CONFIRM_S_MAX:g} or absent}}')
+    control_in = _control_all_cells if spans_cells(call) else _control_here
+    return json_response(*await control_in(call, body, limit_s))
+
+
+async def _control_all_cells(call: Call, body: Control, limit_s: float) -> tuple[int, dict[str, Any]]:
+    async def here() -> dict[str, Any]:
+        return (await _control_here(call, body, limit_s))[1]
+
+    wait_s = min(limit_s, CONFIRM_S_MAX)
+    there = RouteCall(
+        method="POST",
+        path="/control",
+        query=call.query,
+        fields=structs.asdict(body) | {"timeout_s": wait_s},
+        allowed=(504,),
+        wait_s=wait_s,
+        repeatable=False,
+    )
+    answers = await ask_all(call.visit, here, there, limit_s=limit_s + CELL_LAG_S)
+    results = [one for one in answers.values() if isinstance(one, dict)]
+    errors = {name: one for name, one in answers.items() if isinstance(one, ActonceError)}
+    if not results:
+        raise min(errors.values(), key=lambda error: isinstance(error, NoSuchTarget))
+    if body.replica is not None:  # which only its own cell knows
+        errors = {}
+    facts = results[0] | {
+        **{key: sorted({one for cell in results for one in cell[key]}) for key in ("confirmed", "beyond", "also")},
+        "missing": {name: why for cell in results for name, why in cell["missing"].items()},
+        "open": sum(cell["open"] for cell in results),
+    }
+    facts["missing"] |= {name: str(error) for name, error in errors.items()}
+    if errors:
+        why = f"may not be in force in {', '.join(errors)}: repeat it ({'; '.join(map(str, errors.values()))})"
+        if body.mode != "halt":
+            raise NotSettled(f"the command {why}")
+        return 504, facts | {"error": f"the emergency stop {why}"}
+    reasons = [cell["error"] for cell in results if "error" in cell]
+    return (504, facts | {"error": " ".join(reasons)}) if reasons else (200, facts)
+
+
+async def _control_here(call: Call, body: Control, limit_s: float) -> tuple[int, dict[str, Any]]:
     target = Target(body.kind, body.replica)
     given: list[Switch] = []
 
@@ -73,13 +118,13 @@ async def control(call: Call, body: Control) -> HttpResponse:
             raise
         progress = call.queries.control_progress(given[0], target)
         facts = call.queries.control_result(progress)
-        return json_response(504, {"error": str(unconfirmed(progress, limit_s)), **facts})
+        return 504, {"error": str(unconfirmed(progress, limit_s)), **facts}
     facts = call.queries.control_result(confirmation)
     if confirmation.missing:  # the halt was ended before all had confirmed it
-        return json_response(409, {"error": str(undone(confirmation)), **facts})
+        return 409, {"error": str(undone(confirmation)), **facts}
     if "switch" in call.query:  # internal to the Python API, which returns the entry
-        return json_response(200, {**facts, "switch": to_builtins(confirmation.switch)})
-    return json_response(200, facts)
+        return 200, {**facts, "switch": to_builtins(confirmation.switch)}
+    return 200, {**facts}
 
 
 @Route("GET /roster", scope=Scope.READ, answer="The roster.")

@@ -67,7 +67,8 @@ async def send_message(call: Call, kind: ChatKind, conversation: ConversationKey
     chat = Conversation(call, kind, conversation)
     key = body.key if body.key is not None else header_text(call, "idempotency-key") or None
     submitted = await chat.submit(await chat.prepare(body.text), chat.task_key(key))
-    return json_response(202 if submitted.new else 200, Submitted(task=submitted.task, new=submitted.new))
+    is_new = submitted.new or key is None
+    return json_response(202 if is_new else 200, Submitted(task=submitted.task, new=is_new))
 
 
 @Route(

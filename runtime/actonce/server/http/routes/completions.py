@@ -4,9 +4,11 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
+from itertools import count
 from typing import Any, Literal, TypedDict
 from urllib.parse import quote
 
+from actonce.core.cells import slot_of
 from actonce.core.errors import PayloadInvalid
 from actonce.core.http_protocol import JSON
 from actonce.features.chats.questions import digest
@@ -135,7 +137,12 @@ async def _read(call: Call, body: CompletionRequest, key: str | None) -> tuple[C
             f"the agent keeps the history itself, so name the conversation in {spec.conversation_header} or in `user`, "
             "or declare the chat with history='client'"
         )
-    seed = [key or call.queries.new_id(), *filter(None, [body.user])]
+    seed = [key or call.visit.identity().id, *filter(None, [body.user])]
+    if call.visit.slots.cell and spec.history == "client" and not conversation and key is None:
+        slot = slot_of(await call.work_on_body(partial(fingerprint_of, "", [message])))  # where its twins are
+        first = digest(*seed)
+        seeds = ([first, str(number)] for number in count())
+        seed = next(one for one in seeds if slot_of(f"{body.model}/{_UNNAMED}{digest(*one)}") == slot)
     chat = Conversation(call, body.model, conversation or _UNNAMED + digest(*seed))
     said = Utterance(
         message=message,
@@ -158,7 +165,8 @@ async def _with_fingerprint(chat: Conversation, said: Utterance, user: str | Non
         if said.is_anonymous:
             scope = [call.caller.token.key if call.caller.token is not None else "", user]
     fingerprint = await call.work_on_body(partial(fingerprint_of, scope, messages))
-    countdown = _END_OF_TIME_MS - int(call.queries.wall() * 1000)
+    wall_s = call.visit.identity().wall_s if call.visit.slots.cell else call.queries.wall()
+    countdown = _END_OF_TIME_MS - int(wall_s * 1000)
     key = f"{fingerprint}-{countdown:x}-{said.key}{HAD_HISTORY if said.last_answer is not None else ''}"
     is_retry = header_text(call, "x-stainless-retry-count") not in ("", "0")
     return replace(said, key=key, fingerprint=fingerprint, is_retry=is_retry)

@@ -11,6 +11,7 @@ from actonce.core.settings import INLINE_BYTES_LIMIT
 from actonce.engine.status.steps import paced
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text, pack_memory
 from actonce.model.conversations import conversation_id, split_conversation
+from actonce.server.http.all_cells import merged_page
 from actonce.server.http.bodies import Duration, TaskId, one_of, shown_as
 from actonce.server.http.call import Call
 from actonce.server.http.pages import LIMIT, SEARCH, read_limit
@@ -147,6 +148,10 @@ class ListedConversation(ConversationRow):
 )
 async def list_conversations(call: Call) -> list[dict[str, Any]]:
     """List conversations."""
+    return await merged_page(call, partial(_conversations_here, call), by="conversation")
+
+
+async def _conversations_here(call: Call) -> list[dict[str, Any]]:
     query = call.query
     steps = call.queries.conversations(
         kind=query.get("kind"), after=query.get("after", ""), limit=read_limit(call), search=query.get("search", "")

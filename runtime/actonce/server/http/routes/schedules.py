@@ -11,6 +11,7 @@ from actonce.engine.status.steps import paced
 from actonce.features.schedules.definitions import PAYLOAD_BYTES_MAX, Arguments
 from actonce.features.schedules.listing import ListedSchedule, Scheduled
 from actonce.model.schedule import Missed, Overlap
+from actonce.server.http.all_cells import merged_page
 from actonce.server.http.bodies import Duration, Time, shown_as
 from actonce.server.http.call import Call
 from actonce.server.http.msgpack_body import with_notes
@@ -63,7 +64,7 @@ async def list_created_schedules(call: Call) -> HttpResponse:
     """List the schedules that were made at run time."""
     query = call.query
     read = call.queries.created_schedules(query.get("conversation"), query.get("after", ""), read_limit(call))
-    rows = await paced(read)
+    rows = await merged_page(call, partial(paced, read), by="cursor")
     return await call.encode(rows, size=len(rows) * PAYLOAD_BYTES_MAX)
 
 

@@ -5,12 +5,13 @@ from dataclasses import replace
 from functools import partial
 from typing import Annotated, Any, TypedDict
 
+import anyio
 from msgspec import Meta, Struct
 
 from actonce.core.auth.tokens import Scope
 from actonce.core.durations import advice_for, read_seconds
 from actonce.core.errors import NoSuchTask, PayloadInvalid, WrongState
-from actonce.core.http_protocol import NO_KEY, OWNER_HEADER, REPLICA_HEADER
+from actonce.core.http_protocol import NO_KEY, OWNER_HEADER, REPLICA_HEADER, SLOT_HEADER
 from actonce.core.naming import as_text
 from actonce.core.placement import PRIORITY_MAX
 from actonce.core.times import TIME_ADVICE
@@ -107,12 +108,17 @@ async def submit(call: Call, body: Submission) -> HttpResponse:
     )
     as_turn = partial(call.queries.with_conversation, terms, body.kind, payload, body.conversation)
     terms = await call.values.run(len(payload), as_turn)
+    has_key = key is not None
+    key = call.visit.enter_submission(body.kind, key, terms.conversation)
     send = partial(
         call.commands.submit, kind=body.kind, payload=payload, key=key, terms=terms, first_counts=body.first_counts
     )
-    submitted = await call.command(send, on_timeout=NO_KEY if key is None else None)
+    submitted = await call.command(send, on_timeout=None if has_key else NO_KEY)
+    is_new = submitted.new or not has_key
     headers = {REPLICA_HEADER: call.queries.replica_name(), OWNER_HEADER: call.queries.probable_owner(submitted.task)}
-    return json_response(202 if submitted.new else 200, Submitted(task=submitted.task, new=submitted.new), headers)
+    if (slot := call.queries.slot_of(submitted.task)) is not None:  # with `first_counts`, perhaps not the request's
+        headers[SLOT_HEADER] = str(slot)
+    return json_response(202 if is_new else 200, Submitted(task=submitted.task, new=is_new), headers)
 
 
 def _key(call: Call, in_body: object) -> object:
@@ -201,7 +207,7 @@ class Outcome(TypedDict):
 )
 async def get_result(call: Call, task: TaskPath) -> HttpResponse:
     """Get or await the outcome of a task."""
-    wait_s = _read_wait_s(call.query.get("wait", "0"))
+    wait_s = min(read_wait_s(call.query.get("wait", "0")), max(0.0, call.visit.wait_until - anyio.current_time()))
     if call.queries.has_outcome(task):
         wait_s = RESULT_WAIT_S_MAX  # only the disk is left to wait for, and it may be busy
     elif wait_s and call.request.crowded:
@@ -209,14 +215,19 @@ async def get_result(call: Call, task: TaskPath) -> HttpResponse:
     try:
         done: Done = await wait_for_reply(partial(call.commands.result, task), wait_s, cancellable=True)
     except TimeoutError:
-        raise Refused(404, f"task {task!r} has no outcome yet") from None
+        raise no_outcome_yet(task) from None
     wants_notes = "notes" in call.query and accepts_msgpack(call.request)
     read = partial(result_body, task, ok=done.ok, wants_notes=wants_notes, is_trusted=call.is_admin)
     ref = parse_ref(done.result)
     return await call.encode(await call.values.read(done.result, read), size=ref.size if ref else 0)
 
 
-def _read_wait_s(text: str) -> float:
+def no_outcome_yet(task: str) -> Refused:
+    """Clients recognize its words."""
+    return Refused(404, f"task {task!r} has no outcome yet")
+
+
+def read_wait_s(text: str) -> float:
     try:
         wait_s = read_seconds(text)
         wait_s = min(max(float(text) if wait_s is None else wait_s, 0.0), RESULT_WAIT_S_MAX)  # "nan" stays itself

@@ -2,11 +2,13 @@
 
 import math
 from contextlib import suppress
+from dataclasses import asdict
 from functools import partial
 from typing import Annotated, TypedDict
 
 from msgspec import Meta, Struct
 
+from actonce.client.exchange import part
 from actonce.core.auth.certificate_proof import PROOF_PATH, SWAPPED_STATUS, Challenge
 from actonce.core.auth.conversation_tokens import LIFETIME, sign
 from actonce.core.auth.tokens import Scope, new_token, token_digest, token_id
@@ -17,6 +19,7 @@ from actonce.core.times import LATEST_S, read_time_s
 from actonce.engine.status.tokens import TokenRow, iso_time
 from actonce.features.tokens.grants import CATCH_UP_S
 from actonce.features.tokens.service import NewToken
+from actonce.server.http.all_cells import in_all
 from actonce.server.http.bodies import Duration, Time
 from actonce.server.http.call import Call
 from actonce.server.http.responses import Error, Refused, json_response
@@ -126,8 +129,15 @@ async def create_token(call: Call, body: TokenRequest) -> HttpResponse:
         issuer=call.caller.token.key if call.caller.token is not None else "",
         expires_ms=_expires_ms(body, call.queries.wall()),
     )
-    await call.command(partial(call.commands.create_token, new))
-    return json_response(201, {**_row(call, key), "token": token}, {"cache-control": "no-store"})
+    rows = await in_all(call, partial(store_token, call, new), path="/cells/tokens", fields={"token": asdict(new)})
+    return json_response(201, {**next(iter(rows.values())), "token": token}, {"cache-control": "no-store"})
+
+
+async def store_token(call: Call, new: NewToken) -> dict[str, object]:
+    """Returns its row. A split or an earlier attempt may have brought the token already."""
+    if call.queries.token(new.id) is None:
+        await call.command(partial(call.commands.create_token, new))
+    return _row(call, new.id)
 
 
 def _expires_ms(body: TokenRequest, wall_s: float) -> int:
@@ -154,6 +164,13 @@ def _expires_ms(body: TokenRequest, wall_s: float) -> int:
 )
 async def revoke_token(call: Call, id: Annotated[str, Meta(description="The id of a token.")]) -> dict[str, object]:
     """Revoke a token."""
+    if call.visit.slots.cell:
+        await call.command(call.commands.when_caught_up)  # a new replica does not know the other cells yet
+    rows = await in_all(call, partial(_revoke_here, call, id), path=f"/tokens/{part(id)}")
+    return dict(next(iter(rows.values())))
+
+
+async def _revoke_here(call: Call, id: str) -> dict[str, object]:
     if call.queries.token(id) is None:
         await call.command(call.commands.when_caught_up)
     await call.command(partial(call.commands.revoke_token, id))

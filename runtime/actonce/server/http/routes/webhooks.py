@@ -52,6 +52,7 @@ async def deliver_webhook(call: Call, path: HookPath, body: bytes) -> HttpRespon
     if shares_ids(hook, hooks.values()):
         await call.command(call.commands.when_caught_up)
     key = await choose_key(call.queries, call.values, hook, event_id, event)
+    call.visit.enter_submission(hook.kind, key, terms.conversation)
     send = partial(call.commands.submit, kind=hook.kind, payload=payload, key=key, terms=terms, first_counts=True)
     submitted = await call.command(send)  # the answer waits until the task is safe, so the sender need not repeat it
     if hook.verifier is not None and hook.verifier.scheme is Scheme.SLACK:

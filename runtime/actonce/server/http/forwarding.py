@@ -1,0 +1,125 @@
+"""Answers an HTTP request in a cell: here, or through the cell that has its slot."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing, suppress
+from dataclasses import replace
+
+import anyio
+import msgspec
+
+from actonce.client.exchange import Request, part
+from actonce.client.failures import public_error
+from actonce.client.network import NoAnswer, Response
+from actonce.client.router import GaveUp
+from actonce.core.errors import ActonceError, NotSettled
+from actonce.core.http_protocol import LAYOUT_HEADER, SLOT_HEADER
+from actonce.core.world import nothing
+from actonce.server.http.responses import response_to
+from actonce.server.http.route import ErrorShape
+from actonce.server.http.visit import Elsewhere, Hop, Visit
+from actonce_transports import HttpRequest, HttpResponse
+
+HOP_HEADER = "actonce-hop"
+ANSWER_S = 600.0
+"""For the other cell's answer, which may take a whole turn. OpenAI's clients wait as long."""
+_OF_CONNECTION = {"connection", "content-length", "transfer-encoding", "keep-alive", "expect", "upgrade", "te", "host"}
+_OF_BROWSER = {"origin", "sec-fetch-site"}
+"""Only the replica that a page has called can judge them."""
+_BROKEN_OFF = "the conversation has moved or its replica has failed, and the turn goes on: read its answer again"
+
+
+async def answer_in_cell(
+    visit: Visit,
+    request: HttpRequest,
+    *,
+    here: Callable[[], Awaitable[HttpResponse]],
+    refuse: Callable[[ActonceError], HttpResponse],
+    errors: ErrorShape | None,
+) -> HttpResponse:
+    """`here` admits the caller before it names a slot. A stream that breaks off ends with an event of `errors`."""
+    if HOP_HEADER in request.headers:
+        with suppress(msgspec.DecodeError):
+            visit.hop = msgspec.json.decode(request.headers[HOP_HEADER], type=Hop)
+    try:
+        try:
+            response = await visit.run(here)
+        except Elsewhere as elsewhere:
+            return await _forward(visit, request, elsewhere, errors)
+    except ActonceError as error:
+        return refuse(error)
+    headers = dict(response.headers)
+    if (layout := visit.slots.layout) is not None:
+        headers[LAYOUT_HEADER] = f"{layout.epoch}.{layout.revision}"
+    if visit.slot is not None:
+        headers.setdefault(SLOT_HEADER, str(visit.slot))
+    parts = None if response.stream is None else await _begun(_until_moved(visit, response.stream, errors))
+    return replace(response, headers=headers, stream=parts)
+
+
+async def _forward(visit: Visit, request: HttpRequest, to: Elsewhere, errors: ErrorShape | None) -> HttpResponse:
+    assert visit.slots.layout is not None
+    hop = msgspec.structs.replace(visit.identity(), epoch=0 if to.slot is None else visit.slots.layout.epoch)
+    query = {name: value for name, value in request.query.items() if name != "cell"}
+    query |= {"cell": to.cell} if to.slot is None else {"slot": str(to.slot)}
+    if visit.wait_until < math.inf:
+        query["wait"] = f"{max(0.0, visit.wait_until - anyio.current_time()):.3f}"
+    headers = {name: value for name, value in request.headers.items() if name not in _OF_CONNECTION | _OF_BROWSER}
+    forwarded = Request(
+        method=request.method,
+        path="/".join(map(part, request.path.split("/"))),
+        query=query,
+        headers={**headers, HOP_HEADER: msgspec.json.encode(hop).decode("latin-1")},
+        body=request.body,
+        wait_s=ANSWER_S,
+        repeatable=visit.is_repeatable,
+        is_forwarded=True,
+    )
+    try:
+        answer = await visit.cell.calls.backend(to.cell).router.send(forwarded)
+    except GaveUp as gave_up:
+        raise NotSettled(f"cell {to.cell}: {public_error(gave_up, advice='see whether it was')}") from None
+    headers = {name: value for name, value in answer.headers.items() if name not in _OF_CONNECTION}
+    if answer.stream is None:
+        return HttpResponse(answer.status, answer.value, headers)
+    parts = await _begun(_whole_events(answer.stream, errors))
+    return HttpResponse(answer.status, headers=headers, stream=parts, on_leave=nothing)  # watches the socket
+
+
+async def _begun(parts: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+    """Take the first, empty part: a generator that is closed before it has begun releases nothing."""
+    await anext(parts)
+    return parts
+
+
+async def _whole_events(response: Response, errors: ErrorShape | None) -> AsyncGenerator[bytes, None]:
+    try:
+        yield b""
+        rest = b""
+        while (data := await response.read()) is not None:
+            events, end, rest = (rest + data).rpartition(b"\n\n")
+            yield events + end
+    except NoAnswer:
+        yield _last_event(errors)
+    finally:
+        await response.close()
+
+
+async def _until_moved(
+    visit: Visit, parts: AsyncGenerator[bytes, None], errors: ErrorShape | None
+) -> AsyncGenerator[bytes, None]:
+    """A stream outlasts a freeze. After the switch, it would describe a stub."""
+    async with aclosing(parts):
+        yield b""
+        async for data in parts:
+            if visit.has_moved:
+                yield _last_event(errors)
+                return
+            yield data
+
+
+def _last_event(errors: ErrorShape | None) -> bytes:
+    """Our own streams need none: their readers resume one that lacks its end."""
+    return b"" if errors is None else errors.event(response_to(NotSettled(_BROKEN_OFF)))
