@@ -1,6 +1,6 @@
 """Health warnings that need an operator, such as a partition, a duplicate name or a wrong clock.
 
-Each warning gives the fact, the consequence and the action, and has an entry in docs/operations/runbook.md.
+Each warning gives the fact, the consequence and the action. docs/operations/runbook.md has those that need more.
 Read-only.
 """
 
