@@ -34,7 +34,7 @@ ANSWER_TIMEOUT_S = 15.0
 _Result = TypeVar("_Result")
 
 
-def check_at(at: str) -> list[Address]:
+def check_at(at: str, flag: str = "--at") -> list[Address]:
     """The addresses in the value of --at.
 
     Raises:
@@ -43,7 +43,7 @@ def check_at(at: str) -> list[Address]:
     try:
         return parse_addresses(at)
     except ConfigError as error:
-        raise ConfigError(f"--at {at}: {error}") from None
+        raise ConfigError(f"{flag} {at}: {error}") from None
 
 
 def one_address(at: str, command: str) -> str:

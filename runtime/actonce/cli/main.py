@@ -59,6 +59,7 @@ commands.add_section(
     ("roster.roster", "Show or change the replicas that vote."),
     ("token.token", "Create, mint, list and revoke access tokens."),
     ("retire.retire", "Give up a replica that is gone for good."),
+    ("cells.cells", "Spread an agent over several meshes."),
     ("journal.journal", "Check, repair, back up or restore a journal."),
     ("upgrade.upgrade", "Show the mesh version and who holds it back."),
 )

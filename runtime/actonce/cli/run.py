@@ -144,7 +144,7 @@ class RunCommand(SectionedOptions, EnvFileCommand):
     "discover the rest. With nats://HOST:4222/NAME, replicas find and reach each other through that broker; its "
     "credentials come from ACTONCE_NATS_USER and ACTONCE_NATS_PASSWORD.",
 )
-@service_tls_options("nats", "the broker of --join")
+@service_tls_options("nats", "the broker of --join or --directory")
 @click.option(
     "--advertise",
     metavar="HOST:PORT",
@@ -328,6 +328,24 @@ class RunCommand(SectionedOptions, EnvFileCommand):
 )
 @service_tls_options("lock", "the lock service")
 @click.option(
+    "--cell",
+    default="",
+    metavar="NAME",
+    help="Name of this mesh among several that share the agent's work. The first is home, and each further one gets "
+    "its share from `actonce cells split`.",
+)
+@click.option(
+    "--directory",
+    default="",
+    metavar="URL",
+    help="Where the cells keep their layout: nats://HOST:4222/BUCKET, with JetStream. Credentials are as for --join.",
+)
+@click.option(
+    "--per-cell-limits",
+    is_flag=True,
+    help="Accept that each cell applies the declared quotas and concurrency limits on its own.",
+)
+@click.option(
     "--record-inputs/--no-record-inputs",
     help="Record the input, duration and token usage of each step, for the dashboard. Inputs may hold secrets, and "
     "are stored on every replica.",
@@ -378,6 +396,9 @@ def run(
     lock_tls_ca: Path | None,
     lock_tls_cert: Path | None,
     lock_tls_key: Path | None,
+    cell: str,
+    directory: str,
+    per_cell_limits: bool,
     record_inputs: bool,
     keep_colors: bool,
     as_json: bool,
@@ -441,6 +462,9 @@ def run(
         roster=[voter.strip() for voter in roster.split(",")] if roster else [],
         witness=witness,
         follow=follow,
+        cell=cell,
+        directory=directory,
+        per_cell_limits=per_cell_limits,
     )
     name = replica.name
     with make_screen(name, as_json) as screen, styles_kept(keep_colors), Stop(at_once=screen.restore) as stop:
