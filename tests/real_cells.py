@@ -4,18 +4,13 @@ import contextlib
 import itertools
 from functools import partial
 
-import anyio
 import anyio.from_thread
 from tests.nats_cluster import WAIT_S, NatsCluster
 
 from actonce import Replica
+from actonce.cli.splitting import open_split
 from actonce.core.cells import HOME_SLOT, slot_of
-from actonce.core.errors import raise_if_error
-from actonce.engine.commands import Commands
-from actonce.features.cells.directory import Directory
-from actonce.features.cells.split import Split
 from actonce.lab.processes import free_port
-from actonce.locks.directory import open_directory
 
 SECRET = b"a secret that both cells of the deployment share"
 
@@ -47,23 +42,16 @@ class RealCells:
         self._stack.close()
 
     def _replica(self, cell):
-        self.agent = self.make_agent(self)
         options = {"listen": f"127.0.0.1:{free_port()}", "secret": SECRET, "directory": self.nats.url("cells")}
-        return Replica(self.agent, name=cell, data=self.folder / cell, new=True, cell=cell, **options)
+        return Replica(self.make_agent(self), name=cell, data=self.folder / cell, new=True, cell=cell, **options)
 
     def split(self):
         self.call(self._split)
 
     async def _split(self):
-        async def ask(address, request, _):
-            engine = await (self.home if address == self.home.address else self.two).inspect(lambda engine: engine)
-            return raise_if_error(await engine.services.ask(partial(Commands(engine).split_step, request)))
-
-        sides = {"source": [self.home.address], "target": [self.two.address]}
-        async with contextlib.aclosing(open_directory(self.nats.url("cells"))) as service:
-            directory = Directory(service, self.agent.name)
-            with anyio.fail_after(2 * WAIT_S):
-                await Split(directory=directory, ask=ask, progress=lambda _: None, pause_s=WAIT_S, **sides).run()
+        sides = [self.home.address], [self.two.address]
+        async with open_split(*sides, progress=lambda _: None, secret=SECRET, pause_s=WAIT_S) as split:
+            await split.run()
 
     def result(self, replica, kind, payload, **options):
         return self.call(self.call(replica.submit, kind, payload, **options).result, WAIT_S)

@@ -5,9 +5,10 @@ Another cell does not keep a task for a parent that it does not know. So the par
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
+from typing import Any
 
 import anyio
 
@@ -80,7 +81,7 @@ class OtherSlots:
             if (noted := self._notes.get((Note.SPAWNED, other))) and unpack_value(noted) != slot:
                 raise PayloadInvalid(f"{task!r} cannot come after {other!r}, which may be in another cell: gather that")
         if not self._is_apart(terms):
-            await services.ask(lambda reply: reply(self._sources.inbox.check_after(task, terms)))
+            await services.wait(partial(self._check_after, task, terms))
             return False
         if (Note.SPAWNED, task) not in self._notes:
             with self._steps.deadline.waiting():
@@ -90,6 +91,10 @@ class OtherSlots:
                 await cells.submit(self._sources, kind, task.removeprefix(f"{kind}/"), packed, terms)
             self._note(Note.SPAWNED, task, pack_value(slot))
         return True
+
+    def _check_after(self, task: str, terms: Terms, reply: Callable[[], None]) -> None:
+        self._sources.inbox.check_after(task, terms)
+        reply()
 
     # Outcomes
 
@@ -129,7 +134,7 @@ class OtherSlots:
         await (self._parked([*polls, wait_here]) if polls else wait_here())
         return deadlock or [self._noted(one) or outcomes[one] for one in tasks]
 
-    async def _parked(self, waits: Sequence[Callable[[], Awaitable[None]]]) -> None:
+    async def _parked(self, waits: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:
         """Wait without a worker slot."""
         services = self._services
         services.tell(partial(services.executor.park, self._run))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import Any, Generic, TypeVar, get_type_hints
 
 import anyio
@@ -78,7 +78,7 @@ def _check_served(services: SourceServices, slot: int) -> None:
         raise errors.NotSettled(str(errors.NotInCell(slot)))
 
 
-async def concurrently(calls: Iterable[Callable[[], Awaitable[None]]]) -> None:
+async def concurrently(calls: Iterable[Callable[[], Coroutine[Any, Any, None]]]) -> None:
     """The first error cancels the others, and is raised as itself."""
     try:
         async with anyio.create_task_group() as group:

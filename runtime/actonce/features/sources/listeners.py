@@ -155,8 +155,8 @@ class SourceContext:
     async def _submit(self, kind: str, packed: bytes, key: str | None, terms: Terms) -> Submitted:
         services = self._services
         if services.ledger.slots.cell:
-            chosen: str = key or await services.ask(lambda reply: reply(services.new_id()))
-            return await cells.submit(services, kind, chosen, packed, terms)
+            unique: str = "" if key else await services.ask(lambda reply: reply(services.new_id()))
+            return await cells.submit(services, kind, key or unique, packed, terms)
         submit = partial(services.intake.submit, kind, packed, key, terms=terms, first_counts=True, source=True)
         while True:
             try:

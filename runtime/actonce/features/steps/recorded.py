@@ -242,6 +242,10 @@ def describe_step(step: Step) -> str:
             return "noted its view of the conversation's memory"
         case Note.SAID:
             return "noted its result"
+        case Note.SPAWNED:
+            return f"submitted {label} to its cell"
+        case Note.RESULT:
+            return f"noted the result of {label}"
         case Note.SCHEDULED:
             return "changed a schedule"
         case Note.PINNED if label == MEMORY:
