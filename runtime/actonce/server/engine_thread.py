@@ -291,7 +291,9 @@ class EngineThread:
                 async with asyncio.TaskGroup() as group:
                     watching = [group.create_task(self._watcher.follow(transport))]
                     if setup.cell is not None and not setup.follow:
-                        watching.append(group.create_task(setup.cell.follow(setup.agent, engine.cell, setup.address)))
+                        watching.append(
+                            group.create_task(setup.cell.follow(setup.agent, Queries(engine).cell(), setup.address))
+                        )
                     await self._until_stopped(engine, transport.listen_address)
                     for one in watching:
                         one.cancel()
@@ -305,7 +307,7 @@ class EngineThread:
                 if self.cuts_requests:
                     transport.cut_requests()
                 await transport.stop()
-                await engine.cell.calls.close()
+                await Queries(engine).cell().calls.close()
         except TransportError as error:
             raise ReplicaFailed(str(error)) from error
         finally:

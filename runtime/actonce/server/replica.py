@@ -317,7 +317,7 @@ class Replica(Operations[Handle]):
         return self._front.refuse_head(request)
 
     def _http(self, engine: Engine) -> TlsFront:
-        self._calls = engine.cell.calls
+        self._calls = Queries(engine).cell().calls
         self._calls.make_network = partial(AsyncNetwork, self._setup.tls)
         self._api = HttpApi(engine, self._setup.secret, threads=True)
         self._api.access.origins = self._origins

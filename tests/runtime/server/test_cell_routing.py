@@ -9,13 +9,9 @@ from tests.nats_cluster import NatsCluster
 from tests.simulation.cells.chatting import MOVING, STAYING
 
 from actonce import Agent, Client, Replica, StreamReset, SyncClient
-from actonce.core.errors import raise_if_error
+from actonce.cli.splitting import open_split
 from actonce.core.http_protocol import http_token
-from actonce.core.thread_bridge import ask
-from actonce.features.cells.directory import Directory
-from actonce.features.cells.split import Split
 from actonce.lab.processes import free_port
-from actonce.locks.directory import open_directory
 from actonce.server.http import forwarding
 
 pytestmark = pytest.mark.slow
@@ -50,24 +46,6 @@ def make_agent(has_split, was_stopped):
     return agent
 
 
-async def split(url, source, target):
-    async def step(address, request, answer):
-        replica = source if address == source.address else target
-
-        def send(reply):
-            try:
-                replica._commands.split_step(request, reply)
-            except Exception as error:
-                reply(error)
-
-        return raise_if_error(await ask(replica._runner, send))
-
-    service = open_directory(url, tls=None)
-    sides = {"source": [source.address], "target": [target.address]}
-    await Split(directory=Directory(service, "kevin"), ask=step, progress=lambda _: None, **sides).run()
-    await service.aclose()
-
-
 def test_callers_reach_both_cells(tmp_path, monkeypatch):
     openai = pytest.importorskip("openai")
 
@@ -94,7 +72,8 @@ def test_callers_reach_both_cells(tmp_path, monkeypatch):
         assert await anext(events) == "re: "
         waits = asyncio.gather(handle.result(), anext(events), complete(stock, BOB, "hi"))
         broken = await complete(stock, CLEO, "hi", stream=True)
-        await split(url, home, two)
+        async with open_split([home.address], [two.address], progress=lambda _: None, secret=SECRET) as split:
+            await split.run()
         has_split.set()
         result, reset, completion = await waits
         assert (result, type(reset)) == (Reply("re: hi"), StreamReset)
@@ -109,7 +88,8 @@ def test_callers_reach_both_cells(tmp_path, monkeypatch):
                 handle = await replica.submit("chat", {"chat": person, "text": "wait"})
                 with pytest.raises(TimeoutError):
                     await handle.result(0)
-                assert handle.new and await replica.signal(handle.id, "go", "on")
+                assert handle.new
+                assert await replica.signal(handle.id, "go", "on")
                 assert await replica.result(handle.id) == Reply("re: on")
                 assert [event async for event in replica.stream(handle.id)][-1] == "on"
         assert (await home.control("halt")).confirmed == ("home", "two")

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
+
+from anyio.lowlevel import current_token
 
 from actonce.client.addresses import parse_addresses
 from actonce.client.http_backend import TIMEOUT_S, HttpBackend
@@ -22,7 +23,7 @@ class CellCalls:
         self._replica = replica
         self.make_network: Callable[[], Network]
         self.secrets: Sequence[bytes] = ()
-        self._networks: dict[asyncio.AbstractEventLoop, Network] = {}
+        self._networks: dict[object, Network] = {}
         self._backends: dict[tuple[Network, str], tuple[object, HttpBackend]] = {}
 
     def backend(self, cell: str) -> HttpBackend:
@@ -35,7 +36,7 @@ class CellCalls:
         members = sorted(filter(None, layout.cells.get(cell, {}).values())) if layout is not None else []
         if not members:
             raise Unreachable(f"no address of cell {cell!r} is known here")
-        loop = asyncio.get_running_loop()
+        loop = current_token()
         network = self._networks[loop] = self._networks.get(loop) or self.make_network()
         made_from = (members, self.secrets)
         known = self._backends.get((network, cell))
@@ -48,5 +49,5 @@ class CellCalls:
 
     async def close(self) -> None:
         """Close the connections of the running loop."""
-        if (network := self._networks.get(asyncio.get_running_loop())) is not None:
+        if (network := self._networks.get(current_token())) is not None:
             await network.close()

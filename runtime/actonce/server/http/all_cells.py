@@ -156,7 +156,7 @@ async def _search(visit: Visit, task: str) -> int | str | None:
     answers = (await ask_all(visit, here, there, limit_s=SEARCH_S)).values()
     found = [one for one in answers if isinstance(one, Mapping) and one["place"] is not None]
     places: set[int | str] = {one["place"] for one in found}
-    advice = "use its handle, or add ?conversation=KIND/KEY or ?cell=NAME"
+    advice = "use its handle, or add ?conversation=KIND/KEY or ?cell=NAME (--cell NAME)"
     if len(places) > 1:
         raise WrongState(f"several cells have a task {task!r}: {advice}")
     error = next((one for one in answers if isinstance(one, ActonceError)), None)

@@ -69,7 +69,7 @@ async def answer_page(call: Call, steps: Steps[Page[Any]]) -> HttpResponse:
     damaged = call.queries.archive()["damaged"]
     headers = {DAMAGED_HEADER: str(damaged)} if damaged else {}
     if page.next is not None:
-        kept = {name: call.query[name] for name in (*FILTERS, "limit", "all", "skipped") if name in call.query}
+        kept = {name: call.query[name] for name in (*FILTERS, "limit", "all", "skipped", "cell") if name in call.query}
         query = urlencode({**kept, "cursor": page.next.encode()}, errors="replace")
         headers["link"] = f'<{call.request.path}?{query}>; rel="next"'
     response = await call.report(page.rows)
