@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-import time
 from pathlib import Path
 
 import anyio
@@ -13,35 +11,9 @@ from actonce.cli.client import check_at
 from actonce.cli.durations import DurationRange
 from actonce.cli.options import at_option, read_secret, secret_option
 from actonce.cli.service_tls import service_tls, service_tls_options
-from actonce.cli.splitting import open_split
+from actonce.cli.splitting import ProgressLines, open_split
 from actonce.cli.tls_options import client_tls_options, given_tls
-from actonce.core.cells import Phase
-from actonce.features.cells.split import PAUSE_S, TIMEOUT_S, Progress
-
-COUNT_EVERY_S = 2.0
-REPEAT_EVERY_S = 30.0
-
-
-class ProgressLines:
-    """Prints each change as a line, and a growing count or a repeat only now and then."""
-
-    def __init__(self) -> None:
-        self._began = time.monotonic()
-        self._printed_at = -math.inf
-        self._printed = self._latest = Progress("", "")
-
-    def __call__(self, progress: Progress) -> None:
-        is_count = progress.step == self._printed.step == Phase.COPYING
-        if not is_count and self._latest != self._printed:
-            self._print(self._latest)
-        self._latest = progress
-        pause_s = REPEAT_EVERY_S if progress == self._printed else COUNT_EVERY_S if is_count else 0
-        if time.monotonic() >= self._printed_at + pause_s:
-            self._print(progress)
-
-    def _print(self, progress: Progress) -> None:
-        self._printed, self._printed_at = progress, time.monotonic()
-        click.echo(f"{self._printed_at - self._began:6.1f} s  {progress.step:8}  {progress.text}")
+from actonce.features.cells.split import PAUSE_S, TIMEOUT_S
 
 
 @click.group()
@@ -90,20 +62,19 @@ def split(
     """
     if not to and not abort:
         raise click.UsageError("give the address of the new cell with --to")
-    opening = open_split(
-        _addresses(at, "--at"),
-        _addresses(",".join(to), "--to") if to else [],
-        progress=ProgressLines(),
-        secret=read_secret(secret_file),
-        tls=given_tls(),
-        directory=directory,
-        nats_tls=service_tls("nats", ca=nats_tls_ca, cert=nats_tls_cert, key=nats_tls_key),
-        pause_s=max_pause,
-        timeout_s=timeout,
-    )
 
     async def run() -> None:
-        async with opening as opened:
+        async with open_split(
+            _addresses(at, "--at"),
+            _addresses(",".join(to), "--to") if to else [],
+            progress=ProgressLines(click.echo),
+            secret=read_secret(secret_file),
+            tls=given_tls(),
+            directory=directory,
+            nats_tls=service_tls("nats", ca=nats_tls_ca, cert=nats_tls_cert, key=nats_tls_key),
+            pause_s=max_pause,
+            timeout_s=timeout,
+        ) as opened:
             await (opened.abort() if abort else opened.run())
 
     anyio.run(run)

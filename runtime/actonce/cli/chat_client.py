@@ -71,7 +71,8 @@ class RemoteChat:
 
     def events(self, task: str) -> Generator[Row, None, None]:
         """Those of a turn. After a failover they start again, with a reset."""
-        reader = StreamReader(self._client.router, f"/chat-stream/{part(task)}", parse=_parse, task_exists=True)
+        path = f"/chat-stream/{part(task)}"
+        reader = StreamReader(self._client.router, path, query=self._client.in_slot, parse=_parse, task_exists=True)
         try:
             while True:
                 yield self._client.run(reader.next())

@@ -15,6 +15,7 @@ from types import FrameType
 import anyio
 import click
 
+from actonce.cli.all_cells import layout_of
 from actonce.cli.client import Client
 from actonce.cli.durations import DurationRange
 from actonce.cli.failure import Failure
@@ -77,16 +78,23 @@ def check(
     for kind in kinds:
         if kind not in agent.tasks:
             raise click.UsageError(f"--kind {kind}: the agent has only {', '.join(sorted(agent.tasks)) or 'none'}")
-    address = _find_replica(agent, Client(at, secret_file))
+    client = Client(at, secret_file)
+    addresses = [_find_replica(agent, client)]
+    if client.spans_cells():
+        layout = layout_of(client)
+        clients = [Client(",".join(layout.cells[name].values()), secret_file) for name in sorted(set(layout.owners))]
+        addresses = [_find_replica(agent, one) for one in clients]
     output = sys.stdout
     gc.set_threshold(GC_THRESHOLD)
 
     async def run() -> int:
         status = 1
         try:
-            checked = await check_mesh(
-                agent, at=address, secret=read_secret(secret_file), tls=given_tls(), limit_s=limit_s, kinds=kinds
-            )
+            checked: list[Checked] = []
+            for address in addresses:
+                checked += await check_mesh(
+                    agent, at=address, secret=read_secret(secret_file), tls=given_tls(), limit_s=limit_s, kinds=kinds
+                )
             with redirect_stdout(output):
                 (_print_json if as_json else _print_text)(checked)
             status = int(any(one.finding.verdict in PROBLEMS for one in checked))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Coroutine
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import parse_qs, urlsplit
@@ -11,7 +12,7 @@ from urllib.parse import parse_qs, urlsplit
 import click
 
 from actonce.cli.credentials import given_token, warn_at_terminal
-from actonce.cli.options import read_secret
+from actonce.cli.options import given_cell, read_secret
 from actonce.cli.tls_options import given_tls
 from actonce.client import network
 from actonce.client.addresses import parse_addresses
@@ -22,7 +23,7 @@ from actonce.client.router import READY, GaveUp, Problem, Router
 from actonce.core.auth.secret_checks import exposed_file_warning, short_secret_warning
 from actonce.core.auth.secret_list import parse_secrets
 from actonce.core.errors import ActonceError, ConfigError
-from actonce.core.http_protocol import DAMAGED_HEADER, JSON, MSGPACK, ROWS_MAX
+from actonce.core.http_protocol import DAMAGED_HEADER, JSON, MSGPACK, ROWS_MAX, SLOT_HEADER
 from actonce_crdt.packing import pack_extended
 from actonce_transports.address import Address
 
@@ -52,6 +53,10 @@ def one_address(at: str, command: str) -> str:
     if others:
         raise click.UsageError(f"{command} needs one particular replica: give one address with --at, not {at}")
     return f"http://{first}" if first.plain_http else str(first)
+
+
+def _naming(parameter: str, value: str | None) -> dict[str, str]:
+    return {} if value is None else {parameter: value}
 
 
 class NoAnswer(ActonceError):
@@ -90,6 +95,9 @@ class Client:
             warn_at_terminal(short_secret_warning(min(parse_secrets(secret), key=len)))
             warn_at_terminal(exposed_file_warning(secret_file, what="secret"))
         self._has_secret = secret is not None
+        self.in_cell = _naming("cell", given_cell())
+        self.in_slot: dict[str, str] = {}
+        """Queries that name the cell of --cell, and the hash slot of the latest answer."""
         self._announced = set[tuple[Address, Address]]()
         self.router = Router(
             self.addresses,
@@ -100,6 +108,8 @@ class Client:
             persistent=persistent,
             on_failover=None if persistent else self._announce,
         )
+        if self.in_cell and self.get("/cells/layout")["layout"] is None:  # such a mesh would ignore the name
+            raise ConfigError(f"the mesh at {at} has not been split into cells: check --at, or leave --cell out")
 
     def get(self, path: str, query: dict[str, str] | None = None, *, wait_s: float = 0.0) -> Any:
         """Return the JSON body of the response.
@@ -110,7 +120,11 @@ class Client:
         """
         return self.send(Request(path=path, query=query or {}, wait_s=wait_s)).value
 
-    def rows(self, path: str, query: dict[str, str], *, limit: int) -> list[dict[str, Any]]:
+    def spans_cells(self) -> bool:
+        """Whether an answer has shown that there are several cells, of which --cell has named none."""
+        return self.router.layout_version > (0, 0) and not self.in_cell
+
+    def rows(self, path: str, query: dict[str, str], *, limit: int, with_moved: bool = True) -> list[dict[str, Any]]:
         """The first `limit` rows of a listing, following its pages. Raises as `get` does.
 
         Says on stderr if damaged archive rows may be missing from them.
@@ -119,7 +133,7 @@ class Client:
         while True:
             page_rows = min(limit - len(rows), ROWS_MAX)
             answer = self.send(Request(path=path, query={**query, "limit": str(page_rows)}))
-            rows += answer.value
+            rows += [row for row in answer.value if with_moved or row.get("state") != "moved"]
             link = answer.headers.get("link")
             if link is None or len(rows) >= limit:
                 break
@@ -129,7 +143,9 @@ class Client:
             click.echo("this list may be incomplete: the archive has damaged rows; see `actonce status`", err=True)
         return rows
 
-    def post(self, path: str, body: object, *, wait_s: float = 0.0, repeatable: bool = False) -> Any:
+    def post(
+        self, path: str, body: object, *, wait_s: float = 0.0, repeatable: bool = False, cell: str | None = None
+    ) -> Any:
         """Like `get`, for requests that change something.
 
         Unless it is `repeatable`, a request that one replica may have carried out is not sent to another.
@@ -139,7 +155,8 @@ class Client:
         """
         # A value that cannot be stored is sent all the same: the replica explains what is wrong with it.
         packed = json.dumps(body, ensure_ascii=False).encode("utf-8", "backslashreplace")
-        return self.send(Request(method="POST", path=path, body=packed, wait_s=wait_s, repeatable=repeatable)).value
+        request = Request(method="POST", path=path, body=packed, wait_s=wait_s, repeatable=repeatable)
+        return self.send(replace(request, query=_naming("cell", cell))).value
 
     def submit(self, body: dict[str, Any]) -> Any:
         """`post` for /submit. Give the body a key if there are several addresses."""
@@ -153,9 +170,9 @@ class Client:
         return self.send(Request(method="DELETE", path=path, repeatable=False)).value
 
     def outcome(self, task: str, wait_s: float) -> Any:
-        """The outcome of a task, or None if it has none within `wait_s`."""
+        """The outcome of the task just submitted, or None if it has none within `wait_s`."""
         deadline = self.router.network.now() + wait_s
-        outcome = self.run(await_outcome(self.router, task, deadline=deadline, accept=JSON))
+        outcome = self.run(await_outcome(self.router, task, deadline=deadline, accept=JSON, query=self.in_slot))
         return outcome and {"task": task, "ok": outcome.ok, "result": outcome.result}
 
     def ready(self) -> tuple[bool, list[str] | None]:
@@ -165,7 +182,9 @@ class Client:
 
     def send(self, request: Request) -> Answer:
         """Send any request. Raises as `get` does."""
-        return self.run(self.router.send(request))
+        answer = self.run(self.router.send(replace(request, query={**self.in_cell, **request.query})))
+        self.in_slot = _naming("slot", answer.headers.get(SLOT_HEADER))
+        return answer
 
     def run(self, operation: Coroutine[Any, Any, _Result]) -> _Result:
         """Run an operation on `router`. Raises as `get` does."""

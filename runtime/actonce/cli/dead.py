@@ -7,11 +7,12 @@ from typing import Any
 
 import click
 
+from actonce.cli.all_cells import all_rows
 from actonce.cli.client import Client, Refused, part
 from actonce.cli.confirmation import confirm
 from actonce.cli.failure import Failure
 from actonce.cli.filters import filter_options, filter_query
-from actonce.cli.options import client_options
+from actonce.cli.options import cell_option, client_options
 from actonce.cli.show import print_json, print_rows
 from actonce.core.http_protocol import ROWS_MAX
 from actonce.engine.status.states import DEAD
@@ -27,6 +28,7 @@ tasks_argument = click.argument("tasks", nargs=-1, metavar="[TASK]...")
 
 @click.command(epilog="Example: actonce cancel reply/message-1")
 @click.argument("task")
+@cell_option
 @client_options
 def cancel(task: str, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Cancel a task.
@@ -52,6 +54,7 @@ def dead() -> None:
 @dead.command("list", epilog="Example: actonce dead list --json")
 @click.option("--state", type=click.Choice(DEAD), help="Only tasks that ended this way.")
 @filter_options
+@cell_option
 @client_options
 def list_dead(
     state: str | None,
@@ -68,7 +71,7 @@ def list_dead(
     Each row shows why the task ended and which of its effects were not posted.
     """
     query = filter_query(kind=kind, state=state, since=since, until=until)
-    rows = Client(at, secret_file).rows("/dead", query, limit=limit)
+    rows = all_rows(Client(at, secret_file), "/dead", query, limit=limit)
     print_rows(rows, ("task", "state", "ended", "retries", "deaths", "error", "not_posted"), as_json)
 
 
@@ -81,6 +84,7 @@ def list_dead(
 )
 @click.option("--repeat", multiple=True, metavar="EFFECT", help="Make this effect or child again. Repeatable.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@cell_option
 @client_options
 def retry(
     tasks: tuple[str, ...],
@@ -133,6 +137,7 @@ def _rewind(task: str, body: dict[str, Any], client: Client, *, yes: bool, as_js
 @dead.command(epilog="Example: actonce dead drop reply/message-1")
 @tasks_argument
 @all_option
+@cell_option
 @client_options
 def drop(tasks: tuple[str, ...], everything: bool, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Remove tasks from the list.
@@ -145,17 +150,18 @@ def drop(tasks: tuple[str, ...], everything: bool, at: str, secret_file: Path | 
 def _apply(action: str, tasks: tuple[str, ...], everything: bool, client: Client, as_json: bool) -> None:
     if bool(tasks) == everything:
         raise click.UsageError("name tasks, or give --all")
-    rows = client.rows("/dead", {}, limit=ROWS_MAX) if everything else []
+    rows = all_rows(client, "/dead", {}, limit=ROWS_MAX) if everything else []
     selected = [row for row in rows if action != "retry" or row["state"] not in NAMED_ONLY]
+    targets: list[tuple[str, str | None]] = [(task, None) for task in tasks]
     if everything:
         selected.reverse()  # oldest first: a task that failed because of another would otherwise fail again
-        tasks = tuple(row["task"] for row in sorted(selected, key=lambda row: str(row["ended"])))
+        targets = [(row["task"], row.get("cell")) for row in sorted(selected, key=lambda row: str(row["ended"]))]
     answers = list[dict[str, str]]()
     refused = False
     try:
-        for task in tasks:
+        for task, cell in targets:
             try:
-                answers.append(client.post(f"/{action}/{part(task)}", {}))
+                answers.append(client.post(f"/{action}/{part(task)}", {}, cell=cell))
             except Refused as error:
                 if repr(task) not in str(error):  # not about this task: the rest would be refused, too
                     raise

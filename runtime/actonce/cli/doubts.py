@@ -6,9 +6,10 @@ from pathlib import Path
 
 import click
 
+from actonce.cli.all_cells import all_rows
 from actonce.cli.client import Client, Refused, part
 from actonce.cli.failure import Failure
-from actonce.cli.options import client_options
+from actonce.cli.options import cell_option, client_options
 from actonce.cli.show import limit_option, print_json, print_lines, print_rows
 from actonce.core.http_protocol import ROWS_MAX
 
@@ -33,6 +34,7 @@ def doubts() -> None:
 @click.option("--all", "settled", is_flag=True, help="Include resolved effects, with their resolution.")
 @click.option("--skipped", is_flag=True, help="List the skipped effects that nobody has resolved instead.")
 @limit_option
+@cell_option
 @client_options
 def list_doubts(settled: bool, skipped: bool, limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
     """List in-doubt effects.
@@ -42,7 +44,7 @@ def list_doubts(settled: bool, skipped: bool, limit: int, at: str, secret_file: 
     if settled and skipped:
         raise click.UsageError("give --all or --skipped, not both")
     query = {"skipped": "1"} if skipped else {"all": str(int(settled))}
-    rows = Client(at, secret_file).rows("/doubts", query, limit=limit)
+    rows = all_rows(Client(at, secret_file), "/doubts", query, limit=limit)
     state = ("settled",) if skipped else ("waits", "settled") if settled else ("waits",)
     print_rows(rows, ("effect", *state, "sink", "since", "sent_by", "body"), as_json)
 
@@ -56,6 +58,7 @@ def list_doubts(settled: bool, skipped: bool, limit: int, at: str, secret_file: 
 @click.option("--skip", "answer", flag_value="skip", help="Do not send it. The handler continues.")
 @click.option("--all-skipped", is_flag=True, help="Apply to the newest 10,000 effects of `doubts list --skipped`.")
 @click.option("--sink", metavar="NAME", help="With --all-skipped: only the effects of this sink.")
+@cell_option
 @client_options
 def resolve(
     effect: str | None,
@@ -80,21 +83,34 @@ def resolve(
     if effect is None:
         _resolve_skipped(client, answer, sink=sink, as_json=as_json)
         return
-    resolution = client.post(f"/doubts/{part(effect)}", {"answer": answer})
+    resolution = client.post(f"/doubts/{part(effect)}", {"answer": answer}, cell=_cell_of(client, effect))
     if as_json:
         print_json(resolution)
     else:
         _print_resolution(resolution)
 
 
+def _cell_of(client: Client, effect: str) -> str | None:
+    """An effect's id does not show it."""
+    client.get("/doubts", {"limit": "0"})  # its answer shows whether there are cells
+    if not client.spans_cells():
+        return None
+    rows = all_rows(client, "/doubts", {}, limit=ROWS_MAX)
+    rows += all_rows(client, "/doubts", {"skipped": "1"}, limit=ROWS_MAX)
+    cells: set[str] = {row["cell"] for row in rows if row["effect"] == effect}
+    if len(cells) != 1:
+        raise Failure(f"{len(cells)} cells list {effect!r} as unresolved: check the id, or add --cell NAME")
+    return cells.pop()
+
+
 def _resolve_skipped(client: Client, answer: str, *, sink: str | None, as_json: bool) -> None:
-    rows = client.rows("/doubts", {"skipped": "1"}, limit=ROWS_MAX)
-    effects = [row["effect"] for row in reversed(rows) if sink in (None, row["sink"])]
+    rows = all_rows(client, "/doubts", {"skipped": "1"}, limit=ROWS_MAX)
+    effects = [(row["effect"], row.get("cell")) for row in reversed(rows) if sink in (None, row["sink"])]
     resolutions = []
     try:
-        for effect in effects:
+        for effect, cell in effects:
             try:
-                resolutions.append(client.post(f"/doubts/{part(effect)}", {"answer": answer}))
+                resolutions.append(client.post(f"/doubts/{part(effect)}", {"answer": answer}, cell=cell))
             except Refused as error:
                 if repr(effect) not in str(error):  # not about this effect: the rest would be refused, too
                     raise

@@ -18,6 +18,7 @@ from actonce.core.naming import trim_secret
 from actonce.core.text_files import find_padding
 
 DEFAULT_AT = "127.0.0.1:7420"
+_CELL = "actonce.cell"
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
@@ -46,6 +47,20 @@ at_option = click.option(
 )
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+
+
+def _keep_cell(context: click.Context, option: click.Parameter, name: str | None) -> None:
+    context.meta[_CELL] = name
+
+
+cell_option = click.option(
+    "--cell", metavar="NAME", expose_value=False, callback=_keep_cell, help="Ask only this cell, if there are several."
+)
+
+
+def given_cell() -> str | None:
+    context = click.get_current_context(silent=True)
+    return None if context is None else context.meta.get(_CELL)
 
 
 class NumberRange(click.FloatRange):

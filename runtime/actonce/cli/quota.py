@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from actonce.cli.all_cells import note_other_cells
 from actonce.cli.client import Client, one_address
 from actonce.cli.options import client_options
 from actonce.cli.show import print_json, print_lines, print_rows
@@ -32,7 +33,9 @@ def quota(found: bool, at: str, secret_file: Path | None, as_json: bool) -> None
     """
     if found:
         Client(one_address(at, "quota --found"), secret_file).post("/quota/found", {})
-    facts = Client(at, secret_file).get("/quota")
+    client = Client(at, secret_file)
+    facts = client.get("/quota")
+    note_other_cells(client)
     if as_json:
         print_json(facts)
         return

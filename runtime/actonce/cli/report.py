@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from actonce.cli.all_cells import note_other_cells
 from actonce.cli.client import Client
 from actonce.cli.options import client_options
 from actonce.cli.show import cell, print_lines
@@ -27,7 +28,9 @@ def report(at: str, secret_file: Path | None, as_json: bool) -> None:
     bytes. It lists what was sent: a sink that refuses repeated keys has carried out only one of two requests. Of
     the archived tasks with more than one claim, it examines the newest 5,000.
     """
-    found = Client(at, secret_file).get("/report")
+    client = Client(at, secret_file)
+    found = client.get("/report")
+    note_other_cells(client)
     if as_json:
         click.echo(canonical(found))
     else:

@@ -13,13 +13,15 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from actonce.cli.all_cells import all_rows
 from actonce.cli.client import Client, part
 from actonce.cli.console import make_console
 from actonce.cli.filters import filter_options, filter_query
-from actonce.cli.options import client_options
+from actonce.cli.options import cell_option, client_options
 from actonce.engine.status.progress import progress_text
 from actonce.engine.status.states import EFFECT_STATES, TASK_STATES, WAIT_TYPES
 
+CELL_COLUMNS = ("cell", "state", "hash slots", "unfinished", "dead", "members")
 NOTES = 5
 """How many of a replica's most recent notes are shown."""
 
@@ -29,10 +31,16 @@ limit_option = click.option(
 
 
 @click.command(epilog="Example: actonce status --at 127.0.0.1:7421")
+@cell_option
 @client_options
 def status(at: str, secret_file: Path | None, as_json: bool) -> None:
     """Show replicas, task counts and health warnings."""
-    facts = Client(at, secret_file).get("/status")
+    client = Client(at, secret_file)
+    facts = client.get("/status")
+    if client.spans_cells():
+        facts |= client.get("/cells")
+        others = [one for one in facts["cells"] if one["name"] != facts["cell"]]
+        facts["degraded"] += [f"cell {one['name']}: {text}" for one in others for text in one["warnings"]]
     if as_json:
         print_json(facts)
     elif on_terminal():
@@ -51,6 +59,7 @@ def status(at: str, secret_file: Path | None, as_json: bool) -> None:
 @click.option("--waiting-for", type=click.Choice(WAIT_TYPES), help="Only tasks whose handler is in such a wait.")
 @click.option("--conversation", metavar="KIND/KEY", help="Only the turns of this conversation.")
 @filter_options
+@cell_option
 @client_options
 def tasks(
     state: str | None,
@@ -73,7 +82,7 @@ def tasks(
         query["waiting_for"] = waiting_for
     if conversation is not None:
         query["conversation"] = conversation
-    rows = Client(at, secret_file).rows("/tasks", query, limit=limit)
+    rows = all_rows(Client(at, secret_file), "/tasks", query, limit=limit)
     columns = ("task", "state", "submitted", "claimed_by", "epoch", "retries", "deaths", "result", "waits")
     print_rows(rows, columns, as_json)
 
@@ -81,6 +90,7 @@ def tasks(
 @click.command(epilog="Example: actonce posts --json | head")
 @click.option("--state", type=click.Choice(EFFECT_STATES), help="Only effects in this state.")
 @filter_options
+@cell_option
 @client_options
 def posts(
     state: str | None,
@@ -98,12 +108,13 @@ def posts(
     ordered by the submission of their task, to which --kind, --since and --until apply.
     """
     query = filter_query(kind=kind, state=state, since=since, until=until)
-    rows = Client(at, secret_file).rows("/posts", query, limit=limit)
+    rows = all_rows(Client(at, secret_file), "/posts", query, limit=limit)
     print_rows(rows, ("effect", "state", "doubt", "sink", "by", "body", "receipt"), as_json)
 
 
 @click.command(epilog="Example: actonce explain reply/message-1")
 @click.argument("task")
+@cell_option
 @client_options
 def explain(task: str, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Show the history of a task and why it waits.
@@ -170,6 +181,7 @@ def print_facts(facts: dict[str, Any], rows: Sequence[tuple[str, str]], as_json:
 
 def print_rows(rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: bool) -> None:
     """Print rows as JSON, as a table, or as tab-separated lines under a header."""
+    columns = (*columns, "cell") if rows and "cell" in rows[0] else columns
     if as_json:
         print_json(rows)
     elif on_terminal():
@@ -219,6 +231,8 @@ def status_page(facts: dict[str, Any]) -> RenderableType:
         *(Text.assemble(("waiting  ", "bold"), line) for line in _overdue_lines(facts)),
         *(Text.assemble(("ignored  ", "bold"), line) for line in _ignored_lines(facts)),
     ]
+    if "cells" in facts:
+        parts += [Text(), table(CELL_COLUMNS, map(_cell_row, facts["cells"])), Text()]
     parts += [Text(cell(f"degraded: {fact}"), style="yellow") for fact in facts["degraded"]]
     return Group(*parts, Text(), *(Text(cell(note), style="dim") for note in facts["notes"][-NOTES:]))
 
@@ -236,9 +250,21 @@ def status_lines(facts: dict[str, Any]) -> list[str]:
         *(f"slots {line}" for line in facts.get("slot_shortages", ())),  # release 0.2.0 reports none
         *(f"waiting {line}" for line in _overdue_lines(facts)),
         *(f"ignored {line}" for line in _ignored_lines(facts)),
+        *map(_cell_line, facts.get("cells", ())),
         *(f"degraded: {fact}" for fact in facts["degraded"]),
         *(f"note: {note}" for note in facts["notes"][-NOTES:]),
     ]
+
+
+def _cell_row(one: dict[str, Any]) -> list[object]:
+    state = ("up" if one["up"] else "DOWN") + (f" ({one['split']})" if one["split"] else "")
+    return [one["name"], state, one["slots"], one["open"], one["dead"], ", ".join(one["members"])]
+
+
+def _cell_line(one: dict[str, Any]) -> str:
+    name, state, slots, unfinished, dead, members = _cell_row(one)
+    counts = f", {unfinished} unfinished, {dead} dead" if one["up"] else ""
+    return f"cell {name}: {state}, {slots} hash slots{counts}, members {members}"
 
 
 def _overdue_lines(facts: dict[str, Any]) -> list[str]:
@@ -292,7 +318,8 @@ def _head(facts: dict[str, Any]) -> str:
     why = "only follows" if facts["overlay"]["follows"] else facts["settled"] or "not settled"
     slots = f"{facts['slots']['free']} of {facts['slots']['all']} slots free"
     version = facts["upgrade"]["mesh_version"] if "upgrade" in facts else 1  # release 0.1.0 reports none
-    return f"agent {facts['agent']}, replica {facts['replica']}: {state} ({why}); {slots}; mesh version {version}"
+    replica = facts["replica"] + (f" of cell {facts['cell']}" if "cell" in facts else "")
+    return f"agent {facts['agent']}, replica {replica}: {state} ({why}); {slots}; mesh version {version}"
 
 
 def _replica_row(replica: dict[str, Any], facts: dict[str, Any]) -> list[object]:

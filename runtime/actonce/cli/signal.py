@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from actonce.cli.client import Client
-from actonce.cli.options import client_options
+from actonce.cli.options import cell_option, client_options
 from actonce.cli.show import print_json
 
 
@@ -17,6 +17,7 @@ from actonce.cli.show import print_json
 @click.argument("name")
 @click.argument("value", default="null")
 @click.option("--key", metavar="KEY", help="Signals with the same NAME and KEY are one, however often they are sent.")
+@cell_option
 @client_options
 def signal(task: str, name: str, value: str, key: str | None, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Send a signal to a task.

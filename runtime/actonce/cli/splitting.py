@@ -1,7 +1,8 @@
-"""Connects a `Split` to real replicas and their directory."""
+"""Connects a `Split` to real replicas, their directory and a terminal."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
@@ -13,6 +14,7 @@ from msgspec import msgpack
 from actonce.client.exchange import Exchange, Request
 from actonce.client.network import AsyncNetwork, NoAnswer
 from actonce.client.refusals import Refusal
+from actonce.core.cells import Phase
 from actonce.core.errors import ConfigError, NotSettled
 from actonce.core.http_protocol import MSGPACK
 from actonce.features.cells import messages
@@ -23,11 +25,36 @@ from actonce.locks.directory import open_directory
 from actonce_transports import Tls, TransportError
 from actonce_transports.address import parse_address
 
+COUNT_EVERY_S = 2.0
+REPEAT_EVERY_S = 30.0
 INSPECT_S = 5.0
 COPY_S = 60.0
 """Time limits of one request. A page of the copy may hold the largest value."""
 
 _Answer = TypeVar("_Answer")
+
+
+class ProgressLines:
+    """Prints each change as a line, and a growing count or a repeat only now and then."""
+
+    def __init__(self, echo: Callable[[str], None]) -> None:
+        self._echo = echo
+        self._began = anyio.current_time()
+        self._printed_at = -math.inf
+        self._printed = self._latest = Progress("", "")
+
+    def __call__(self, progress: Progress) -> None:
+        is_count = progress.step == self._printed.step == Phase.COPYING
+        if not is_count and self._latest != self._printed:
+            self._print(self._latest)
+        self._latest = progress
+        pause_s = REPEAT_EVERY_S if progress == self._printed else COUNT_EVERY_S if is_count else 0
+        if anyio.current_time() >= self._printed_at + pause_s:
+            self._print(progress)
+
+    def _print(self, progress: Progress) -> None:
+        self._printed, self._printed_at = progress, anyio.current_time()
+        self._echo(f"{self._printed_at - self._began:6.1f} s  {progress.step:8}  {progress.text}")
 
 
 async def ask(exchange: Exchange, address: str, request: messages.Request, answer: type[_Answer]) -> _Answer:

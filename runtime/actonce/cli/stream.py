@@ -10,7 +10,7 @@ import click
 
 from actonce.cli.client import Client, part
 from actonce.cli.failure import Failure
-from actonce.cli.options import client_options
+from actonce.cli.options import cell_option, client_options
 from actonce.client.streaming import StreamEnd, StreamReader
 from actonce.core.controls import escape_controls
 from actonce.core.streams import StreamReset
@@ -21,6 +21,7 @@ from actonce.core.values.typed import json_default
 @click.argument("task")
 @click.option("--text", "as_text", is_flag=True, help="Join events that are text, such as tokens, without line breaks.")
 @click.option("--allow-gaps", is_flag=True, help="Skip events that are no longer kept, in place of failing.")
+@cell_option
 @client_options
 def stream(task: str, as_text: bool, allow_gaps: bool, at: str, secret_file: Path | None, as_json: bool) -> None:
     """Print the events that TASK emits, until it ends.
@@ -33,7 +34,9 @@ def stream(task: str, as_text: bool, allow_gaps: bool, at: str, secret_file: Pat
     if as_text and as_json:
         raise click.UsageError("--text does not go with --json")
     client = Client(at, secret_file)
-    reader = StreamReader(client.router, f"/stream/{part(task)}", allow_gaps=allow_gaps, task_exists=False)
+    reader = StreamReader(
+        client.router, f"/stream/{part(task)}", allow_gaps=allow_gaps, task_exists=False, query=client.in_cell
+    )
     if not client.run(_print_all(reader, _Printer(as_text=as_text, as_json=as_json))):
         raise Failure(f"task {task} failed: see `actonce explain {task}`")
 
