@@ -6,16 +6,20 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from actonce.core.cells import HOME
+
 HOST = "127.0.0.1"
 NAMES = ("a", "b", "c")
+CELLS = {HOME: NAMES, "two": ("d", "e", "f"), "three": ("g", "h", "i"), "four": ("j", "k", "l")}
 DEFAULT_PORT = 7420
 PORT_FILE = Path("actonce-data") / "dev.port"
 """Holds a port other than the default. It counts only while it is locked, so a killed `actonce dev` misleads nobody."""
 
 
-def addresses_from(port: int) -> dict[str, str]:
+def addresses_from(port: int, cell: str = HOME) -> dict[str, str]:
     """Each replica's address."""
-    return {name: f"{HOST}:{port + index}" for index, name in enumerate(NAMES)}
+    first = port + len(NAMES) * list(CELLS).index(cell)
+    return {name: f"{HOST}:{first + index}" for index, name in enumerate(CELLS[cell])}
 
 
 @contextmanager
@@ -26,7 +30,7 @@ def published(port: int) -> Iterator[None]:
             with suppress(OSError):
                 PORT_FILE.parent.mkdir(exist_ok=True)
                 file = held.enter_context(PORT_FILE.open("a"))
-                _lock(file.fileno())
+                lock(file.fileno())
                 held.callback(PORT_FILE.unlink, missing_ok=True)
                 file.truncate(0)
                 print(port, file=file, flush=True)
@@ -38,13 +42,13 @@ def find_addresses() -> list[str]:
     port = DEFAULT_PORT
     with suppress(OSError, ValueError, ImportError), PORT_FILE.open() as file:
         try:
-            _lock(file.fileno())
+            lock(file.fileno())
         except BlockingIOError:
             port = int(file.read())
     return list(addresses_from(port).values())
 
 
-def _lock(descriptor: int) -> None:
+def lock(descriptor: int) -> None:
     import fcntl  # Windows has none, and can still chat
 
     fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -6,12 +6,14 @@ import errno
 import os
 import socket
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from functools import cache
 from pathlib import Path
 
 import click
 
-from actonce.cli.dev.addresses import DEFAULT_PORT, HOST, NAMES, addresses_from, published
+from actonce.cli.dev.addresses import CELLS, DEFAULT_PORT, HOST, NAMES, published
+from actonce.cli.dev.cells import LocalCells
 from actonce.cli.dev.mesh import LocalMesh, Plan
 from actonce.cli.dev.processes import OWN_PREFIX, say
 from actonce.cli.env_file import HELP, read_env_file
@@ -31,6 +33,8 @@ FIXED_OPTIONS = (
     "new",
     "bootstrap_expect",
     "follow",
+    "cell",
+    "directory",
     "as_json",
     "log_format",
     "env_file",
@@ -53,13 +57,20 @@ FIXED_OPTIONS = (
     default=DEFAULT_PORT,
     show_default=True,
     metavar="PORT",
-    help="Port of the first replica on 127.0.0.1. The others take the next two.",
+    help="Port of the first replica on 127.0.0.1. The others take the next ones.",
+)
+@click.option(
+    "--cells",
+    type=click.IntRange(1, len(CELLS)),
+    default=1,
+    metavar="N",
+    help="Run N cells of three replicas each, and nats-server as their directory.",
 )
 @click.option(
     "--data",
     type=click.Path(path_type=Path, file_okay=False),
     metavar="DIR",
-    help="Folder of the three journals. Delete it to begin anew.  [default: actonce-data/dev-AGENT]",
+    help="Folder of the journals. Delete it to begin anew.  [default: actonce-data/dev-AGENT]",
 )
 @click.option("--env-file", type=click.Path(path_type=Path, exists=True, dir_okay=False), metavar="FILE", help=HELP)
 @click.option("--no-reload", is_flag=True, help="Do not watch files, and exit if the agent cannot be imported.")
@@ -68,6 +79,7 @@ def dev(
     target: str,
     run_options: tuple[str, ...],
     port: int,
+    cells: int,
     data: Path | None,
     env_file: Path | None,
     no_reload: bool,
@@ -87,10 +99,13 @@ def dev(
     require_posix("a replica")
     _check_run_options(run_options)
     read_secret(secret_file)
-    addresses = addresses_from(port)
-    for index in range(len(NAMES)):
-        _check_port(port + index)
-    shared = [f"--bootstrap-expect={len(NAMES)}", f"--join={','.join(addresses.values())}", *run_options]
+    if cells > 1 and port + cells * len(NAMES) > PORT_MAX:
+        raise click.UsageError(f"--port {port} leaves too few ports for {cells} cells")
+    local = LocalCells(cells, port)
+    addresses = {name: at for members in local.addresses.values() for name, at in members.items()}
+    for one in local.ports:
+        _check_port(one, needed=len(local.ports))
+    shared = list(run_options)
     if secret_file is not None:
         shared.append(f"--secret-file={secret_file}")
     ignored = {IGNORE, *(name for option in run.params for name in variables_of(option))} - {SHARED}
@@ -108,15 +123,20 @@ def dev(
         ]
 
     plan = Plan(
-        arguments={name: [target, f"--name={name}", f"--listen={at}", *shared] for name, at in addresses.items()},
+        arguments={
+            name: [target, f"--name={name}", f"--listen={at}", *local.options(cell), *shared]
+            for cell, members in local.addresses.items()
+            for name, at in members.items()
+        },
         environment=environment,
         env_file=env_file,
         read_variables=_variables_reader(env_file, environment),
         folder=folder,
         ready_lines=ready_lines,
         reloads=not no_reload,
+        cells=local,
     )
-    with published(port):
+    with published(port), closing(local):
         LocalMesh(plan).run()
 
 
@@ -146,7 +166,7 @@ def _check_run_options(options: tuple[str, ...]) -> None:
             raise click.UsageError(f"`actonce dev` cannot pass {option.opts[0]} on: use `actonce run` for that")
 
 
-def _check_port(port: int) -> None:
+def _check_port(port: int, *, needed: int) -> None:
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as the replica, to ignore closed connections
         try:
@@ -155,6 +175,6 @@ def _check_port(port: int) -> None:
             number = error.errno or errno.EINVAL
             reason = "another process listens there" if number == errno.EADDRINUSE else os.strerror(number)
             raise ConfigError(
-                f"{HOST}:{port} cannot be used ({reason}): `actonce dev` needs three ports in a row, so free this one "
-                "or choose the first with --port"
+                f"{HOST}:{port} cannot be used ({reason}): `actonce dev` needs {needed} ports in a row, so free this "
+                "one or choose the first with --port"
             ) from None

@@ -18,6 +18,7 @@ from multiprocessing.connection import wait
 from pathlib import Path
 from types import FrameType
 
+from actonce.cli.dev.cells import LocalCells
 from actonce.cli.dev.files import WatchedFiles, stamp_of
 from actonce.cli.dev.messages import Failed, Load, Loaded, Prepare, Retire, Serve
 from actonce.cli.dev.processes import OWN_PREFIX, ReplicaProcess, say
@@ -51,6 +52,7 @@ class Plan:
     ready_lines: Callable[[str], Sequence[str]]
     """What to print when the agent of this name first runs."""
     reloads: bool
+    cells: LocalCells
 
 
 class LocalMesh:
@@ -142,6 +144,7 @@ class LocalMesh:
     def _replace(self, loaded: Loaded) -> None:
         self._prepare = Prepare(self._prepare.variables, [] if loaded.changes_environment else loaded.libraries)
         self._retire()
+        self._plan.cells.prepare(self._plan.folder(loaded.agent), self._wait)
         if self._signals:
             return
         is_reload = loaded.agent == self._announced_agent
@@ -154,6 +157,9 @@ class LocalMesh:
             if not is_reload:
                 say(OWN_PREFIX, f"started {replica.name} as process {replica.process.pid}")
         self._wait(lambda: bool(self._ended()) or all(replica.has_settled for replica in self._serving))
+        if not (self._ended() or self._signals):
+            self._start_ends_at = math.inf
+            self._plan.cells.split(loaded, lambda is_over: self._wait(lambda: is_over() or bool(self._ended())))
         if ended := self._ended():
             failure = f"replica {ended[0].name} {ended[0].ending} during the start: see its last lines above"
             if not self._announced_agent:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from actonce.cli.dev.files import Stamp
+from actonce_transports import Tls
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +44,8 @@ class Loaded:
     libraries: list[str]
     changes_environment: bool
     """Its import set variables, which a library that was imported in advance would have missed."""
+    secret_file: Path | None
+    tls: Tls
 
 
 @dataclass(frozen=True, slots=True)

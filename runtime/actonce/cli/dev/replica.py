@@ -24,8 +24,11 @@ from actonce.cli.env_file import hide_values
 from actonce.cli.environment import tidy_environment
 from actonce.cli.run import Supervised, run
 from actonce.cli.terminal import guard_output
+from actonce.cli.tls_options import given_tls
 from actonce.core.errors import ActonceError
+from actonce.model.agent import Agent
 from actonce.model.loading import load_agent
+from actonce.server.cells import CellSetup
 
 DEFAULTS = {"slots": "auto", "record_inputs": True}
 """For options of `run` that neither the command line nor the env file sets."""
@@ -76,6 +79,9 @@ def main(supervisor: Supervisor, env_file: str) -> None:
         context = run.make_context("run", load.arguments, default_map=DEFAULTS)
         agent = load_agent(context.params["target"])
         agent.check()
+        _check_cell(agent, **context.params)
+        with context.scope(cleanup=False):
+            tls = given_tls()
     except click.ClickException as error:
         supervisor.report(Failed(hide_values(error.format_message(), prepare.variables), has_files=bool(env_file)))
         return
@@ -86,7 +92,8 @@ def main(supervisor: Supervisor, env_file: str) -> None:
         supervisor.report(Failed(message, watch.has_imported, changes_environment=dict(os.environ) != environment))
         return
     libraries = [name for name in installed_modules() if name not in own_modules]
-    supervisor.report(Loaded(agent.name, libraries, changes_environment=dict(os.environ) != environment))
+    changes_environment = dict(os.environ) != environment
+    supervisor.report(Loaded(agent.name, libraries, changes_environment, context.params["secret_file"], tls))
 
     serve: Serve = supervisor.commands.get()
     context.params["data"] = serve.data
@@ -96,6 +103,12 @@ def main(supervisor: Supervisor, env_file: str) -> None:
             run.invoke(context)
     except (ActonceError, click.ClickException) as error:
         sys.exit(f"actonce: {hide_values(str(error), prepare.variables)}")
+
+
+def _check_cell(agent: Agent, *, cell: str, directory: str, per_cell_limits: bool, listen: str, **_: object) -> None:
+    """Before the old code leaves."""
+    if cell:
+        CellSetup(name=cell, directory=directory, tls=None, per_cell_limits=per_cell_limits).check(agent, listen)
 
 
 if __name__ == "__main__":
