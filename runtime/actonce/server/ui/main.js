@@ -1,10 +1,11 @@
 // The main loop: sign in, fetch the data of the current route, draw it, and repeat.
 
+import { cellTabs } from "./components/cells.js";
 import { focusPage, onKeyDown } from "./components/keyboard.js";
 import { shell } from "./components/shell.js";
 import { signInPage } from "./components/sign-in.js";
 import { card, empty } from "./components/widgets.js";
-import { ApiError, get, token } from "./lib/api.js";
+import { ApiError, cell, get, token } from "./lib/api.js";
 import { app } from "./lib/app.js";
 import { h, render } from "./lib/dom.js";
 import { capitalize, setClock } from "./lib/format.js";
@@ -22,6 +23,7 @@ let shown = null;
 /** While a token is needed: {problem}. */
 let signIn = null;
 let latestRefresh = null;
+let loadingCells = null;
 let aimedAt = -Infinity;
 
 async function refresh({ isRequested = false } = {}) {
@@ -32,6 +34,8 @@ async function refresh({ isRequested = false } = {}) {
   try {
     app.identity ??= await identify();
     const isFirst = app.status === null;
+    if (cell.hasOthers) loadingCells ??= loadCells().finally(() => (loadingCells = null));
+    if (isFirst) await loadingCells; // only then, or a silent cell would slow every page down
     if (isFirst) await loadOverall(mine); // pages may read it while they load
     const keeps = !isRequested && shown?.hash === hash && !shown.error && pageOf(shown.route).isStatic;
     const [page] = await Promise.all([keeps ? shown : loadPage(hash), isFirst || loadOverall(mine)]);
@@ -64,6 +68,12 @@ async function loadOverall(mine) {
   if (latestRefresh !== mine && app.status !== null) return;
   Object.assign(app, { status, activity });
   setClock(activity.now_unix_s);
+}
+
+async function loadCells() {
+  const answer = await get("cells").catch(() => null); // the other requests report an outage
+  cell.name ||= answer?.cell;
+  app.cells = answer?.cells ?? app.cells;
 }
 
 /** A refusal that concerns only this page becomes its content. */
@@ -124,7 +134,8 @@ function draw() {
       shell({ route, content: content(), isLoading: shown.hash !== location.hash && !app.outage, onSignOut }),
     );
   } else if (app.outage) {
-    render(root, h("main", { class: "gate" }, empty("warning", "No connection", `${app.outage} Trying again…`)));
+    const notice = empty("warning", "No connection", `${app.outage} Trying again…`, cellTabs());
+    render(root, h("main", { class: "gate" }, notice));
   }
 }
 

@@ -2,11 +2,12 @@
 
 import { app, refusal } from "../lib/app.js";
 import { h } from "../lib/dom.js";
-import { shortNumber } from "../lib/format.js";
+import { shortNumber, sum } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { SECTIONS } from "../lib/sections.js";
 import { attentionCounts } from "../lib/states.js";
 import { toggleTheme } from "../lib/theme.js";
+import { cellTabs, otherCells } from "./cells.js";
 import { controlBanners } from "./controls.js";
 import { icon } from "./icons.js";
 import { showShortcuts } from "./keyboard.js";
@@ -14,6 +15,8 @@ import { callout, replica, time } from "./widgets.js";
 
 export function shell({ route, content, isLoading, onSignOut }) {
   const skip = () => document.querySelector("main").focus();
+  const isOfCell = !route.id && SECTIONS.some((one) => one.page === route.page && one.ofCell);
+  const tabs = (isOfCell || app.outage) && cellTabs();
   return h(
     "div",
     { class: "shell", key: "shell" },
@@ -23,7 +26,7 @@ export function shell({ route, content, isLoading, onSignOut }) {
       "main",
       { tabindex: -1, "aria-busy": String(isLoading) },
       h("div", { class: "banners", role: "alert" }, outageBanner(), controlBanners()),
-      h("div", { class: app.outage ? "page stale" : "page", key: `${route.page}/${route.id}` }, content),
+      h("div", { class: app.outage ? "page stale" : "page", key: `${route.page}/${route.id}` }, tabs, content),
     ),
   );
 }
@@ -38,7 +41,7 @@ function brand() {
 }
 
 function navigation(route) {
-  const { total } = attentionCounts(app);
+  const total = attentionCounts(app).total + sum(otherCells().map((row) => row.attention ?? 0));
   return h(
     "nav",
     { "aria-label": "Sections" },

@@ -9,6 +9,11 @@ const WRITE_TIMEOUT_MS = 30_000;
 
 export const token = stored("sessionStorage", `actonce-token ${BASE.pathname}`);
 
+/** The cell on the screen, and whether an answer has shown that there are several. */
+export const cell = { name: new URLSearchParams(location.search).get("cell"), hasOthers: false };
+/** The routes that go to that cell. The others, such as a pause, concern the whole agent. */
+const OF_CELL = /^(status|activity|tasks|dead|doubts|quota|report|explain|timeline|retry|rewind|drop|cancel|signal)\b/;
+
 /** A refusal by the replica. Status 0 means that it did not answer. */
 export class ApiError extends Error {
   constructor(status, message) {
@@ -66,6 +71,7 @@ async function request(method, path, { query = {}, body }) {
   for (const [name, value] of Object.entries(query)) {
     if (value !== null && value !== undefined && value !== "") url.searchParams.set(name, value);
   }
+  if (cell.name && OF_CELL.test(path)) url.searchParams.set("cell", cell.name);
   const headers = authorization();
   if (body !== undefined) headers["content-type"] = "application/json";
   const signal = AbortSignal.timeout(method === "GET" ? READ_TIMEOUT_MS : WRITE_TIMEOUT_MS);
@@ -78,6 +84,7 @@ async function request(method, path, { query = {}, body }) {
     const consequence = method === "GET" ? "" : " The action may still have taken effect.";
     throw new ApiError(0, `The replica did not answer.${consequence}`);
   }
+  cell.hasOthers ||= response.headers.has("actonce-layout");
   const isJson = response.headers.get("content-type")?.startsWith("application/json");
   const answer = isJson ? parseJson(text) : null;
   if (!response.ok || !isJson) {

@@ -6,6 +6,8 @@ export const app = {
   /** The last answers of /status and /activity. */
   status: null,
   activity: null,
+  /** The last rows of /cells. */
+  cells: [],
   /** Why the last refresh failed; null while the replica answers. */
   outage: null,
   /** Draw the page again from the data at hand. */

@@ -68,9 +68,10 @@ export function view(data, route) {
     section("Held for a deploy", totals.held, held.rows.flatMap(heldRequests), pager(route, "held", held.next)),
     section("Dead letters", totals.dead, dead.rows.map(deadLetterRequest), pager(route, "dead", dead.next)),
   ];
+  const nothing = app.cells.length > 0 ? "Nothing needs you in this cell" : "Nothing needs you";
   const hint = "Tasks that wait for a signal, effects that may or may not have happened, and failed tasks appear here.";
   return [
     heading("Needs you", { note: "Approve sends the signal with the value true, and Reject with false." }),
-    sections.some(Boolean) ? sections : card(null, {}, empty("check", "Nothing needs you", hint)),
+    sections.some(Boolean) ? sections : card(null, {}, empty("check", nothing, hint)),
   ];
 }

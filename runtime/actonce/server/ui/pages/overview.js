@@ -1,5 +1,6 @@
 // The state of the mesh at a glance.
 
+import { cellsCard, otherCells } from "../components/cells.js";
 import { backlogChart, throughputChart } from "../components/charts.js";
 import { pauseButton } from "../components/controls.js";
 import { describeReplicas, meshMap } from "../components/mesh-map.js";
@@ -23,11 +24,16 @@ export function load() {
 export function view({ rows }) {
   const { status, activity } = app;
   const replicas = describeReplicas(status);
-  const warnings = status.degraded.filter((text) => !status.orders.some((order) => text.startsWith(order.sentence)));
+  const hasNoBanner = (text) => !status.orders.some((order) => text.startsWith(order.sentence));
+  const warnings = [
+    ...status.degraded.filter(hasNoBanner),
+    ...otherCells().flatMap((row) => row.warnings.filter(hasNoBanner).map((text) => `cell ${row.name}: ${text}`)),
+  ];
   const hint = "Submit one with `actonce submit KIND PAYLOAD`, and it appears here.";
   return [
     heading("Overview", { status: health(replicas, warnings), actions: pauseButton() }),
     tiles(replicas),
+    cellsCard(),
     h(
       "div",
       { class: "columns", key: "graphics" },
@@ -56,6 +62,8 @@ export function view({ rows }) {
 }
 
 function health(replicas, warnings) {
+  const down = app.cells.filter((row) => !row.up).length;
+  if (down > 0) return badge(`${count(down, "cell")} down`, "bad");
   const missing = replicas.filter((one) => !one.isReached && !one.hasLeft).length;
   if (missing > 0) return badge(`${count(missing, "replica")} out of reach`, "bad");
   return warnings.length > 0 ? badge(count(warnings.length, "warning"), "warn") : badge("healthy", "good");
