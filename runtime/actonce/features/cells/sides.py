@@ -171,6 +171,7 @@ class Copy:
                 count += sum(not row.is_shared for row in new)
                 self._rows += len(new)
                 self._bytes += sum(len(row.data) for row in new)
+                self._progress(self._rows, self._bytes)
         return count
 
     async def _write(self, epoch: int, rows: list[Row]) -> Wanted:
