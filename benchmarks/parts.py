@@ -23,7 +23,7 @@ from benchmarks.rivals.servers import Missing, Nats
 from benchmarks.rivals.stage import TROUBLE, versions
 from benchmarks.tables import conditions, seconds, spread, table
 from benchmarks.turns import compare, counts
-from benchmarks.turns.meshes import by_meshes
+from benchmarks.turns.cells import Size, by_cells
 from benchmarks.turns.systems import SYSTEMS
 
 FLOOD_S, TRICKLE_TASKS, TRICKLE_RATE = 2.0, 100, 50.0
@@ -85,14 +85,15 @@ def replicas(options: Options) -> list[str]:
     return [_repeat("python -m benchmarks --only replicas", where), "", *lines]
 
 
-def meshes(options: Options) -> list[str]:
-    """Agent turns by the number of meshes on one JetStream stream."""
+def cells(options: Options) -> list[str]:
+    """Agent turns in four cells and in one mesh, and during a split."""
     try:
         Nats.find()
     except Missing as error:
         raise NotMeasured(str(error)) from None
     where = conditions(options.runs)
-    return [_repeat("python -m benchmarks --only meshes", where), "", *by_meshes(runs=options.runs, say=options.say)]
+    lines = by_cells(runs=options.runs, say=options.say, size=Size())
+    return [_repeat("python -m benchmarks --only cells", where), "", *lines]
 
 
 def turn_counts(options: Options) -> list[str]:
@@ -340,7 +341,7 @@ PARTS: dict[str, Callable[[Options], list[str]]] = {
     "turns": turns,
     "resume": resume,
     "replicas": replicas,
-    "meshes": meshes,
+    "cells": cells,
     "counts": turn_counts,
     "speed": speed,
     "takeover": takeover,

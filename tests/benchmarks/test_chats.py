@@ -1,4 +1,4 @@
-"""The benchmarks of chats, overload and several meshes, at sizes that say nothing of speed."""
+"""The benchmarks of chats and overload, at sizes that say nothing of speed."""
 
 import asyncio
 import json
@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 import pytest
 from benchmarks.chats import compare
 from benchmarks.overload import Outcome, count_lost, overload
-from benchmarks.turns.meshes import by_meshes
 from tests.release.program import CURRENT
 
 from actonce import ActonceError, Overloaded, StreamReset, TaskFailed
@@ -148,9 +147,3 @@ def test_a_saturated_system_gets_one_run(monkeypatch):
     assert len(runs) == 1
     assert row.startswith("| 3 | Bare asyncio |")
     assert row.endswith("| 3 | 0 |")
-
-
-@pytest.mark.slow
-def test_two_meshes_share_a_stream():
-    (row,) = by_meshes(runs=1, say=print, turns=5, meshes=(2,))[2:]
-    assert row.startswith("| 2 |")

@@ -25,7 +25,7 @@ def declare_turn(agent: Agent, workload: Workload) -> None:
             await ctx.post("room", {"key": payload["key"], "text": text})
 
 
-async def main(declare: Callable[[Agent, Workload], None] = declare_turn, **options: Any) -> None:
+async def main(declare: Callable[[Agent, Workload], None] = declare_turn, prefix: str = "r", **options: Any) -> None:
     """Start the replica with these further options, wait until it sees all others, then execute commands."""
     start = Start.from_arguments()
     workload = Workload(start)
@@ -37,7 +37,7 @@ async def main(declare: Callable[[Agent, Workload], None] = declare_turn, **opti
 
     agent.sink("room", CallableSink(publish))
     addresses = [f"127.0.0.1:{port}" for port in start.ports]
-    name = f"r{start.number}"
+    name = f"{prefix}{start.number}"
     data = Path(start.folder, "data", name)
     replica = Replica(
         agent,
