@@ -29,7 +29,7 @@ def text_of(lab: Lab, name: str, text: str = "notes") -> str:
 async def edit(lab: Lab, name: str, change: Callable[[MemoryText], None], task: str = "by hand") -> None:
     """As a handler's success writes it, at this replica."""
     engine = lab.engine(name)
-    made: Any = type("Run", (), {"writes": []})()
+    made: Any = type("Run", (), {"writes": [], "check_home": lambda *_: None})()
     recall = MemoryView(engine.memory, made, engine.world.wall)
     change(recall.text("notes"))
     engine.memory.write(made.writes, task)
@@ -185,7 +185,7 @@ def test_a_late_joiner_gets_large_texts_in_chunks() -> None:
         noise = "0123456789abcdef" * 12_500
         for name in range(8):
             engine = lab.engine("a")
-            made: Any = type("Run", (), {"writes": []})()
+            made: Any = type("Run", (), {"writes": [], "check_home": lambda *_: None})()
             MemoryView(engine.memory, made, engine.world.wall).text(f"n{name}").append(noise)
             engine.memory.write(made.writes, "")
         await lab.sure(lambda: not lab.engine("a").ledger.unflushed)
