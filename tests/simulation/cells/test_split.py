@@ -271,10 +271,30 @@ def test_a_source_that_misses_the_switch_stays_frozen():
     simulate(a_turn_ends_during_the_freeze)
 
 
+async def a_message_comes_last():
+    chats = await Chats().begin("a", "d")
+    ask = chats.ask
+
+    async def speak_before_the_freeze(address, request, answer):
+        layout = getattr(request, "layout", None)
+        if layout is not None and not chats.said and layout.move.phase is Phase.FROZEN:
+            await chats.say(ADA)
+        return await ask(address, request, answer)
+
+    chats.nats.unreachable.add("a")
+    chats.ask = speak_before_the_freeze
+    await chats.split()
+    await chats.check()
+
+
+def test_a_message_between_the_copy_and_the_freeze_moves():
+    simulate(a_message_comes_last)
+
+
 PLANTED = {
     "absent members do not count": (Side, "all", only_the_first_member, a_member_is_cut_off, "two cells act"),
     "runs go on while frozen": (HeldSlots, "stops", lambda *_: False, a_turn_ends_during_the_freeze, "answers"),
-    "no copy while frozen": (Split, "_finish_copy", skip, under_load, "unknown|answers|reminder"),
+    "no copy while frozen": (Split, "_finish_copy", skip, a_message_comes_last, "unknown"),
     "the index stays": (MovingRows, "read", without_index, waiting_work_moves, "reminder"),
     "the source keeps its rows": (Eraser, "_sweep_foreign", lambda _: iter(()), waiting_work_moves, "wrong cell"),
 }

@@ -53,6 +53,7 @@ async def follow(directory: Directory, cell: Cell) -> None:
             pass
         except ActonceError as error:
             cell.directory_trouble = str(error)
+            seen = None  # it may return without its last write, and the target needs time to restore a switch
         await anyio.sleep(POLL_S)
 
 
@@ -62,7 +63,7 @@ def _corrected(layout: Layout | None, cell: Cell, *, age_s: float) -> Layout | N
     if ours is None or cell.slots.cell not in ours.cells:
         return None
     if layout is None or layout.version < ours.version:
-        return ours if ours.move is None else None  # only all members together know how far a split has got
+        return None if ours.move and ours.move.phase is not Phase.SWITCHED else ours  # only a switch is final
     if layout.move is not None and layout.move.phase is Phase.FROZEN:
         return layout.in_phase(Phase.COPYING) if age_s > layout.move.pause_s else None
     listed = layout.cells[cell.slots.cell]

@@ -97,8 +97,8 @@ class Split:
         return await self._publish(layout.without_move())
 
     async def _attempt(self) -> Layout:
-        await self._thaw()
         source, target = await self._source.any(), await self._target.any()
+        await self._thaw(source, target)
         layout = await self._current([source, target])
         if layout is None or layout.move is None:
             if layout is not None and target.layout is not None and target.cell in set(layout.owners) - {source.cell}:
@@ -145,9 +145,9 @@ class Split:
                 await side.any(layout)
         return layout
 
-    async def _thaw(self) -> None:
-        source = await self._source.any()
-        layout = await self._current([source])
+    async def _thaw(self, source: Report, *others: Report) -> None:
+        """End a freeze, unless one of these knows of its switch."""
+        layout = await self._current([source, *others])
         move = layout.move if layout is not None else None
         if layout is not None and move is not None and (move.source, move.phase) == (source.cell, Phase.FROZEN):
             await self._publish(layout.in_phase(Phase.COPYING))
@@ -172,7 +172,7 @@ class Split:
             layout = await self._publish(layout.in_phase(Phase.SWITCHED))
         except (ActonceError, TimeoutError) as error:
             with suppress(ActonceError):
-                await self._thaw()
+                await self._thaw(await self._source.any())
                 self._rest_until = anyio.current_time() + REST_FACTOR * (anyio.current_time() - began)
             if isinstance(error, ActonceError):
                 raise
