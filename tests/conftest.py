@@ -69,6 +69,14 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
+@pytest.fixture
+def frozen_heap() -> Iterator[None]:
+    """For a test that calls `gc.collect()` often: each call would walk over all that pytest has collected."""
+    gc.freeze()
+    yield
+    gc.unfreeze()
+
+
 @pytest.fixture(autouse=True)
 def no_engine_raises(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Except where a test says that one does: `pytest.mark.engine_raises`."""

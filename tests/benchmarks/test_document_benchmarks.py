@@ -6,6 +6,8 @@ import pytest
 
 from benchmarks import document, document_size
 
+pytestmark = pytest.mark.usefixtures("frozen_heap")
+
 
 @pytest.mark.slow
 def test_each_number_of_old_ids_gets_a_column():

@@ -86,6 +86,7 @@ def test_a_large_allocation_is_found(monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("frozen_heap")
 def test_a_leak_is_found():
     kept = []
     leaking = planted(lambda data: kept.append([data]))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections import Counter, deque
 from collections.abc import Iterator, Mapping
@@ -53,6 +54,16 @@ def all_forgotten(cluster: Cluster) -> Iterator[str]:
             yield f"{engine.me.name} still holds {document.entry_count} entries: " + ", ".join(
                 f"{log} {document.count(log)}" for log in document.logs()
             )
+
+
+async def until_all_forgotten(cluster: Cluster, limit_s: float) -> bool:
+    """Polls far less often than `Cluster.until`, because each look decodes the whole archive."""
+    polls = math.ceil(limit_s / 0.25)
+    for _ in range(polls):
+        await asyncio.sleep(limit_s / polls)
+        if not any(all_forgotten(cluster)):
+            return True
+    return False
 
 
 def _is_settled(state: State, task: str) -> bool:

@@ -11,7 +11,7 @@ from tests.runtime.engine import listed
 from tests.runtime.features.effects.room import Room
 from tests.runtime.harness import Lab
 from tests.simulation.forgetting.forgetting import FAR, FORGET_AFTER_S, NEAR, RETENTION_S, SOON, run
-from tests.simulation.forgetting.memory_checkers import all_forgotten
+from tests.simulation.forgetting.memory_checkers import all_forgotten, until_all_forgotten
 from tests.simulation.guards.guarded import Guarded, first_of
 from tests.simulation.mesh import Mesh
 
@@ -72,7 +72,7 @@ class Long:
             mesh.kill("c")
             mesh.ask("both", "a")
             assert await mesh.until(lambda: "reply/both" in mesh.history.outcomes, 10.0)
-            assert await mesh.until(lambda: not any(all_forgotten(mesh)), FORGOTTEN_S), list(all_forgotten(mesh))
+            assert await until_all_forgotten(mesh, FORGOTTEN_S), list(all_forgotten(mesh))
         mesh.start("c")
         assert await mesh.formed()
         await asyncio.sleep(2.0)
@@ -146,7 +146,7 @@ def test_the_log_of_a_replica_that_is_gone_is_looked_after() -> None:
         mesh.kill("c")
         left = mesh.live()[0].ledger.document
         assert left.count("c") > 20
-        assert await mesh.until(lambda: not any(all_forgotten(mesh)), 2 * FORGOTTEN_S), list(all_forgotten(mesh))
+        assert await until_all_forgotten(mesh, 2 * FORGOTTEN_S), list(all_forgotten(mesh))
         assert await mesh.until(lambda: left.count("c") == 0, FORGOTTEN_S)
         assert not mesh.failures
         mesh.start("c")
@@ -210,7 +210,7 @@ def test_all_is_forgotten_wherever_passes_begin_and_end(monkeypatch: Patch) -> N
             mesh.ask(f"m{number}", "abc"[number % 3])
             if number % 30 == 29:
                 await asyncio.sleep(0.4)
-        await mesh.until(lambda: not any(all_forgotten(mesh)), 20.0)
+        await until_all_forgotten(mesh, 20.0)
         return [*all_forgotten(mesh), *(task for engine in mesh.live() for task in engine.ledger.state.tasks)]
 
     assert simulate(scenario) == []

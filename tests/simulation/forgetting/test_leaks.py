@@ -16,7 +16,7 @@ import pytest
 from tests.marks import others_soak
 from tests.runtime.harness import Lab
 from tests.simulation.forgetting.forgetting import FORGET_AFTER_S, RETENTION_S, SOON
-from tests.simulation.forgetting.memory_checkers import all_forgotten, sizes
+from tests.simulation.forgetting.memory_checkers import all_forgotten, sizes, until_all_forgotten
 
 from actonce import Agent, Context, SyncContext
 from actonce.core.errors import SinkRefused
@@ -99,7 +99,7 @@ async def batch(cluster: Cluster, first: int) -> None:
     await asyncio.sleep(1.0)
     cluster.start(names[-1])
     limit_s = RETENTION_S + 8 * FORGET_AFTER_S
-    assert await cluster.until(lambda: not any(all_forgotten(cluster)), limit_s), list(all_forgotten(cluster))
+    assert await until_all_forgotten(cluster, limit_s), list(all_forgotten(cluster))
 
 
 @pytest.fixture(autouse=True)
