@@ -160,6 +160,7 @@ def help_text(words):
     main = importlib.metadata.entry_points(group="console_scripts")["actonce"].load()
     with (
         mock.patch("sys.argv", ["actonce", *words, "--help"]),
+        mock.patch("gc.freeze"),  # this process is not the command's own
         contextlib.redirect_stdout(io.StringIO()) as output,
         contextlib.suppress(SystemExit),
     ):

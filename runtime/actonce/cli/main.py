@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+
 import click
 
 from actonce import __version__
@@ -17,6 +19,9 @@ def commands() -> None:
     The replicas of an agent gossip with each other, agree on who runs each task, and take over from a replica that
     dies. Try `actonce demo`, then start your own agent with `actonce init`.
     """
+    if not gc.isenabled():  # see `main`; click has imported the subcommand by now
+        gc.freeze()
+        gc.enable()
 
 
 commands.add_section(
@@ -80,4 +85,8 @@ def main() -> None:
     outcome is not known yet; 130 Ctrl-C.
     """
     guard_output()
-    commands(prog_name="actonce")
+    gc.disable()  # imports make many permanent objects, and collections over them take an eighth of the start
+    try:
+        commands(prog_name="actonce")
+    finally:
+        gc.enable()
