@@ -7,6 +7,7 @@ import json
 from collections import Counter
 
 import pytest
+from tests.marks import first_is_quick
 from tests.release.rig import FORMATS, NAMES
 
 POLL_WITH_STORED_CURSOR = 'poll {"page": 3}'
@@ -85,6 +86,7 @@ def assert_only_new_work_ran(rig, stored_tasks):
     assert ran == due
 
 
+@pytest.mark.parametrize("fixtures", first_is_quick(FORMATS), ids=lambda folder: folder.name)
 def test_each_folder_opens_alone(rig, expected):
     for name, facts in rig.facts_of_each_folder(made_at=expected["made_at"]).items():
         assert_contains(f"folder {name}", expected["all"] | expected["own"][name], facts)

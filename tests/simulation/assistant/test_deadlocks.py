@@ -4,6 +4,7 @@ import asyncio
 
 import anyio
 import pytest
+from tests.marks import first_is_quick
 from tests.runtime.harness import Lab, run
 
 from actonce import Agent, Concurrency, PayloadInvalid, WaitTimeout
@@ -127,7 +128,7 @@ WORKING = {
 }
 
 
-@pytest.mark.parametrize("names", MESHES)
+@pytest.mark.parametrize("names", first_is_quick(MESHES))
 @pytest.mark.parametrize("program", WORKING)
 def test_what_ends_by_itself_is_not_refused(program, names):
     keyed = {"concurrency": Concurrency(1, key=lambda job: job["user"])}
@@ -166,7 +167,7 @@ async def beside_a_watchdog(ctx, children):
         await ctx.gather(*children)
 
 
-@pytest.mark.parametrize("names", MESHES)
+@pytest.mark.parametrize("names", first_is_quick(MESHES))
 @pytest.mark.parametrize(
     ("how", "warns"),
     [(with_timeout, False), (in_timeout, False), (in_wait_for, False), (in_race, True), (beside_a_watchdog, True)],
@@ -189,6 +190,7 @@ def notes(lab):
     return [step for step in lab.engine("a").ledger.state.steps.values() if read_note(step)[0] is Note.GATHERS]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "most"), [("plain", 0), ("one", 4)])
 def test_a_long_gather_writes_few_notes(kind, most):
     async def scenario():
