@@ -11,9 +11,11 @@ import shutil
 
 import pytest
 from tests.marks import require
+from tests.nats_cluster import NatsCluster
 from tests.release.rig import NAMES, RELEASE_0_2, RELEASE_0_3
 
-pytestmark = pytest.mark.slow
+from actonce.lab.processes import free_port
+from actonce_crdt import VERSION
 
 APPROVALS = {"langgraph": "yes", "pydantic": True, "openai": True}
 """The kind of each framework's turns, and the value that approves one."""
@@ -93,6 +95,7 @@ def continue_work(rig):
     return found | {"ran": sorted(rig.trace())}
 
 
+@pytest.mark.slow
 def test_the_folders_continue_as_a_mesh(rig):
     rig.unpack_data()
     for name in NAMES:
@@ -103,7 +106,27 @@ def test_the_folders_continue_as_a_mesh(rig):
     assert continue_work(rig) == expected(rig, "mesh")
 
 
+@pytest.mark.slow
 def test_a_new_mesh_continues_from_the_export(rig):
     rig.cli("journal", "import", str(rig.fixtures / "export.actonce"), "--data=a", "--agent=kit", "--name=a")
     rig.start("a", "--new")
     assert continue_work(rig) == expected(rig, "export")
+
+
+@pytest.mark.soak
+def test_the_folders_continue_after_a_split(rig):
+    for file in (rig.folder / "agent.py", rig.folder / "earlier.py"):  # a cell refuses that placement
+        file.write_text(file.read_text().replace(', placement="local"', ""))
+    rig.unpack_data()
+    rig.ports["d"] = free_port()
+    at = {name: f"127.0.0.1:{port}" for name, port in rig.ports.items()}
+    with NatsCluster(rig.folder, jetstream=True) as nats:
+        flags = ["--preset=wan", f"--directory={nats.url('cells')}", "--per-cell-limits"]
+        for name in NAMES:
+            rig.start(name, *flags, "--cell=home", f"--advertise={at[name]}", join=NAMES)
+        rig.start("d", *flags, "--cell=two", f"--advertise={at['d']}", "--new")
+        rig.wait_for_route("/readyz")
+        rig.until("the raise", lambda: all(rig.get(name, "/upgrade")["mesh_version"] == VERSION for name in at))
+        rig.cli("cells", "split", f"--at={at['a']}", f"--to={at['d']}")
+        assert {"langgraph/2", "openai/2"} <= {row["task"] for row in rig.get("d", "/tasks")}
+        assert continue_work(rig) == expected(rig, "mesh")
