@@ -16,7 +16,7 @@ from actonce.cli.tls_options import client_tls_options, given_tls
 from actonce.features.cells.split import PAUSE_S, TIMEOUT_S
 
 
-@click.group()
+@click.group(epilog="Example: actonce cells split --at host1:7420 --to host4:7420")
 def cells() -> None:
     """Spread an agent over several meshes."""
 

@@ -181,10 +181,11 @@ def print_facts(facts: dict[str, Any], rows: Sequence[tuple[str, str]], as_json:
 
 def print_rows(rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: bool) -> None:
     """Print rows as JSON, as a table, or as tab-separated lines under a header."""
-    columns = (*columns, "cell") if rows and "cell" in rows[0] else columns
     if as_json:
         print_json(rows)
-    elif on_terminal():
+        return
+    columns = (*columns, "cell") if rows and "cell" in rows[0] else columns
+    if on_terminal():
         print_rendered(table(columns, [[row[name] for name in columns] for row in rows]))
     else:
         print_lines(["\t".join(columns), *("\t".join(cell(row[name]) for name in columns) for row in rows)])

@@ -24,6 +24,7 @@ from actonce.core.settings import PAYLOAD_BYTES_MAX
 from actonce.features.cells.messages import Inspect, Report
 from actonce.features.cells.split import Progress, Split
 
+ASKS_MAX = 2_000
 MOVES = moving("")
 STAYS = next(key for key in "abcdefgh" if slot_of(key) < 120)
 
@@ -96,8 +97,7 @@ def test_after_a_split_the_commands_cover_both_cells(cells, tmp_path):
     assert cells.call(measuring.result, 60) == len(large)
 
     paying = cells.call(cells.home.submit, "pay", None, key=MOVES)
-    while not (doubts := listed("doubts list")):
-        cells.call(anyio.sleep, 0.1)
+    doubts = next(rows for _ in range(ASKS_MAX) if (rows := listed("doubts list")))
     assert listed("posts") == doubts
     assert "0 cells list" in actonce("doubts resolve pay/none --posted", status=1)
     actonce(f"doubts resolve {doubts[0][1]} --posted")

@@ -20,7 +20,10 @@ class Mesh:
     def rows(self, path: str, query: dict[str, str], *, limit: int) -> list[dict[str, Any]]:
         return [{"task": task, "state": state, "ended": "2026-12-01"} for task, state in self.dead.items()]
 
-    def post(self, path: str, body: object) -> dict[str, str]:
+    def spans_cells(self) -> bool:
+        return False
+
+    def post(self, path: str, body: object, *, cell: None) -> dict[str, str]:
         _, order, task = path.split("/")
         if task == "killed":
             raise BrokenOff("it broke off")
