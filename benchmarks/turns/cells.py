@@ -46,7 +46,7 @@ class Size:
 
     splits: Sequence[tuple[str, str]] = (("home", "two"), ("home", "three"), ("two", "four"))
     replicas: int = WORKERS
-    stored_turns: int = 3_000
+    stored_turns: int = 2_000
     rate: float = 15.0
     """Turns a second for each cell."""
     duration_s: float = 7.0
@@ -111,12 +111,12 @@ class Meshes(Rig):
                 await asyncio.sleep(began + len(turns) / rate - time.monotonic())
         return [one.result() for one in turns]
 
-    async def split(self, source: str, target: str, say: Say) -> Figures:
+    async def split(self, source: str, target: str) -> Figures:
         await self.add(target)
         stored = self.turns
         began = time.monotonic()
         sides = self.addresses(source), self.addresses(target)
-        async with open_split(*sides, progress=lambda one: say(f"{one.step}: {one.text}"), secret=None) as split:
+        async with open_split(*sides, progress=lambda _: None, secret=None) as split:
             running = asyncio.create_task(split.run())
             took_s = await self.steadily(2 * self.size.rate, running.done)
             await running
@@ -179,7 +179,8 @@ async def measure(size: Size, say: Say) -> dict[str, Figures]:
         async with Meshes(Path(folder), size, has_cells=True) as meshes:
             await meshes.fill(size.stored_turns)
             for source, target in size.splits:
-                rows[f"{source} into {target}"] = await meshes.split(source, target, say)
+                say(f"cells: splitting {source} into {target}")
+                rows[f"{source} into {target}"] = await meshes.split(source, target)
             await meshes.connect()
             await meshes.fill(size.stored_turns // 10)
             rows[f"{cells} cells, {total:g} turns/s in all"] = await meshes.costs(total)
