@@ -113,11 +113,11 @@ integration_libraries() {
 marked() {
     local variables
     mapfile -t variables <"$scratch/variables"
-    env "${variables[@]}" ACTONCE_RELEASE_SOURCE="$release_source" "$bin/pytest" -m "$@"
+    env "${variables[@]}" ACTONCE_RELEASE_SOURCE="$release_source" "$bin/python" -P -m pytest -m "$@"
 }
 
 # simulate OPTION...: the whole runtime in virtual time, with all faults mixed. Fails on any violated rule, and when a
 # sample of the seeds means something else in another process.
 simulate() {
-    "$bin/actonce" simulate runtime/examples/reply_agent.py:agent --json "$@"
+    "$bin/python" -P -m actonce simulate runtime/examples/reply_agent.py:agent --json "$@"
 }
