@@ -11,6 +11,7 @@ import sys
 import tomllib
 from collections.abc import Callable, Iterator
 from fnmatch import fnmatch
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -122,11 +123,11 @@ def files(root: Path) -> Iterator[Path]:
                 yield path
 
 
-def modules(root: Path, folders: tuple[str, ...]) -> Iterator[tuple[str, ast.Module]]:
+def modules(root: Path, folders: tuple[str, ...]) -> Iterator[tuple[str, str]]:
     for path in files(root):
         name = path.relative_to(root).as_posix()
         if path.suffix == ".py" and name.startswith(tuple(f"{folder}/" for folder in folders)):
-            yield name, ast.parse(path.read_text(encoding="utf-8"), filename=name)
+            yield name, path.read_text(encoding="utf-8")
 
 
 def dotted(name: str) -> str:
@@ -135,10 +136,16 @@ def dotted(name: str) -> str:
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
 
 
-def imports(name: str, tree: ast.Module) -> Iterator[tuple[int, str]]:
+@cache
+def imports(name: str, source: str) -> tuple[tuple[int, str], ...]:
+    """Seven rules ask for them, and parsing takes most of their time."""
+    return tuple(parse_imports(name, source))
+
+
+def parse_imports(name: str, source: str) -> Iterator[tuple[int, str]]:
     """(line, dotted name) of all that is imported, wherever it stands in the file; `from a import b` gives `a.b`."""
     package = dotted(name) if name.endswith("__init__.py") else dotted(name).rpartition(".")[0]
-    for node in ast.walk(tree):
+    for node in ast.walk(ast.parse(source, filename=name)):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name) for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -150,11 +157,11 @@ def imports(name: str, tree: ast.Module) -> Iterator[tuple[int, str]]:
 
 
 def layers(root: Path) -> Iterator[str]:
-    for name, tree in modules(root, SOURCE_ROOTS):
+    for name, source in modules(root, SOURCE_ROOTS):
         own = name.split("/")[1]
         if own not in PACKAGES:  # the examples may import what a user may
             continue
-        for line, imported in imports(name, tree):
+        for line, imported in imports(name, source):
             package = imported.partition(".")[0]
             if package in PACKAGES and package != own and package not in PACKAGES[own]:
                 yield f"{name}:{line}: {own} may not import {package}"
@@ -162,16 +169,16 @@ def layers(root: Path) -> Iterator[str]:
 
 def runtime_graph(root: Path) -> dict[str, dict[str, int]]:
     """Module -> the runtime modules that it imports -> the line. A submodule wins over a name in its package."""
-    trees = {dotted(name): (name, tree) for name, tree in modules(root, ("runtime/actonce",))}
-    graph: dict[str, dict[str, int]] = {module: {} for module in trees}
-    for module, (name, tree) in trees.items():
-        for line, imported in imports(name, tree):
+    sources = {dotted(name): (name, source) for name, source in modules(root, ("runtime/actonce",))}
+    graph: dict[str, dict[str, int]] = {module: {} for module in sources}
+    for module, (name, source) in sources.items():
+        for line, imported in imports(name, source):
             if imported.partition(".")[0] != "actonce":
                 continue
             target = imported
-            while target not in trees and "." in target:
+            while target not in sources and "." in target:
                 target = target.rpartition(".")[0]
-            if target in trees and target != module:
+            if target in sources and target != module:
                 graph[module].setdefault(target, line)
     return graph
 
@@ -211,10 +218,10 @@ def banned_imports(root: Path) -> Iterator[str]:
     lint = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))["tool"]["ruff"]["lint"]
     banned = tuple(lint["flake8-tidy-imports"]["banned-api"])
     edges = [pattern for pattern, rules in lint["per-file-ignores"].items() if "TID251" in rules]
-    for name, tree in modules(root, SOURCE_ROOTS):
+    for name, source in modules(root, SOURCE_ROOTS):
         if any(fnmatch(name, pattern) for pattern in edges):
             continue
-        for line, imported in imports(name, tree):
+        for line, imported in imports(name, source):
             if any(imported == api or imported.startswith(f"{api}.") for api in banned):
                 yield f"{name}:{line}: imports {imported}; only the edge modules of pyproject.toml may"
 
@@ -222,8 +229,8 @@ def banned_imports(root: Path) -> Iterator[str]:
 def reaching_through_engine(root: Path) -> Iterator[str]:
     """The server and the CLI use `Queries` and `Commands`. Of the engine itself they may only call the life cycle."""
     life_cycle = {"start", "when_settled", "drain", "stop"}
-    for name, tree in modules(root, ("runtime/actonce/server", "runtime/actonce/cli")):
-        for node in ast.walk(tree):
+    for name, source in modules(root, ("runtime/actonce/server", "runtime/actonce/cli")):
+        for node in ast.walk(ast.parse(source, filename=name)):
             if not isinstance(node, ast.Attribute) or node.attr in life_cycle:
                 continue
             if ast.unparse(node.value).rpartition(".")[2] in ("engine", "_engine"):
@@ -232,11 +239,11 @@ def reaching_through_engine(root: Path) -> Iterator[str]:
 
 def resident_tasks(root: Path) -> Iterator[str]:
     """Outside storage the table of tasks in RAM has one name, and few readers."""
-    for name, tree in modules(root, ("runtime/actonce",)):
+    for name, source in modules(root, ("runtime/actonce",)):
         short = name.removeprefix("runtime/actonce/")
         if short.startswith("storage/"):
             continue
-        nodes = list(ast.walk(tree))
+        nodes = list(ast.walk(ast.parse(source, filename=name)))
         copies = (node for node in nodes if isinstance(node, ast.Assign) and isinstance(node.value, ast.Attribute))
         aliases = {(ast.unparse(node.targets[0]), ast.unparse(node.value)) for node in copies}
         for node in nodes:
@@ -257,8 +264,8 @@ def undeclared(root: Path) -> Iterator[str]:
     declared = {re.split(r"[^\w-]", one)[0].removesuffix("-py") for one in needed}
     declared = {IMPORT_NAMES.get(one, one.replace("-", "_")) for one in declared}
     known = {*PACKAGES, *sys.stdlib_module_names, "annotationlib", *declared}  # standard from Python 3.14 on
-    for name, tree in modules(root, SOURCE_ROOTS):
-        for line, imported in imports(name, tree):
+    for name, source in modules(root, SOURCE_ROOTS):
+        for line, imported in imports(name, source):
             if imported.partition(".")[0] not in known:
                 yield f"{name}:{line}: imports {imported}, which pyproject.toml does not ask for"
 
@@ -266,13 +273,13 @@ def undeclared(root: Path) -> Iterator[str]:
 def sleeping_tests(root: Path) -> Iterator[str]:
     """`sleep(0)` is a yield, not a wait."""
     clocks = {"time", "asyncio", "anyio", "trio"}
-    for name, tree in modules(root, ("tests",)):
-        if name.startswith(VIRTUAL_TIME + REAL_FAULTS + BLACK_BOX + RELEASED_AGENTS):
+    for name, source in modules(root, ("tests",)):
+        if name.startswith(VIRTUAL_TIME + REAL_FAULTS + BLACK_BOX + RELEASED_AGENTS) or "sleep" not in source:
             continue
-        for line, imported in imports(name, tree):
+        for line, imported in imports(name, source):
             if imported.partition(".")[0] in clocks and imported.endswith(".sleep"):
                 yield f"{name}:{line}: import the module, not its sleep"
-        for node in ast.walk(tree):
+        for node in ast.walk(ast.parse(source, filename=name)):
             if not (isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr == "sleep"):
                 continue
             yields = [ast.unparse(argument) for argument in node.args] == ["0"]
@@ -282,8 +289,8 @@ def sleeping_tests(root: Path) -> Iterator[str]:
 
 def imported_tests(root: Path) -> Iterator[str]:
     """What several simulation tests share belongs in a module without tests."""
-    for name, tree in modules(root, ("tests",)):
-        for line, imported in imports(name, tree):
+    for name, source in modules(root, ("tests",)):
+        for line, imported in imports(name, source):
             is_simulation = name.startswith("tests/simulation/") or imported.startswith("tests.simulation.")
             if is_simulation and any(part.startswith("test_") for part in imported.split(".")):
                 yield f"{name}:{line}: imports {imported}; move it out of the test module"
