@@ -6,8 +6,8 @@ import shutil
 
 import anyio
 import pytest
-from tests.cells.callers import BLOB, Callers
-from tests.cells.rig import Cells
+from tests.lab.cells.callers import BLOB, Callers
+from tests.lab.cells.rig import Cells
 from tests.processes import WAIT_S
 from tests.simulation.cells.chatting import people
 

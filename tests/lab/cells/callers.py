@@ -5,7 +5,7 @@ from collections import Counter, defaultdict
 from contextlib import asynccontextmanager, closing, suppress
 
 import anyio
-from tests.cells.rig import SECRET
+from tests.lab.cells.rig import SECRET
 from tests.processes import WAIT_S
 
 from actonce import Client
