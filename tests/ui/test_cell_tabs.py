@@ -1,6 +1,5 @@
 """The dashboard shows all cells, and switches between them."""
 
-
 import pytest
 from tests.nats_cluster import NatsCluster
 from tests.processes import Process, Replicas
