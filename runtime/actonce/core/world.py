@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable, Coroutine
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any, Protocol
 
@@ -182,6 +183,10 @@ class World(HandlerWorld, Protocol):
 
     def new_id(self) -> str:
         """A fresh id that no replica ever made before: 26 letters and digits, roughly ordered by time."""
+        ...
+
+    def new_mutex(self) -> AbstractContextManager[object]:
+        """A reentrant lock, for state that the threads of handlers read."""
         ...
 
     def call_soon(self, call: Callable[[], None]) -> None:

@@ -967,6 +967,7 @@ class Parts:
 
         # Features
         self.corrector.work_found.subscribe(wake)
+        self.ledger.correcting.subscribe(self._correct_memory)
         self.services.steps.recorded.subscribe(self.streams.step_recorded)
         self.services.steps.replayed.subscribe(self.streams.step_replayed)
         self.stream_router.requested.subscribe(self.streams.requested)
@@ -1006,6 +1007,10 @@ class Parts:
 
     def _rescan_reminders(self) -> None:
         self.claims.changed(self.turns.reminders())
+
+    def _correct_memory(self) -> None:
+        if not self.gate.shut:
+            self.corrector.pump()
 
     def _distribute_changes(self, keys: list[str]) -> None:
         if self.ledger.slots.layout is not None:

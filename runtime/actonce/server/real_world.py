@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+import threading
 import time
 from collections.abc import Callable
 
@@ -71,6 +72,9 @@ class RealWorld:
 
     def new_id(self) -> str:
         return make_ulid(time.time(), os.urandom(ENTROPY_BYTES))
+
+    def new_mutex(self) -> threading.RLock:
+        return threading.RLock()
 
     def call_soon(self, call: Callable[[], None]) -> None:
         self._loop.call_soon(call)

@@ -112,6 +112,10 @@ class Ledger:
         """The entry keys that changed, after each local write or integrated update."""
         self.integrated: Event[[bytes, tuple[int, ...]]] = Event()
         """A peer's update that brought entries, and the client ids of their authors. Precedes `changed`."""
+        self.correcting: Event[[]] = Event()
+        """A peer's update has been read. Follows `changed`, and subscribers may write."""
+        self.integration_lock = world.new_mutex()
+        """Held until `correcting` has ended. A thread that takes it sees an update whole, and with its corrections."""
         self.written: Event[[Record]] = Event()
         """`write` has added this entry. Precedes `changed`."""
         self.persisted: Event[[bytes]] = Event()
@@ -559,12 +563,14 @@ class Ledger:
             if beside:
                 self._append(beside, nothing)
             return
-        keys = self._fold(change)
-        self._append([Row("update", change.update), *beside], nothing)
-        self.journal_bytes += len(change.update)
-        self.forgotten += [entry.log for entry in change.added].count(self.name)
-        self.integrated.emit(change.update, change.advanced)
-        self.changed.emit(self._with_loaded(keys))
+        with self.integration_lock:
+            keys = self._fold(change)
+            self._append([Row("update", change.update), *beside], nothing)
+            self.journal_bytes += len(change.update)
+            self.forgotten += [entry.log for entry in change.added].count(self.name)
+            self.integrated.emit(change.update, change.advanced)
+            self.changed.emit(self._with_loaded(keys))
+            self.correcting.emit()
         if self.eraser.news:
             self.erasure_read.emit()
 

@@ -3,6 +3,7 @@
 import math
 import random
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 
 import pytest
@@ -36,6 +37,9 @@ class Bench:
 
     def wall(self) -> float:
         return self.wall_s
+
+    def new_mutex(self):
+        return nullcontext()
 
     def call_soon(self, call: Callable[[], None]) -> None:
         self.soon.append(call)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -104,6 +105,8 @@ def long_partition(settings: Settings = LAN) -> None:
         if settings is EAGER_ARCHIVE:  # both outcomes arrive in rows
             await lab.archived("a")
             await lab.archived("b", "c")
+            for peer in "bc":  # or the links would still deliver the updates that they hold
+                lab.network.drop("a", peer)
         await lab.healed()
         assert len(lab.history.commits) == 10
         assert_counted_once(lab, 5)
@@ -122,6 +125,47 @@ def test_a_replica_is_killed_just_after_its_handler_returned(settings: Settings)
 
 def test_a_replica_is_stopped_just_after_its_handler_returned() -> None:
     killed_after_return(how="stop")
+
+
+def test_a_handler_never_reads_the_writes_of_two_outcomes() -> None:
+    async def scenario() -> None:
+        lab = MemoryLab("abc", LAN, agent=counting_agent())
+        await run_on_every_side(lab, 1, "a", "bc")
+        ledger = lab.engine("b").ledger
+        memory = lab.view("b")
+        counts = []
+        readers = []
+        integrate = ledger.integrate
+
+        def read_meanwhile(keys):
+            for read in (lambda: len(memory.list("log")), lambda: memory.counter("n").value) * ("count/0" in keys):
+                readers.append(threading.Thread(target=lambda read=read: counts.append(read())))
+                readers[-1].start()
+                readers[-1].join(0.05)
+
+        def integrate_and_let_read(*arguments, **options):
+            integrate(*arguments, **options)
+            for reader in readers:
+                reader.join()
+
+        ledger.changed.subscribe(read_meanwhile)
+        ledger.integrate = integrate_and_let_read
+        await lab.healed()
+        assert set(counts) == {1}
+
+    run(scenario)
+
+
+def test_an_iteration_keeps_its_items_when_their_outcome_loses() -> None:
+    async def scenario() -> None:
+        lab = MemoryLab("abc", LAN, agent=counting_agent())
+        await run_on_every_side(lab, 3, "a", "bc")
+        begun = [iter(lab.view(name).list("log")) for name in "ab"]
+        assert all(map(next, begun))
+        await lab.healed()
+        assert [len(list(rest)) for rest in begun] == [2, 2]
+
+    run(scenario)
 
 
 @pytest.mark.slow

@@ -168,7 +168,7 @@ class Memory:
         self._journal = journal
         self._wall = wall
         self.texts = texts
-        self.store = MemoryStore(ledger.state, ledger.archive)
+        self.store = MemoryStore(ledger.state, ledger.archive, ledger.integration_lock)
 
     @property
     def is_archived(self) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterator
+from contextlib import AbstractContextManager, nullcontext
 from itertools import groupby, islice
 
 from actonce.core.archive import ArchiveRow, RowFlag
@@ -51,15 +52,22 @@ class MemoryStore:
     A read that needs a damaged row raises `ArchiveDamaged`. With `partial`, it returns what is left instead.
     """
 
-    def __init__(self, state: State, archive: Archive | None = None) -> None:
+    def __init__(
+        self,
+        state: State,
+        archive: Archive | None = None,
+        integration_lock: AbstractContextManager[object] | None = None,
+    ) -> None:
         self.state = state
         self._archive = archive
+        self._integration_lock = integration_lock or nullcontext()
 
     # Single keys
 
     def cell(self, key: str, *, partial: bool = False) -> CellState:
         """The state of a place."""
-        recent = self.state.cells.get(key, _NO_CELLS)
+        with self._integration_lock:
+            recent = self.state.cells.get(key, _NO_CELLS)
         joined = _join_row(recent, self._row(key), partial=partial)
         parsed = parse_place(key)
         return without(joined, self.clears(parsed[0], parsed[1], partial=partial)) if parsed is not None else joined
@@ -67,7 +75,8 @@ class MemoryStore:
     def tally(self, name: str, *, partial: bool = False) -> TallyState:
         """The state of a counter."""
         key = place("c", name)
-        recent = self.state.tallies.get(key, TallyState())
+        with self._integration_lock:
+            recent = self.state.tallies.get(key, TallyState())
         archived = [one for one in _records(self._row(key), partial=partial) if isinstance(one, Tally | Void)]
         return join_tallies(recent, lift_tallies(archived)) if archived else recent
 
@@ -122,7 +131,9 @@ class MemoryStore:
         above, below = row_range(shape, name)
         if after:
             above, below = (above, memory_key(prefix + after)) if reverse else (memory_key(prefix + after), below)
-        keys = sorted(self.state.places(shape, name), reverse=reverse)
+        with self._integration_lock:
+            keys = sorted(self.state.places(shape, name), reverse=reverse)
+            snapshot = dict(zip(keys, map(self.state.cells.get, keys), strict=True))
         recent = ((key, None) for key in keys if above < memory_key(key) < below)
         rows = self._archive.live_rows(above, below, reverse=reverse) if self._archive is not None else ()
         erasure = self._erasing(prefix)
@@ -132,9 +143,8 @@ class MemoryStore:
         for key, found in groupby(merged, key=_first):
             row = next(found)[1]
             if row is None:  # it was in the document, and may have moved since the page was read
-                state = _join_row(self.state.cells.get(key, _NO_CELLS), self._row(key))
-            else:
-                state = _join_row(_NO_CELLS, row)
+                row = self._row(key)
+            state = _join_row(snapshot.get(key) or _NO_CELLS, row)
             clears = clears or self.clears(shape, name)
             yield key[len(prefix) :], without(state, clears)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections import deque
 from collections.abc import Callable
 from contextvars import copy_context
@@ -101,6 +102,9 @@ class Process:
             call()
         except Crash:
             self.kill()
+
+    def new_mutex(self) -> threading.RLock:
+        return threading.RLock()
 
     def call_soon(self, call: Callable[[], None]) -> None:
         self.loop.call_soon(self.guard, call, context=self._context)
