@@ -10,7 +10,8 @@ from actonce.core.errors import ConfigError, ReplicaFailed
 from actonce.core.lock_service import LockError
 from actonce.core.naming import check_name
 from actonce.core.placement import Way
-from actonce.features.cells.directory import Directory, follow
+from actonce.features.cells.directory import Directory
+from actonce.features.cells.following import follow
 from actonce.features.cells.service import Cell
 from actonce.locks.directory import open_directory
 from actonce.model.agent import Agent

@@ -220,6 +220,20 @@ def test_an_aborted_split_leaves_nothing_in_the_target():
     simulate(scenario)
 
 
+def test_a_purge_that_does_not_end_times_out_and_can_be_finished(monkeypatch):
+    async def scenario():
+        chats = await Chats().begin("a", "d")
+        await chats.result(ADA, await chats.say(ADA))
+        with monkeypatch.context() as patch, anyio.fail_after(60):
+            patch.setattr(chats.engine("a").purge, "tick", lambda caught_up: None)
+            with pytest.raises(NotSettled, match="still removing the moved data from a"):
+                await chats.split(timeout_s=5)
+        assert (await chats.split()).move is None
+        assert chats.holders(f"text{ADA}-") == ["d"]
+
+    simulate(scenario)
+
+
 def test_tasks_below_the_floor_move_without_becoming_late():
     async def scenario():
         chats = await Chats(settings=replace(EAGER, forget_after_s=60.0)).begin("a", "d")

@@ -8,6 +8,9 @@ from msgspec import Struct
 
 from actonce.core.cells import Layout
 
+MESH_ROW = "s"
+"""The tokens, and the floors under which late tasks stay late. It goes last, or pinned tasks could expire."""
+
 
 class Row(Struct, frozen=True, array_like=True):
     """All that is stored under one key: a task, a place in memory, a text or a blob."""

@@ -12,7 +12,7 @@ from hashlib import blake2b
 from msgspec import msgpack, structs
 
 from actonce.core.errors import ArchiveDamaged, NeedsUpgrade
-from actonce.features.cells.messages import Listing, Row
+from actonce.features.cells.messages import MESH_ROW, Listing, Row
 from actonce.features.memory.scopes import is_index
 from actonce.mesh.texts import Texts
 from actonce.storage.archive_rows import Contents, is_task_key, memory_key, read_contents, subject, task_key
@@ -25,8 +25,6 @@ from actonce_crdt.erasure.stubs import stub
 LISTED_MAX = 1_000
 TEXT = "x"
 """With the prefixes of the archive's rows, begins a key."""
-MESH_ROW = "s"
-"""The tokens, and the floors under which late tasks stay late. It goes last, or pinned tasks could expire."""
 
 
 class MovingRows:

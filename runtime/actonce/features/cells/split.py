@@ -13,8 +13,7 @@ from actonce.core.cells import HOME, HOME_SLOT, SLOTS, Layout, Move, Phase
 from actonce.core.errors import ActonceError, ArchiveDamaged, ConfigError, NotSettled, WrongState
 from actonce.core.lock_service import LockConflict, LockUnreachable
 from actonce.features.cells.directory import Directory
-from actonce.features.cells.messages import Report
-from actonce.features.cells.rows import MESH_ROW
+from actonce.features.cells.messages import MESH_ROW, Report
 from actonce.features.cells.sides import Ask, Copy, Side, check_obstacles
 
 PAUSE_S = 10.0
@@ -115,11 +114,16 @@ class Split:
         if move.phase is not Phase.SWITCHED:
             layout = await self._move(structs.replace(layout, move=structs.replace(move, pause_s=self._pause_s)))
         await self._target.any(layout)
-        while names := [one.replica for one in await self._source.all(layout) if not one.is_purged]:
-            self._advanced_at = anyio.current_time()
-            self._progress(Progress(Phase.SWITCHED, f"removing the moved data from {', '.join(names)}"))
-            await anyio.sleep(RETRY_S)
+        await self._until_purged(layout)
         return self._done(await self._publish(layout.without_move()), move.target)
+
+    async def _until_purged(self, layout: Layout) -> None:
+        while names := [one.replica for one in await self._source.all(layout) if not one.is_purged]:
+            doing = f"removing the moved data from {', '.join(names)}"
+            if anyio.current_time() - self._advanced_at > self._timeout_s:
+                raise NotSettled(f"both cells serve, and the source is still {doing}")
+            self._progress(Progress(Phase.SWITCHED, doing))
+            await anyio.sleep(RETRY_S)
 
     def _done(self, layout: Layout, cell: str) -> Layout:
         self._progress(Progress("done", f"cell {cell} serves {len(layout.slots_of(cell))} of {SLOTS} slots"))
@@ -179,6 +183,7 @@ class Split:
             raise NotSettled(
                 f"the switch takes over {self._pause_s:g} s: lower the load, or raise --max-pause"
             ) from None
+        self._advanced_at = anyio.current_time()
         self._progress(Progress(Phase.SWITCHED, f"they paused for {anyio.current_time() - began:.1f} s"))
         return layout
 
