@@ -147,6 +147,7 @@ FIELDS: dict[str, tuple[Rule, ...]] = {
     "trace": (maybe(is_key), flag, is_key, maybe(is_key)),
     "turn": (maybe(is_key), flag, is_key, stamp, maybe(is_key), count),
     "token": (maybe(is_key), flag, blob, maybe(is_key), is_keys, maybe(is_key), count, count, flag),
+    "layout": (maybe(is_key), flag, is_name, number, count, blob),
     "departure": (maybe(is_key), flag, count, choice("evicted", "removed", "retired")),
     "version": (number,),
     "upgrade": (number, count, choice("pending", "agreed", "retired")),

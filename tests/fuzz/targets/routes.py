@@ -50,6 +50,7 @@ RESUME = {"interruptId": "chat/open#1", "status": "resolved", "payload": {"appro
 REQUESTS = [
     *map(request, ("GET /status", "GET /metrics", "GET /schedules", "GET /quota", "GET /roster", "GET /upgrade")),
     *map(request, ("GET /report", "GET /control", "GET /healthz", "GET /readyz", "GET /whoami", "GET /tokens")),
+    request("GET /cells"),
     request("GET /tasks?kind=echo&state=done&since=2020-01-01T00:00:00Z&until=1900000000&limit=2"),
     request(f"GET /tasks?waiting_for=signal&cursor={CURSOR}"),
     request(f"GET /posts?kind=echo&limit=5&cursor={CURSOR}"),
