@@ -11,7 +11,7 @@
 
 import gc
 import signal
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
@@ -35,6 +35,12 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # in the background job o
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(costs)
     pluginmanager.register(seeds)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_xdist_auto_num_workers() -> Generator[None, int, int]:
+    """One more than there are cores, since a third of the tests' time is spent waiting for sockets and processes."""
+    return (yield) + 1
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:

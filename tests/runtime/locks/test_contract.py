@@ -46,6 +46,7 @@ class TestSimulated(LockContract):
         return SimBench(1)
 
 
+@pytest.mark.slow
 class TestNats(LockContract):
     @pytest.fixture
     def bench(self, tmp_path: Path) -> Iterator[LockBench]:
