@@ -131,7 +131,7 @@ class Chats(Deployment):
             await self.anywhere(person, lambda to, reply: to.signal(reply, **signal))
 
     def in_s(self, seconds):
-        return self.live()[0].world.wall() + seconds
+        return self.engine("a").world.wall() + seconds
 
     async def chat(self, person, is_over):
         while not is_over():
