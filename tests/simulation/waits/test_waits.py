@@ -10,7 +10,7 @@ import pytest
 from tests.marks import first_is_quick
 from tests.simulation.waits.waiting import ARCHIVING, DAY_S, MIXED, QUICK, Desk, agent_maker
 
-from actonce import KeyReused, NeedsUpgrade, NoSuchTask, PayloadInvalid, WrongState
+from actonce import KeyReused, NeedsUpgrade, NoSuchTask, NotSettled, PayloadInvalid, WrongState
 from actonce.engine.status.reporting import explain
 from actonce.features.waits import service, signals
 from actonce.guards import fenced
@@ -281,6 +281,38 @@ async def test_an_uncaught_timeout_is_final_and_a_retry_by_hand_waits_anew():
     desk.skip_time(3600)
     assert await desk.outcome(task) == "yes"
     assert desk.bodies() == ["may I?"]
+
+
+async def restarted_without_its_peer():
+    desk = await Desk(names="ab").form()
+    task = desk.put("approve")
+    await desk.asleep(task)
+    desk.kill("a")
+    desk.kill("b")
+    desk.start("a")
+    return desk, task
+
+
+@in_simulation
+async def test_a_signal_waits_while_its_replica_catches_up():
+    desk, task = await restarted_without_its_peer()
+    replies = desk.signal("a", task, "approval", "yes")
+    await asyncio.sleep(QUICK.submit_timeout_s / 2)
+    desk.start("b")
+    await desk.sure(lambda: replies)
+    assert replies == [True]
+    assert await desk.outcome(task) == "yes"
+
+
+@in_simulation
+async def test_a_signal_that_timed_out_is_not_delivered_later():
+    desk, task = await restarted_without_its_peer()
+    assert isinstance(await desk.send(task, "yes"), NotSettled)
+    desk.start("b")
+    await desk.settle()
+    await asyncio.sleep(1)
+    assert await desk.send(task, "no") is True
+    assert await desk.outcome(task) == "no"
 
 
 @in_simulation

@@ -172,10 +172,15 @@ class Signals:
             self._confirm_repeat(request)
 
     def _await_task(self, request: _Request) -> None:
-        """A submission is acknowledged when one peer has it, so it may still be on its way here."""
-        if self._world.now() < request.began_at + self._settings.contact_window_s:
+        """A submission is acknowledged when one peer has it, so it may still be on its way here.
+
+        A replica that is catching up gets as long as for a submission: alone, it needs a whole contact window.
+        """
+        is_catching_up = self._membership.settled is None
+        limit_s = self._settings.submit_timeout_s if is_catching_up else self._settings.contact_window_s
+        if self._world.now() < request.began_at + limit_s:
             self._attempt_later(request)
-        elif self._membership.settled is None:
+        elif is_catching_up:
             raise NotSettled("this replica has not caught up: send the signal to another one, or in a moment")
         else:
             hint = "" if "/" in request.task else ": a task is named KIND/KEY"
