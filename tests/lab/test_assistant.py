@@ -1,6 +1,7 @@
 """Merges, stops, failures and reminders on real processes, with a join, a kill and a stop."""
 
 import json
+import os
 import signal
 import time
 from collections import Counter
@@ -56,7 +57,8 @@ def hold_the_chats(rig, users):
         rig.start("a", FLAG, join="bc")
 
     def stop():
-        rig.processes["b"].send_signal(signal.SIGSTOP)
+        rig.processes["b"].send_signal(signal.SIGUSR2)  # the agent then raises SIGSTOP
+        rig.until("the stop", lambda: os.waitid(os.P_PID, rig.processes["b"].pid, os.WSTOPPED | os.WNOHANG))
         time.sleep(STOP_S)
         rig.processes["b"].send_signal(signal.SIGCONT)
 

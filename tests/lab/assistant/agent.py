@@ -1,6 +1,8 @@
 """The agent of `tests/lab/test_assistant.py`. Its room is a file that keeps duplicates."""
 
+import asyncio
 import json
+import signal
 import time
 from pathlib import Path
 
@@ -12,8 +14,19 @@ ROOM = Path("room.jsonl")
 agent = Agent("assistant")
 
 
+def stop_between_callbacks(*_):
+    """A SIGSTOP from outside could land between the gate and the file, which only a sink with a fence survives.
+
+    `tests/lab/test_stops.py` covers stops at any moment.
+    """
+    asyncio.get_running_loop().call_soon_threadsafe(signal.raise_signal, signal.SIGSTOP)
+
+
+signal.signal(signal.SIGUSR2, stop_between_callbacks)
+
+
 async def publish(body, key):
-    """Async, so that no switch of threads lies between the gate and the file."""
+    """Async, so that the gate and the write are in one callback of the handler loop."""
     with ROOM.open("a") as room:  # noqa: ASYNC230
         room.write(json.dumps({"key": key, "at": time.time(), **body}) + "\n")
 
