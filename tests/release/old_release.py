@@ -43,6 +43,10 @@ RELEASES = {
         commit="f601e1a912d07dcea7b302326de14d5ed8c52ac6",
         digest="74795ed4462d4acb9048278e3fbe2407bec99dfd27905f60e6856582986f1811",
     ),
+    "0.4.0": Release(
+        commit="00536a92d4bd763cb20d7adbeef63a042244fb7b",
+        digest="afa689411853413e7983724febde863af833be7a3d7c1f0fd79412de45e0c06f",
+    ),
 }
 
 
