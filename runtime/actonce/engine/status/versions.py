@@ -15,6 +15,7 @@ UNTIL_RAISED = {
     1: "history stays in RAM and the old size limits apply",
     2: "typed values lose their unset and excluded fields, and are validated again when they are read",
     3: "tasks also store the replay records that older releases need",
+    4: "tasks store their records and payloads in the forms that release 0.4.0 reads",
 }
 """What a mesh lacks at each earlier version."""
 
