@@ -33,7 +33,7 @@ from actonce.model.webhooks import Webhook
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 OnDoubt = Literal["resend", "skip", "ask"]
-OnChanged = Literal["fail", "hold", "restart", "keep"]
+OnChanged = Literal["fail", "hold", "restart", "keep", "adapt"]
 ExecutorName = Literal["inline", "process"]
 GuardName = Literal["available", "majority", "fenced"]
 GUARDS: tuple[GuardName, ...] = ("available", "majority", "fenced")
@@ -223,7 +223,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 ones, as after a code update. "fail" fails the task, and its outcome names the place; "hold" keeps it
                 open until a rollback, a fix or an operator lets it continue; "restart" runs the steps again, except
                 those up to its last wait for a signal or a message (effects already performed are still not
-                repeated); "keep" uses the result recorded under each name, wherever that step now comes.
+                repeated); "keep" uses the result recorded under each name, wherever that step now comes; "adapt"
+                does so too, but fails the task rather than make a new post, effect or child before a recorded one.
             placement: which replica takes the tasks. "spread": all replicas share them. "primary": the replica with the
                 highest --priority takes all, and the others stand by. "local": the replica that received the task, so
                 the same key submitted on two replicas is two tasks. "region=NAME": replicas started with --region NAME
@@ -329,8 +330,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
             raise ConfigError(f"retries={retries!r}: the number of further attempts is a whole number, 0 or more")
         if on_doubt not in ("resend", "skip", "ask"):
             raise ConfigError(f"on_doubt={on_doubt!r}: use 'resend', 'skip' or 'ask'")
-        if on_changed not in ("fail", "hold", "restart", "keep"):
-            raise ConfigError(f"on_changed={on_changed!r}: use 'fail', 'hold', 'restart' or 'keep'")
+        if on_changed not in ("fail", "hold", "restart", "keep", "adapt"):
+            raise ConfigError(f"on_changed={on_changed!r}: use 'adapt', 'fail', 'hold', 'restart' or 'keep'")
         if guard not in GUARDS:
             raise ConfigError(f"guard={guard!r}: use {' or '.join(map(repr, GUARDS))}")
         if executor not in ("inline", "process"):

@@ -1,0 +1,76 @@
+"""Tells a timestamp that has only followed the clock, as `datetime.now()` does, from another date. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+TOLERANCE_S = 120.0
+"""A timestamp may lack its seconds, and the clocks of two replicas may differ."""
+NEAR_S = 366 * 86_400
+"""A number that is further than this from the present is no Unix time, but an amount or an id."""
+
+_ISO_TIME = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:?\d\d)?)")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Clock:
+    """How the wall clock has moved since an earlier run recorded a value."""
+
+    now_s: float
+    elapsed_s: float
+    lead_s: float = 0.0
+    """How long before that the earlier run may have read the clock."""
+
+    def explains(self, old: object, new: object) -> bool:
+        """Whether these are timestamps, and the second is later by the time that has passed, or only by a moment."""
+        old_s, new_s = self._seconds(old), self._seconds(new)
+        if old_s is None or new_s is None:
+            return False
+        late_s = new_s - old_s - self.elapsed_s
+        return 0 <= new_s - old_s <= TOLERANCE_S or -TOLERANCE_S <= late_s <= self.lead_s + TOLERANCE_S
+
+    def _seconds(self, value: object) -> float | None:
+        if isinstance(value, int | float):
+            return next((value / unit for unit in (1, 1000) if abs(value / unit - self.now_s) < NEAR_S), None)
+        try:
+            time = datetime.fromisoformat(value) if isinstance(value, str) and _ISO_TIME.fullmatch(value) else None
+        except ValueError:
+            return None
+        return time and time.replace(tzinfo=time.tzinfo or UTC).timestamp()
+
+    def set_back(self, old: Iterable[object], new: Iterable[object]) -> list[object]:
+        """The new scalars, with the old timestamp wherever the clock explains the difference."""
+        earlier = (part for part in _parts(old) if self._seconds(part) is not None)
+        found = []
+        for part in _parts(new):
+            counterpart = None if self._seconds(part) is None else next(earlier, None)
+            found.append(counterpart if self.explains(counterpart, part) else part)
+        return found
+
+
+def same_but_for_clock(old: object, new: object, *, elapsed_s: float, now_s: float, lead_s: float = 0.0) -> bool:
+    """Whether two plain values differ only in timestamps that have followed the clock. See `Clock`."""
+    clock = Clock(now_s=now_s, elapsed_s=elapsed_s, lead_s=lead_s)
+    return clock.set_back(_scalars(old), _scalars(new)) == list(_parts(_scalars(old)))
+
+
+def _parts(scalars: Iterable[object]) -> Iterator[object]:
+    """A timestamp inside a text is a part of its own."""
+    for scalar in scalars:
+        yield from _ISO_TIME.split(scalar) if isinstance(scalar, str) else [scalar]
+
+
+def _scalars(value: object) -> Iterator[object]:
+    """With the keys and the size of each container, so that equal scalars mean equal values."""
+    if isinstance(value, dict):
+        yield dict
+        value = sorted(value.items(), key=lambda item: str(item[0]))
+    if isinstance(value, list | tuple):
+        yield (list, len(value))
+        for item in value:
+            yield from _scalars(item)
+    else:
+        yield value.isoformat() if isinstance(value, datetime) else value
