@@ -24,11 +24,11 @@ from actonce.core.world import RunAsync
 from actonce.engine.backend import Backend, LocalBackend
 from actonce.engine.context_calls import Calls, Child
 from actonce.engine.eager import eager
+from actonce.features.changes.run_state import RunState
 from actonce.features.conversations.api import Conversation
 from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending, SyncSpending
-from actonce.features.run_state.steps import RunState
 from actonce.features.schedules.definitions import Arguments, pack_scheduled
 from actonce.features.steps.api import awaited, inside
 from actonce.features.steps.diagnostics import Began, Observation

@@ -12,7 +12,7 @@ from typing import Any
 
 from actonce.core.values.annotations import is_model, is_pydantic_model
 from actonce.core.values.exact.classes import model_class
-from actonce.features.run_state import tables
+from actonce.features.changes import tables
 from actonce.features.steps import arguments
 
 ATOMS = frozenset((str, int, float, bool, bytes, type(None)))

@@ -12,11 +12,11 @@ from contextlib import suppress
 from operator import eq, is_
 from typing import Any, NamedTuple
 
-from actonce.features.run_state import tables
-from actonce.features.run_state.encoding import BYTES_MAX, Decoder, Encoder, Unstorable
-from actonce.features.run_state.objects import Kind, attributes_of, content_of, kind_of, kind_of_root, set_attribute
-from actonce.features.run_state.paths import Node, follow
-from actonce.features.run_state.sharing import Shared
+from actonce.features.changes import tables
+from actonce.features.changes.encoding import BYTES_MAX, Decoder, Encoder, Unstorable
+from actonce.features.changes.objects import Kind, attributes_of, content_of, kind_of, kind_of_root, set_attribute
+from actonce.features.changes.paths import Node, follow
+from actonce.features.changes.sharing import Shared
 
 Place = tuple[int, object]
 """The id of a container, and a key in it; None for all of a sequence or a table."""

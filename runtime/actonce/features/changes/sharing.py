@@ -14,9 +14,9 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Any
 
-from actonce.features.run_state.encoding import module_name
-from actonce.features.run_state.objects import Kind, add_app_package, content_of, is_of_app, kind_of, package_of
-from actonce.features.run_state.paths import Node
+from actonce.features.changes.encoding import module_name
+from actonce.features.changes.objects import Kind, add_app_package, content_of, is_of_app, kind_of, package_of
+from actonce.features.changes.paths import Node
 from actonce.features.steps.identity import captured
 
 VALUES_MAX = 5_000

@@ -13,9 +13,9 @@ from collections.abc import Iterable
 from typing import Any, NoReturn, TypedDict
 
 from actonce.core.errors import ConfigError
-from actonce.features.run_state.encoding import Unstorable
-from actonce.features.run_state.sharing import Shared
-from actonce.features.run_state.snapshots import Change, Place, Snapshot, load
+from actonce.features.changes.encoding import Unstorable
+from actonce.features.changes.sharing import Shared
+from actonce.features.changes.snapshots import Change, Place, Snapshot, load
 
 log = logging.getLogger("actonce.handlers")
 

@@ -21,8 +21,8 @@ from zoneinfo import ZoneInfo
 from actonce.core.values.annotations import is_model, is_named_tuple
 from actonce.core.values.exact.classes import model_class
 from actonce.core.values.plain_values import is_numpy_scalar
-from actonce.features.run_state import tables
-from actonce.features.run_state.objects import (
+from actonce.features.changes import tables
+from actonce.features.changes.objects import (
     Kind,
     attributes_of,
     is_of_app,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from actonce.features.run_state.encoding import Decoder, Encoder
-from actonce.features.run_state.objects import ATOMS, Kind, attributes_of, kind_of
+from actonce.features.changes.encoding import Decoder, Encoder
+from actonce.features.changes.objects import ATOMS, Kind, attributes_of, kind_of
 
 
 class Node(NamedTuple):

@@ -15,9 +15,9 @@ import msgspec
 import pytest
 from tests.marks import require
 
-from actonce.features.run_state.encoding import BYTES_MAX, Unstorable
-from actonce.features.run_state.sharing import Shared
-from actonce.features.run_state.snapshots import Snapshot, load
+from actonce.features.changes.encoding import BYTES_MAX, Unstorable
+from actonce.features.changes.sharing import Shared
+from actonce.features.changes.snapshots import Snapshot, load
 
 Pair = namedtuple("Pair", "left right")
 Size = enum.StrEnum("Size", "small large")

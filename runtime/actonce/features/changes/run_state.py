@@ -16,8 +16,8 @@ from typing import Any, Protocol
 
 import anyio
 
-from actonce.features.run_state.sharing import Shared
-from actonce.features.run_state.watch import NOTE_BYTES_MAX, TOO_LARGE, Batch, EffectChanges, Watch
+from actonce.features.changes.sharing import Shared
+from actonce.features.changes.watch import NOTE_BYTES_MAX, TOO_LARGE, Batch, EffectChanges, Watch
 from actonce.features.steps.arguments import effect_changes
 from actonce.features.steps.functions import within
 from actonce.features.steps.legacy import RECORDS_VERSION
