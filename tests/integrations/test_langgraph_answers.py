@@ -19,6 +19,7 @@ from langgraph.func import task
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, RetryPolicy, Send, interrupt
+from pydantic import BaseModel
 
 from actonce import Agent, TaskFailed
 from actonce.integrations.langgraph import durable, effect
@@ -333,3 +334,37 @@ def test_a_breakpoint_of_the_call_asks_about_its_node(shop, answer, result):
     shop.start(graph_of(lambda state: {"messages": ["ran"]}), interrupt_before=["node"])
     shop.answer(answer)
     assert (list(shop.asked.values()), shop.task.result()) == ([("node", {})], result)
+
+
+class Decision(BaseModel):
+    euros: int
+
+
+@pytest.mark.parametrize("place", PLACES)
+@pytest.mark.parametrize(
+    ("answer", "paid"),
+    [({"euros": 7}, [7]), (Decision(euros=7), [7]), (Command(resume={"euros": 7}), [7]), (False, []), ("no", [])],
+)
+def test_a_typed_interrupt_gets_its_value_or_ends_the_run(shop, place, answer, paid):
+    def refund(state=None):
+        shop.pay(interrupt("How much?", response_schema=Decision).euros)
+
+    shop.start(graph_of(PLACES[place](refund)), first=calls(40))
+    shop.answer(answer)
+    texts = shop.task.result()
+    assert shop.paid == paid
+    assert answer != "no" or texts[-1].endswith("no")
+
+
+def test_a_plain_yes_to_a_typed_interrupt_names_the_cure(shop):
+    shop.start(graph_of(lambda state: interrupt("How much?", response_schema=Decision)))
+    shop.answer(True)
+    with pytest.raises(TaskFailed, match="True does not fit the response_schema"):
+        shop.task.result()
+
+
+@pytest.mark.parametrize("schema", [bool, Decision.model_json_schema()])
+def test_a_schema_that_does_not_refuse_a_denial_gets_it(shop, schema):
+    shop.start(graph_of(lambda state: {"messages": [repr(interrupt("Pay?", response_schema=schema))]}))
+    shop.answer("no")
+    assert shop.task.result()[-1] == "False"

@@ -14,6 +14,7 @@ from actonce import ConfigError, WaitTimeout, current_context
 from actonce.integrations.approvals import ApprovalRequest, Approver, ask
 from actonce.integrations.handler_loop import run_blocking
 from actonce.integrations.langgraph.breakpoints import Breakpoint, breakpoints_in, denial, open_calls
+from actonce.integrations.langgraph.interrupts import NEEDS_VALUE
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.langgraph.tools import asking_tool
 from actonce.integrations.langgraph.values import digest
@@ -64,6 +65,9 @@ class Questions:
                 self._run.verdicts |= {task: list(zip(stop.calls, verdicts, strict=True)) for task in stop.tasks}
             elif verdicts[0] is not True:
                 return self._end(verdicts[0])
+        for interrupt, requests in self._interrupts:
+            if _needs_value(interrupt) and _is_denial(answer := answers[requests[0].signal]):
+                return self._end(answer)
         resume = {
             interrupt.id: _resume_value(interrupt, [answers[request.signal] for request in requests])
             for interrupt, requests in self._interrupts
@@ -114,6 +118,17 @@ def _is_single(value: Any) -> bool:
     return isinstance(value, dict) and value.get("type") == "tool_approval" and {"name", "args"} <= value.keys()
 
 
+def _needs_value(interrupt: Interrupt[Any]) -> bool:
+    """Whether the node has asked with a `response_schema` that True and False do not fit."""
+    schema = interrupt.response_schema
+    is_marked = isinstance(schema, dict) and schema.get("$comment") == NEEDS_VALUE
+    return is_marked and not (_is_batch(interrupt.value) or _is_single(interrupt.value))
+
+
+def _is_denial(answer: Any) -> bool:
+    return answer is None or answer is False or isinstance(answer, str)
+
+
 def _asked_by(run: Run, interrupt: Interrupt[Any], node: str) -> list[tuple[str, Any]]:
     value = interrupt.value
     if _is_batch(value):
@@ -145,7 +160,16 @@ def _resume_value(interrupt: Interrupt[Any], answers: list[Any]) -> Any:
         return {"decisions": [_decision(answer) for answer in answers]}
     if _is_single(interrupt.value) and interrupt.response_schema is not None:
         return _decision(answers[0])
-    return _given(answers[0]) if isinstance(answers[0], Command) else answers[0] is True
+    if isinstance(answers[0], Command):
+        return _given(answers[0])
+    if not _needs_value(interrupt):
+        return answers[0] is True
+    if answers[0] is True:
+        raise ConfigError(
+            "True does not fit the response_schema of this interrupt: let the approver return a value that does, "
+            "as in Command(resume=value)"
+        )
+    return answers[0]
 
 
 def _given(command: Command[Any]) -> Any:

@@ -14,7 +14,9 @@ from types import FunctionType
 from typing import Any
 
 from langchain_core.runnables import RunnableConfig
+from langgraph.errors import GraphInterrupt
 from langgraph.types import Interrupt, interrupt
+from pydantic import TypeAdapter, ValidationError
 
 from actonce import ConfigError, NonRetryable
 from actonce.integrations.langgraph.calls import REPEATED, RESUME, current_node, number_call, tasks_in, unstored_graph
@@ -24,6 +26,8 @@ from actonce.integrations.langgraph.run import Run, graphs_in
 from actonce.integrations.langgraph.shown import is_as_shown
 
 ASKS_MAX = 3
+NEEDS_VALUE = "Neither true nor false is a valid answer."
+"""Marks the stored JSON schema of an interrupt. LangGraph validates only those that it has derived from a class."""
 _CURE = "Take the value from the state or a tool's arguments, or compute it in a @task"
 
 
@@ -53,7 +57,12 @@ def _ask(original: Callable[..., Any], value: Any, **options: Any) -> Any:
     with run.session.lock:  # parallel calls must get their numbers in the order of their answers
         for _ in range(ASKS_MAX):
             number = number_call(run, config, "interrupt")
-            answer = original(value, **options)
+            try:
+                answer = original(value, **options)
+            except GraphInterrupt as question:
+                if run.has_approver and _refuses_verdicts(options.get("response_schema")):
+                    question.args[0][0].response_schema["$comment"] = NEEDS_VALUE
+                raise
             if value is REPEATED or _was_shown(run, config, value, number):
                 run.use_answer(task, number, root=config["configurable"]["checkpoint_map"][""])
                 return answer
@@ -62,6 +71,16 @@ def _ask(original: Callable[..., Any], value: Any, **options: Any) -> Any:
                     f"the node {name!r} has acted on an answer, and now passes another value to that interrupt. {_CURE}"
                 )
     raise NonRetryable(f"none of {ASKS_MAX} answers is for what the node {name!r} now passes to interrupt. {_CURE}")
+
+
+def _refuses_verdicts(schema: Any) -> bool:
+    if schema is None or isinstance(schema, dict):
+        return False
+    try:
+        TypeAdapter(schema).validate_python(False)
+    except ValidationError:
+        return True
+    return False
 
 
 def _was_shown(run: Run, config: RunnableConfig, value: Any, number: int) -> bool:
