@@ -126,7 +126,7 @@ class Calls:
         check_step_name(name, what="a patch")
         if inside.get():
             raise ConfigError(f"ctx.patched({name!r}) is inside a step, whose function may change freely: leave it out")
-        return self.steps.replay.patched(name)
+        return self.steps.replay.patched(name, mesh_version=self.mesh_version())
 
     def now(self, key: object) -> Coroutine[Any, Any, datetime]:
         return entropy.now(self.steps, key)

@@ -18,7 +18,7 @@ from actonce.features.memory.scopes import is_scoped, local_name
 from actonce.features.memory.service import COUNT_MAX, VALUES_MAX, Memory, Value, check_shape, shape_of
 from actonce.features.memory.store import without
 from actonce.features.steps.api import inside
-from actonce.features.steps.functions import skippable
+from actonce.features.steps.functions import note_call, skippable
 from actonce.features.steps.operations import Divergence
 from actonce.features.steps.reads import Reads
 from actonce.features.steps.recorded import MEMORY
@@ -112,6 +112,7 @@ class Transaction:
             raise MemoryInvalid(f"step {inside.get()!r} cannot write to memory: return the value, and write it after")
         if skippable.get():
             raise MemoryInvalid(f"{skippable.get()} cannot write to memory: a rerun of the handler may skip it")
+        note_call(is_write=True)
         if inside.get() is None and write is not None:
             self.check_thread_write(write.name)
         writes = self._writes.copy()  # another thread may be reading the old one

@@ -36,6 +36,15 @@ class _Worker:
     is_running: bool = False
 
 
+@dataclass(slots=True)
+class NotedCalls:
+    """See `noting_calls`."""
+
+    has_operation: bool = False
+    has_write: bool = False
+
+
+_noted: ContextVar[NotedCalls | None] = ContextVar("actonce_noted_calls", default=None)
 _worker: ContextVar[_Worker | None] = ContextVar("actonce_worker", default=None)
 _return_types: WeakKeyDictionary[FunctionType, Any] = WeakKeyDictionary()
 
@@ -62,6 +71,24 @@ def may_be_skipped(what: str) -> Iterator[None]:
         yield
     finally:
         skippable.reset(token)
+
+
+@contextmanager
+def noting_calls() -> Iterator[NotedCalls]:
+    """Tells whether the block makes an operation or writes to memory, so that a rerun must not skip it."""
+    noted = NotedCalls()
+    token = _noted.set(noted)
+    try:
+        yield noted
+    finally:
+        _noted.reset(token)
+
+
+def note_call(*, is_write: bool = False) -> None:
+    """See `noting_calls`."""
+    if (noted := _noted.get()) is not None:
+        noted.has_write |= is_write
+        noted.has_operation |= not is_write
 
 
 def check_has_position(call: str) -> None:

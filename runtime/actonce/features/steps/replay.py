@@ -16,7 +16,7 @@ from actonce.core.errors import StepsChanged
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.features.steps.branches import GRACE_S, Branches
 from actonce.features.steps.calls import current_task, origin
-from actonce.features.steps.functions import inside, latest, skippable
+from actonce.features.steps.functions import inside, latest, note_call, skippable
 from actonce.features.steps.history import History
 from actonce.features.steps.identity import MAIN_BRANCH, THREAD_BRANCH, of_items
 from actonce.features.steps.labels import Labels
@@ -43,6 +43,8 @@ POLL_S_MAX = 0.25
 
 SINCE_RECORDS = "actonce 0.4"
 """The patch under which adapters make the steps that a task of an earlier release lacks. It needs no note."""
+SINCE_VERSION = {"actonce 0.5": 5}
+"""Later patches of the adapters, with the mesh version from which no replica would leave their steps out."""
 
 
 class Replay:
@@ -117,6 +119,7 @@ class Replay:
 
     def declare(self, its_type: str, target: str, *, has_key: bool) -> Operation:
         """Describe the operation that the calling code makes. Any thread."""
+        note_call()
         relayed = origin.get()
         task = current_task() if relayed is None else None
         if self._is_main_flow():
@@ -430,13 +433,13 @@ class Replay:
         """Whether an earlier run has got further than this one. Any thread."""
         return self.matcher.has_records_ahead() or self.labels.has_entries_ahead()
 
-    def patched(self, name: str) -> bool:
+    def patched(self, name: str, *, mesh_version: int) -> bool:
         """See `Context.patched`. Any thread."""
         self.check()
         if name == SINCE_RECORDS:
             return not self.history.is_legacy
         if name not in self._patches:
-            self._patches[name] = not self.is_behind()
+            self._patches[name] = mesh_version >= SINCE_VERSION.get(name, 0) and not self.is_behind()
             self._bridge.tell(
                 partial(self._steps.write_note, self._run, Note.PATCHED, name, pack_value(self._patches[name]))
             )

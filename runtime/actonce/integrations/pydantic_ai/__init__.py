@@ -8,10 +8,12 @@ with needs_extra("pydantic-ai"):
     from actonce.integrations.pydantic_ai.approvals import Approvals
     from actonce.integrations.pydantic_ai.capability import ActonceDurability
     from actonce.integrations.pydantic_ai.history import import_history, read_history
+    from actonce.integrations.pydantic_ai.outputs import record_output_functions
     from actonce.integrations.pydantic_ai.streamed_runs import connect
     from actonce.integrations.pydantic_ai.waits import split_token
 
 connect()
+record_output_functions()
 
 __all__ = [
     "ActonceDurability",

@@ -91,6 +91,10 @@ class Attempt:
                 return key
         return await self._twins.name(context, name=name, traits=traits)
 
+    def has_run(self, run: RunContext[Any]) -> bool:
+        """Whether this run is durable."""
+        return str(run.run_id) in self._run_keys
+
     def run_key(self, run: RunContext[Any]) -> str:
         """The key of the run. A call that comes before `identify` fixes it."""
         run_id = str(run.run_id)

@@ -46,9 +46,14 @@ def note_call(run: RunContext[Any], call: ToolCallPart) -> None:
         _calls.get().setdefault(run.run_step, {})[call.tool_call_id] = call
 
 
+def current_run() -> RunContext[Any] | None:
+    """That of the innermost `waits_of`."""
+    return _run.get(None)
+
+
 def is_durable(run: RunContext[Any]) -> bool:
     """Whether this is inside `waits_of` for that run."""
-    current = _run.get(None)
+    current = current_run()
     return current is not None and current.run_id == run.run_id
 
 

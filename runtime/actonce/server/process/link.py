@@ -27,7 +27,7 @@ from actonce.features.steps import identity
 from actonce.features.steps.api import awaited
 from actonce.features.steps.calls import current_task, is_on_loop
 from actonce.features.steps.diagnostics import traceback_of
-from actonce.features.steps.functions import inside, latest, skippable, within
+from actonce.features.steps.functions import inside, latest, note_call, skippable, within
 from actonce.features.steps.identity import MAIN_BRANCH, THREAD_BRANCH, Branch
 from actonce.features.steps.timers import Timers
 from actonce.features.waits.api import HandlerStopped
@@ -137,6 +137,8 @@ class Link:
             is_step: it is a step, a post or a wait, which makes its asyncio task a branch.
             arguments: those of its function, which tell threads apart.
         """
+        if is_step:
+            note_call()
         is_main = self.is_main_flow()
         task = current_task()
         branch = MAIN_BRANCH if is_main else THREAD_BRANCH

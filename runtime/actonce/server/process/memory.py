@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, cast
 from actonce.core.values.typed import Packed, unpack_typed
 from actonce.features.memory.api import MemoryView
 from actonce.features.memory.transaction import Transaction
+from actonce.features.steps.functions import note_call
 from actonce.model.run import Run
 from actonce.server.process.link import Link
 from actonce_crdt import parse_ref
@@ -31,6 +32,7 @@ class _RemoteTransaction:
     def __getattr__(self, method: str) -> Callable[..., Any]:
         if method.startswith("_"):
             raise AttributeError(method)
+        note_call(is_write=True)  # only the replica knows
         return partial(self._link.call, "memory", method)
 
     @property
