@@ -14,9 +14,11 @@ from typing import Any
 import anyio
 
 from actonce.lab.bench import growth_report
+from actonce.lab.bench.figures import machine
 from benchmarks import archive_healing, document, document_size
 from benchmarks import incarnations as often
 from benchmarks.chats import compare as chat_comparison
+from benchmarks.long import compare as long_comparison
 from benchmarks.rivals.catalog import OURS, RIVALS, Rival
 from benchmarks.rivals.measure import measure_speed, measure_takeover
 from benchmarks.rivals.servers import Missing, Nats
@@ -66,6 +68,33 @@ def turns(options: Options) -> list[str]:
     where = conditions(options.runs)
     lines = compare.compare(SYSTEMS, runs=options.runs, turns=compare.TURNS, say=options.say)
     return [_repeat("python -m benchmarks --only turns", where), "", *lines]
+
+
+def turns_without_pgo(options: Options) -> list[str]:
+    """The turns of Actonce, its first release and Restate, on a Python without profile-guided optimisation."""
+    if machine()["python_pgo"]:
+        raise NotMeasured("this Python is built with PGO")
+    where = conditions(options.runs)
+    systems = [system for system in SYSTEMS if system.key in ("actonce", "release", "restate")]
+    lines = compare.compare(systems, runs=options.runs, turns=compare.TURNS, say=options.say)
+    return [_repeat("python -m benchmarks --only without-pgo", where), "", *lines]
+
+
+def long_chat(options: Options) -> list[str]:
+    """One chat whose client sends its whole history, on Actonce, DBOS and Restate."""
+    return _long(options, "long-chat", long_comparison.CHAT)
+
+
+def long_loop(options: Options) -> list[str]:
+    """One tool loop with a growing list of messages, on the same systems."""
+    return _long(options, "long-loop", long_comparison.LOOP)
+
+
+def _long(options: Options, name: str, shape: long_comparison.Shape) -> list[str]:
+    where = conditions(options.runs)
+    systems, sizes = long_comparison.SYSTEMS, long_comparison.SIZES
+    lines = long_comparison.compare(shape, systems, sizes=sizes, runs=options.runs, say=options.say)
+    return [_repeat(f"python -m benchmarks --only {name}", where), "", *lines]
 
 
 def resume(options: Options) -> list[str]:
@@ -339,6 +368,9 @@ def _repeat(command: str, where: str) -> str:
 PARTS: dict[str, Callable[[Options], list[str]]] = {
     "chats": chats,
     "turns": turns,
+    "without-pgo": turns_without_pgo,
+    "long-chat": long_chat,
+    "long-loop": long_loop,
     "resume": resume,
     "replicas": replicas,
     "cells": cells,

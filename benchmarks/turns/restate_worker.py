@@ -6,6 +6,8 @@ Restate knows a service by one address, so each worker serves one of its own in 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 import aiohttp
 import hypercorn.asyncio
@@ -16,6 +18,7 @@ from actonce.lab.bench.turns.workload import STEPS, Payload, Start, Workload
 START = Start.from_arguments()
 WORKLOAD = Workload(START)
 SERVICE = restate.Service(f"turns{START.number}")
+INGRESS, ADMIN = START.server.split(",")
 UNLIMITED = 2**31 - 1
 
 
@@ -28,8 +31,9 @@ async def turn(ctx: restate.Context, payload: dict) -> None:  # type: ignore[typ
         await ctx.run_typed("post", WORKLOAD.post, body={"key": payload["key"], "text": text})
 
 
-async def main() -> None:
-    ingress, admin = START.server.split(",")
+@asynccontextmanager
+async def registered(*services: restate.Service | restate.VirtualObject) -> AsyncIterator[aiohttp.ClientSession]:
+    """Serve these, and tell the server where. Yields a session for further requests."""
     address = f"127.0.0.1:{START.ports[START.number]}"
     config = hypercorn.Config()
     config.bind = [address]
@@ -37,13 +41,18 @@ async def main() -> None:
     config.keep_alive_max_requests = UNLIMITED
     config.keep_alive_timeout = UNLIMITED
     async with asyncio.TaskGroup() as group, aiohttp.ClientSession(raise_for_status=True) as http:
-        group.create_task(hypercorn.asyncio.serve(restate.app(services=[SERVICE]), config))
-        async with http.post(f"{admin}/deployments", json={"uri": f"http://{address}"}):
+        group.create_task(hypercorn.asyncio.serve(restate.app(services=services), config))
+        async with http.post(f"{ADMIN}/deployments", json={"uri": f"http://{address}"}):
             pass
+        yield http
+
+
+async def main() -> None:
+    async with registered(SERVICE) as http:
 
         async def run_turn(payload: Payload) -> None:
             headers = {"idempotency-key": payload["key"]}
-            async with http.post(f"{ingress}/{SERVICE.name}/turn", json=payload, headers=headers) as response:
+            async with http.post(f"{INGRESS}/{SERVICE.name}/turn", json=payload, headers=headers) as response:
                 await response.read()
 
         await WORKLOAD.serve(run_turn)

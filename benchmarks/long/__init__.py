@@ -1,0 +1,1 @@
+"""A long chat and a long tool loop, on Actonce and on durable execution engines."""
