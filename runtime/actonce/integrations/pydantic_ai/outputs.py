@@ -17,7 +17,7 @@ import pydantic_ai
 from pydantic_ai import ModelRetry, RunContext, _output
 
 from actonce import Step, current_context
-from actonce.features.run_state.encoding import Unstorable
+from actonce.features.changes.encoding import Unstorable
 from actonce.features.steps.functions import noting_calls
 from actonce.features.steps.identity import captured
 from actonce.integrations.pydantic_ai.keys import current_attempt
