@@ -17,9 +17,9 @@ from pathlib import Path
 
 from tests.release import surface
 from tests.release.program import ROOT
-from tests.release.rig import LARGE_VALUE, NAMES, RELEASE_0_2, RELEASE_0_3, WAIT_S, Rig
+from tests.release.rig import LARGE_VALUE, NAMES, RELEASE_FOLDERS, WAIT_S, Rig
 
-RELEASED = ("format-1", "format-2", "format-3", "format-4", RELEASE_0_2.name, RELEASE_0_3.name)
+RELEASED = ("format-1", "format-2", "format-3", "format-4", *(folder.name for folder in RELEASE_FOLDERS))
 RECORDED = ("data.tar.gz", "expected.json", "export.actonce", "surface.json")
 OWN_FACTS = ("quota", "marks")
 """The facts that differ from replica to replica."""

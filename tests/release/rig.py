@@ -8,6 +8,7 @@ import socket
 import subprocess
 import tarfile
 import time
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from tests.release.program import CURRENT
@@ -19,6 +20,9 @@ RELEASE_0_2 = HERE / "release-0.2.0"
 """What that release added within format 2, and its whole surface. Its agent needs the three frameworks."""
 RELEASE_0_3 = HERE / "release-0.3.0"
 """The same for that release and format 3. Its agent imports that of 0.2.0 as `earlier`."""
+RELEASE_0_4 = HERE / "release-0.4.0"
+"""The same for that release and format 4. Its agent also imports that of 0.3.0 as `previous`."""
+RELEASE_FOLDERS = (RELEASE_0_2, RELEASE_0_3, RELEASE_0_4)
 NAMES = ("a", "b", "c")
 MEMORY = ("register", "expiring", "counter", "set", "map", "list", "text", "answered")
 LARGE_VALUE = "blob " * 3400
@@ -91,7 +95,7 @@ class Rig:
                 command, cwd=self.folder, env=program.environment(**variables), stdout=log, stderr=log
             )
 
-    def cli(self, *arguments, program=CURRENT):
+    def cli(self, *arguments, program=CURRENT, status=0):
         done = subprocess.run(
             [*program.command, *arguments],
             cwd=self.folder,
@@ -101,27 +105,28 @@ class Rig:
             timeout=WAIT_S,
             check=False,
         )
-        assert done.returncode == 0, f"actonce {' '.join(arguments)}: {done.stderr.strip()}"
+        assert done.returncode == status, f"actonce {' '.join(arguments)}: {done.stderr.strip()}"
         return done.stdout
+
+    @contextmanager
+    def request(self, name, method, path, body=None, *, token=None):
+        """The response, with its body still unread."""
+        headers = {"Content-Type": "application/cloudevents+json" if path.startswith("/hook/") else "application/json"}
+        if token is not None:
+            headers["Authorization"] = f"Bearer {token}"
+        with closing(http.client.HTTPConnection("127.0.0.1", self.ports[name], timeout=30)) as connection:
+            connection.request(method, path, None if body is None else json.dumps(body), headers)
+            with connection.getresponse() as response:
+                yield response
 
     def call(self, name, path, body=None):
         """The status and body of the response; status 0 if there is none. A request with a body is a POST."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.ports[name], timeout=30)
-        content_type = "application/cloudevents+json" if path.startswith("/hook/") else "application/json"
         try:
-            connection.request(
-                method="GET" if body is None else "POST",
-                url=path,
-                body=None if body is None else json.dumps(body),
-                headers={"Content-Type": content_type},
-            )
-            response = connection.getresponse()
-            text = response.read().decode()
-            return response.status, json.loads(text) if "json" in response.getheader("Content-Type", "") else text
+            with self.request(name, "GET" if body is None else "POST", path, body) as response:
+                text = response.read().decode()
         except (OSError, http.client.HTTPException):
             return 0, None
-        finally:
-            connection.close()
+        return response.status, json.loads(text) if "json" in response.getheader("Content-Type", "") else text
 
     def get(self, name, path):
         status, body = self.call(name, path)

@@ -9,9 +9,12 @@ import importlib
 import importlib.metadata
 import inspect
 import io
+import json
 import re
 import typing
 from unittest import mock
+
+from tests.release.rig import HERE, Rig
 
 import actonce
 
@@ -84,6 +87,22 @@ REQUESTS = [
     ("/doubts/pay/1/%231", {"answer": "skip"}),
     ("/roster", {"add": "nobody"}),
     ("/quota/found", {}),
+    ("/cells", None),
+]
+HELLO = {"role": "user", "content": "hello"}
+HELLO_IN_PARTS = {"id": "1", "role": "user", "parts": [{"type": "text", "text": "hello"}]}
+CHAT_REQUESTS = [
+    ("POST", "/v1/chat/completions", {"model": "reply", "messages": [HELLO]}),
+    ("POST", "/ag-ui/reply", {"threadId": "bob", "runId": "1", "messages": [{"id": "1", **HELLO}]}),
+    ("POST", "/ai-sdk/reply", {"id": "ada", "messages": [HELLO_IN_PARTS]}),
+    ("GET", "/ai-sdk/reply/ada/stream", None),
+    ("POST", "/ai-sdk/reply/ada/stop", {}),
+    ("POST", "/chat/reply/ada", {"text": "again", "key": "2"}),
+    ("GET", "/chat/reply/ada", None),
+    ("GET", "/chat-reminders/reply/ada", None),
+    ("POST", "/tokens", {"name": "backend", "scopes": ["chat"]}),
+    ("POST", "/conversation-tokens", {"kind": "reply", "conversation": "ada"}),
+    ("DELETE", "/conversation-tokens/reply/ada", None),
 ]
 
 
@@ -193,7 +212,9 @@ def served(rig):
     rig.outcome("fail/1")
     rig.outcome("spend/1")
     rig.until("an in-doubt effect", lambda: rig.get("a", "/doubts"))
-    return {"routes": routes(rig), "metrics": metrics(rig.get("a", "/metrics") or "")}
+    found = {"routes": routes(rig), "metrics": metrics(rig.get("a", "/metrics") or "")}
+    found["routes"] |= chat_routes(rig.folder / "chat")
+    return found
 
 
 def routes(rig):
@@ -204,6 +225,23 @@ def routes(rig):
         keys = sorted({key for row in rows if isinstance(row, dict) for key in row})
         method = "GET" if body is None else "POST"
         found[f"{method} {path}"] = [f"status {status}", *keys]
+    return found
+
+
+def chat_routes(folder):
+    """The status and content type of each, the keys of its JSON or events, and the types of the events."""
+    found = {}
+    folder.mkdir()
+    with Rig(fixtures=HERE / "chat", folder=folder) as rig:
+        rig.start("a", "--new")
+        rig.wait_for_route("/readyz")
+        for method, path, body in CHAT_REQUESTS:
+            with rig.request("a", method, path, body) as response:
+                text = "" if path.startswith("/chat-reminders/") else response.read().decode()  # that has no end
+            rows = [json.loads(line) for line in re.findall(r"^(?:data: )?(\{.*\})\s*$", text, re.MULTILINE)]
+            facts = {key for row in rows for key in row} | {f"type {row['type']}" for row in rows if "type" in row}
+            content_type = response.getheader("Content-Type", "").partition(";")[0]
+            found[f"{method} {path} of a chat"] = [f"status {response.status}", content_type, *sorted(facts)]
     return found
 
 

@@ -115,7 +115,7 @@ def ran_on_both_releases(actions):
     return len({version for _, token, version in actions if token}) == 2
 
 
-@pytest.mark.parametrize("release", ["0.2.0", "0.3.0"])
+@pytest.mark.parametrize("release", ["0.2.0", "0.3.0", "0.4.0"])
 def test_no_action_of_a_waiting_turn_is_lost_or_doubled(release, tmp_path):
     with Rig(fixtures=HERE / "turns", folder=tmp_path) as rig:
         for name in NAMES:

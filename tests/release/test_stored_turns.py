@@ -1,32 +1,42 @@
-"""What releases 0.2.0 and 0.3.0 stored goes on, and nothing runs again.
+"""What releases 0.2.0 to 0.4.0 stored goes on, and nothing runs again.
 
 The data of 0.2.0 has conversations, blobs, typed steps, sleeping and waiting tasks, and a token. That of 0.3.0 has
 dormant tasks, merged and interrupted turns, a failure hook, schedules made at run time, an erased conversation and a
-chat's open question. In both, a turn of each agent framework waits for an approval. Replica a was closed, and b and c
-were killed.
+chat's open question. That of 0.4.0 adds tasks that wait in a loop, after a caught error, after a timeout, and after
+changes to a step's arguments or to `deps`. It also has held tasks, revoked tokens, reminders beside a wait, and an open
+approval in a chat whose client keeps the history.
+
+In all, a turn of each agent framework waits for an approval. Replica a was closed, and b and c were killed.
 """
 
+import asyncio
 import json
 import shutil
 
 import pytest
 from tests.marks import require
 from tests.nats_cluster import NatsCluster
-from tests.release.rig import NAMES, RELEASE_0_2, RELEASE_0_3
+from tests.release.rig import NAMES, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_FOLDERS
 
+from actonce import Agent, Replica
 from actonce.lab.processes import free_port
 from actonce_crdt import VERSION
 
 APPROVALS = {"langgraph": "yes", "pydantic": True, "openai": True}
 """The kind of each framework's turns, and the value that approves one."""
-WAITING_TASKS = {RELEASE_0_2: 6, RELEASE_0_3: 5}
+WAITING_TASKS = {RELEASE_0_2: 6, RELEASE_0_3: 5, RELEASE_0_4: 17}
+WAITING_FOR_GO = ("caught/1", "hotel/timer", "hotel/option", "basket/1", "tier/1", "trip/1")
 
 
-@pytest.fixture(params=[RELEASE_0_2, RELEASE_0_3], ids=lambda folder: folder.name)
+@pytest.fixture(params=RELEASE_FOLDERS, ids=lambda folder: folder.name)
 def fixtures(request, tmp_path):
     for library in ("langgraph", "pydantic_ai", "agents"):
         require(library)
     shutil.copy(RELEASE_0_2 / "agent.py", tmp_path / "earlier.py")
+    shutil.copy(RELEASE_0_3 / "agent.py", tmp_path / "previous.py")
+    deployed = (RELEASE_0_4 / "deployed.py").read_text()  # an added step has held a task of each of these modules
+    (tmp_path / "healed.py").write_text(deployed)
+    (tmp_path / "stuck.py").write_text(deployed.replace("# await", "await"))
     return request.param
 
 
@@ -83,10 +93,72 @@ def continue_0_3(rig):
     return found
 
 
+async def early_tokens(folder):
+    """A conversation token lasts a day, so none can be stored. One from a mesh that knows no revocation is as good."""
+    agent = Agent("kit")
+    agent.task("talk", conversation=lambda message: message["chat"])(lambda ctx, message: None)
+    agent.chat("talk")
+    async with Replica(agent, name="z", data=folder, listen="127.0.0.1:0", new=True) as replica:
+        return {chat: await replica.conversation_token("talk", chat) for chat in ("ada", "eve", "gone")}
+
+
+def token_statuses(rig, stored):
+    def status(path, token):
+        with rig.request("a", "GET", path, token=token) as response:
+            return response.status
+
+    found = {name: status("/chats", token) for name, token in stored.items()}
+    for chat, token in asyncio.run(early_tokens(rig.folder / "z")).items():
+        found[f"of {chat}, minted before"] = status(f"/chat/talk/{chat}", token)
+    fresh = rig.post("a", "/conversation-tokens", {"kind": "talk", "conversation": "eve"})["token"]
+    return found | {"of eve, minted now": status("/chat/talk/eve", fresh)}
+
+
+def complete(rig, messages, text):
+    """As a stock OpenAI client: no header and no key, only the history. Returns the new history."""
+    messages = [*messages, {"role": "user", "content": text}]
+    answer = rig.post("a", "/v1/chat/completions", {"model": "store", "messages": messages})
+    return [*messages, {"role": "assistant", "content": answer["choices"][0]["message"]["content"]}]
+
+
+def continue_0_4(rig):
+    def signal(task, name="go", value=True):
+        rig.post("a", "/signal", {"task": task, "name": name, "value": value})
+
+    def wait_for_line(start):
+        rig.until(start, lambda: any(line.startswith(start) for line in rig.trace()))
+
+    made = json.loads((rig.fixtures / "made.json").read_text())
+    wait_for_line("post nudge/")  # the reminder that fell due while all replicas were down
+    found = {"tokens": token_statuses(rig, made["tokens"])}
+
+    for answer in ("c", "d"):
+        signal("rounds/1", "next", answer)
+    for task in (*WAITING_FOR_GO, "plan/1"):
+        signal(task)
+    for task in ("deps/1", "graph/1"):
+        signal(task, waits_of(rig, task)[0]["name"])
+    for task in ("rounds/1", *WAITING_FOR_GO, "healed/1", "deps/1", "graph/1"):
+        outcome = rig.outcome(task)
+        found[task] = outcome.get("result") or outcome.get("error")
+    wait_for_line("hook sees")
+    rig.outcome("plan/1")
+    rig.until("the reminders", lambda: all(row["state"] == "done" for row in rig.get("a", "/tasks?kind=nudge")))
+    found["plan"] = rig.outcome(say(rig, "plan/2", "show")["task"])["result"]
+    held = rig.until("a held task", lambda: rig.get("a", "/tasks?waiting_for=deploy"))
+    found["held"] = sorted(row["task"] for row in held)
+
+    approved = complete(rig, made["messages"], "yes")
+    repeated = complete(rig, made["messages"], "yes")
+    later = complete(rig, approved, "thanks")
+    found["store"] = [history[-1]["content"].partition("\n")[0] for history in (approved, repeated, later)]
+    return found | continue_0_3(rig)
+
+
 def continue_work(rig):
     """Answer every waiting task, begin a further turn of each conversation, and return what came of it."""
     rig.wait_for_route("/readyz")
-    found = {RELEASE_0_2: continue_0_2, RELEASE_0_3: continue_0_3}[rig.fixtures](rig)
+    found = {RELEASE_0_2: continue_0_2, RELEASE_0_3: continue_0_3, RELEASE_0_4: continue_0_4}[rig.fixtures](rig)
     for kind, approval in APPROVALS.items():
         waiting, later = f"{kind}/2", f"{kind}/3"
         rig.post("a", "/signal", {"task": waiting, "name": waits_of(rig, waiting)[0]["name"], "value": approval})
@@ -101,8 +173,11 @@ def test_the_folders_continue_as_a_mesh(rig):
     for name in NAMES:
         rig.start(name, "--preset=wan", join=NAMES)  # on a busy machine, a stall must not pass for a partition
     rig.wait_for_route("/readyz")
-    report = json.loads(rig.cli("check", "agent.py:agent", "--json", f"--at=127.0.0.1:{rig.ports['a']}"))
-    assert (report["findings"], report["checked"]) == ([], WAITING_TASKS[rig.fixtures])
+    held = expected(rig, "mesh").get("held", [])
+    at = f"--at=127.0.0.1:{rig.ports['a']}"
+    report = json.loads(rig.cli("check", "agent.py:agent", "--json", at, status=1 if held else 0))
+    assert [one["task"] for one in report["findings"] if one["task"] != "rounds/1"] == held  # its posts have the time
+    assert report["checked"] >= WAITING_TASKS[rig.fixtures]  # a held task or a reminder may have ended by now
     assert continue_work(rig) == expected(rig, "mesh")
 
 
@@ -114,6 +189,7 @@ def test_a_new_mesh_continues_from_the_export(rig):
 
 
 @pytest.mark.soak
+@pytest.mark.parametrize("fixtures", [RELEASE_0_2, RELEASE_0_3], indirect=True, ids=lambda folder: folder.name)
 def test_the_folders_continue_after_a_split(rig):
     for file in (rig.folder / "agent.py", rig.folder / "earlier.py"):  # a cell refuses that placement
         file.write_text(file.read_text().replace(', placement="local"', ""))

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 import pytest
 from tests.marks import require
 from tests.release import surface
-from tests.release.rig import FORMATS, RELEASE_0_2, RELEASE_0_3, Rig
+from tests.release.rig import FORMATS, RELEASE_FOLDERS, Rig
 
 
-@pytest.fixture(params=[*FORMATS, RELEASE_0_2, RELEASE_0_3], ids=lambda folder: folder.name)
+@pytest.fixture(params=[*FORMATS, *RELEASE_FOLDERS], ids=lambda folder: folder.name)
 def released(request):
     return json.loads((request.param / "surface.json").read_text())
 

@@ -33,10 +33,15 @@ FROM_0_2 = (
 ONLY_0_2 = ('seen.append((await ctx.step("NAME", move, len(seen))).day.year)',)
 """Release 0.3.0 fails on it even without an interruption."""
 FROM_0_3 = ('if ctx.patched("NAME"):\n    await ctx.post("room", [ctx.task, "patched"])',)
+FROM_0_4 = (
+    'await ctx.step("NAME", list.append, seen, "added")',
+    'seen += await ctx.gather(await ctx.spawn("child", "NAME"), timeout="1h")',
+)
 STATEMENTS = {
     "0.1.0": EVERY_RELEASE,
     "0.2.0": EVERY_RELEASE + FROM_0_2 + ONLY_0_2,
     "0.3.0": EVERY_RELEASE + FROM_0_2 + FROM_0_3,
+    "0.4.0": EVERY_RELEASE + FROM_0_2 + FROM_0_3 + FROM_0_4,
 }
 LOOPS = (
     "for turn in range(3):",
