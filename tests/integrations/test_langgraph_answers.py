@@ -4,8 +4,10 @@ import itertools
 import json
 import threading
 import time
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from types import SimpleNamespace
 
 import pytest
 
@@ -22,7 +24,7 @@ from langgraph.types import Command, RetryPolicy, Send, interrupt
 from pydantic import BaseModel
 
 from actonce import Agent, TaskFailed
-from actonce.integrations.langgraph import durable, effect
+from actonce.integrations.langgraph import checkpointer, durable, effect, shown
 from actonce.integrations.langgraph.shown import is_as_shown
 
 pytestmark = pytest.mark.slow
@@ -35,6 +37,12 @@ def graph_of(node, retry_policy=None, **options):
 
 def calls(*amounts):
     return AIMessage("", tool_calls=[{"name": "pay", "args": {"euros": one}, "id": str(one)} for one in amounts])
+
+
+@dataclass
+class Offer:
+    euros: int
+    until: datetime
 
 
 class Shop:
@@ -266,6 +274,28 @@ def test_only_the_clock_and_the_answers_edits_may_differ():
         (400, 40),
     ]
     assert [pair for pair in same + different if is_as_shown(*pair, edits=[7, "never 400"])] == same
+
+
+@pytest.mark.parametrize("waits", [True, False])
+@pytest.mark.parametrize("has_time_of_question", [True, False])
+@pytest.mark.parametrize(("moved_h", "questions"), [(5, 1), (29, 2)])
+def test_a_deadline_may_move_with_the_clock(shop, monkeypatch, waits, has_time_of_question, moved_h, questions):
+    deadline = datetime.now(UTC) + timedelta(days=1)
+
+    def refund(state):
+        if interrupt([f"until {deadline}", Offer(40, deadline), int(deadline.timestamp())]):
+            shop.pay(40)
+
+    with monkeypatch.context() as earlier_release:
+        if not has_time_of_question:
+            earlier_release.setattr(checkpointer, "time", SimpleNamespace(time=lambda: 0))
+        shop.start(graph_of(refund), waits=waits)
+        shop.bot.skip(1)
+    monkeypatch.setattr(shown, "time", SimpleNamespace(time=lambda: time.time() + 5 * 3600))
+    deadline += timedelta(hours=moved_h)
+    shop.answer(True)
+    shop.bot.skip(1)
+    assert (len(shop.asked), shop.paid) == (questions, [40] if questions == 1 else [])
 
 
 @pytest.mark.parametrize(

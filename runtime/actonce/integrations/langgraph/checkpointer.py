@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Final
 
@@ -192,6 +193,7 @@ class Checkpointer(BaseCheckpointSaver[int]):
         session = self._session()
         options = config["configurable"]
         run = current_run()
+        channels = {channel for channel, _ in writes}
         with session.lock:
             record = Writes(
                 thread=self._thread_of(session, config).id,
@@ -207,11 +209,11 @@ class Checkpointer(BaseCheckpointSaver[int]):
                     )
                     for index, (channel, value) in enumerate(writes)
                 ],
+                asked_s=int(time.time()) if run is not None and INTERRUPT in channels else 0,
             )
             if run is None:
                 _add(session, [record])
                 return
-            channels = {channel for channel, _ in writes}
             run.is_interrupted |= INTERRUPT in channels
             if task == COMMAND_TASK or INTERRUPT in channels or ERROR in channels:
                 run.add(record, until=(left(record.checkpoint),))

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterable
+from datetime import datetime
 from types import FunctionType
-from typing import Any
+from typing import Any, NamedTuple
 
 from langchain_core.runnables import RunnableConfig
 from langgraph.errors import GraphInterrupt
@@ -29,6 +30,11 @@ ASKS_MAX = 3
 NEEDS_VALUE = "Neither true nor false is a valid answer."
 """Marks the stored JSON schema of an interrupt. LangGraph validates only those that it has derived from a class."""
 _CURE = "Take the value from the state or a tool's arguments, or compute it in a @task"
+
+
+class _Question(NamedTuple):
+    interrupt: Interrupt[Any]
+    record: Writes
 
 
 @functools.cache
@@ -99,7 +105,18 @@ def _was_shown(run: Run, config: RunnableConfig, value: Any, number: int) -> boo
             return True
     written = [run.session.values.load(ref, run.serde) for one in edits for index, _, ref in one.writes if index >= 0]
     stored = run.serde.loads_typed(run.serde.dumps_typed(Interrupt(value))).value
-    return any(is_as_shown(stored, one.value, edits=written) for one in shown)
+    return any(
+        is_as_shown(stored, one.interrupt.value, edits=written, asked_s=_asked_s(run, one.record)) for one in shown
+    )
+
+
+def _asked_s(run: Run, record: Writes) -> float:
+    """Earlier releases and other checkpointers have stored only when the superstep began."""
+    checkpoint = run.thread.checkpoints[record.namespace].get(record.checkpoint)
+    if record.asked_s or checkpoint is None:
+        return record.asked_s
+    body = run.serde.loads_typed((checkpoint.body.format, checkpoint.body.data))
+    return datetime.fromisoformat(body["ts"]).timestamp()
 
 
 def _before_updates(run: Run, checkpoint_id: str) -> list[Writes]:
@@ -116,10 +133,10 @@ def _before_updates(run: Run, checkpoint_id: str) -> list[Writes]:
 def has_asked(run: Run, config: RunnableConfig) -> bool:
     """Whether the task with this config has called `interrupt` in an earlier run, as opposed to a subgraph of it."""
     own = Interrupt.from_ns(None, config["configurable"]["checkpoint_ns"])
-    return any(one.id == own.id for one in _questions_of(run, config).get(1, ()))
+    return any(one.interrupt.id == own.id for one in _questions_of(run, config).get(1, ()))
 
 
-def _questions_of(run: Run, config: RunnableConfig) -> dict[int, list[Interrupt[Any]]]:
+def _questions_of(run: Run, config: RunnableConfig) -> dict[int, list[_Question]]:
     """What the task with this config has asked last, by the number of the answer that it waited for."""
     options = config["configurable"]
     graphs = graphs_in(options["checkpoint_map"])
@@ -133,12 +150,12 @@ def _questions_of(run: Run, config: RunnableConfig) -> dict[int, list[Interrupt[
     return {}
 
 
-def _questions_in(run: Run, records: Iterable[Writes]) -> dict[int, list[Interrupt[Any]]]:
+def _questions_in(run: Run, records: Iterable[Writes]) -> dict[int, list[_Question]]:
     load = functools.partial(run.session.values.load, serde=run.serde)
     asked = {}
     for record in records:
         refs = {channel: ref for _, channel, ref in record.writes}
         if INTERRUPT in refs:
             answers = load(refs[RESUME]) if RESUME in refs else []
-            asked[len(answers) + 1] = list(load(refs[INTERRUPT]))
+            asked[len(answers) + 1] = [_Question(one, record) for one in load(refs[INTERRUPT])]
     return asked

@@ -84,6 +84,8 @@ class Writes(_Stored, frozen=True, tag="writes"):
     task: str
     path: str
     writes: list[tuple[int, str, Ref]]
+    asked_s: int = 0
+    """The Unix time at which the task has called `interrupt`; 0 if it has not, or if that is not known."""
 
     def refs(self) -> list[Ref]:
         return [ref for _, _, ref in self.writes]
