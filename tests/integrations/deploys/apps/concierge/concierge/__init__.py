@@ -1,0 +1,1 @@
+"""A hotel's chat, which books a room once the guest has agreed."""

@@ -1,0 +1,1 @@
+"""An assistant that settles invoices with tools, two of which need an approval."""

@@ -1,0 +1,1 @@
+"""A shop's refund desk: a clerk approves each refund."""
