@@ -63,7 +63,7 @@ def check(
 ) -> None:
     """Replay the open tasks against new code, before a deploy.
 
-    It lists the tasks that would diverge, and where. The exit status is 1 if one may act twice, would diverge, raise
+    It lists the tasks that would diverge or ask again. The exit status is 1 if one may act twice, would diverge, raise
     or hang, has a value that no longer fits its type, or has no handler.
 
     No step or effect runs, nothing is sent to a sink, and nothing is written to the mesh. But YOUR CODE OUTSIDE STEPS

@@ -16,6 +16,7 @@ from actonce.engine.actions import Actions
 from actonce.engine.gathering import Gathering
 from actonce.engine.services import HandlerServices
 from actonce.features.chats.api import Asking
+from actonce.features.chats.events import read_approval
 from actonce.features.chats.usage import UsageLog
 from actonce.features.conversations.api import message_spec
 from actonce.features.conversations.taking_api import take_messages
@@ -73,8 +74,14 @@ class Calls:
         self._emitter = Emitter(runner=services.world.runner, streams=services.streams, run=run)
         self._asking: Asking | None = None
         if (chat := services.agent.chats.get(run.spec.kind)) is not None:
-            record = partial(services.chats.record_question, run)
-            self._asking = Asking(chat, run.steps, emit=partial(self._emitter.emit, step=""), record=record)
+            self._asking = Asking(
+                chat,
+                run.steps,
+                emit=partial(self._emitter.emit, step=""),
+                record=partial(services.chats.record_question, run),
+                has_answer=partial(services.for_waits.waits.has_wakeup, run),
+                questions=self.steps.replay.questions,
+            )
             if services.values.blobs.keeps_notes:
                 self.steps.call_log = UsageLog(services.world.now, self._write_note, records_inputs=run.records_inputs)
         self.waits = WaitRunner(services=services.for_waits, steps=self.steps, step=self.step)
@@ -215,8 +222,11 @@ class Calls:
     def emit(self, event: object) -> None:
         if not has_timed_out():
             self._emitter.emit(event, step=inside.get() or "")
-            if self._asking is not None:
-                self._asking.emitted(event, step=inside.get() or "")
+            asking = self._asking
+            read = read_approval(event) if asking is None else asking.emitted(event, step=inside.get() or "")
+            if read is not None and read["type"] == "approval":
+                shown = [read.get(field, "") for field in ("question", "name", "arguments")]
+                self.steps.replay.questions.announced(read["signal"], shown)
 
     # Schedules
 

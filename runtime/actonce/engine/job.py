@@ -187,6 +187,8 @@ async def _diverged(services: HandlerServices, run: Run, error: StepsChanged) ->
         log.warning("task %s starts again, because %s", run.task, storable(str(error)))
         if divergence.restarts:
             services.tell(partial(services.steps.restart, run))
+        elif divergence.voids is not None:
+            services.tell(partial(services.for_waits.waits.void_answer, run, divergence.voids))
         elif divergence.pin is not None:
             record, pin = divergence.pin
             services.tell(partial(services.steps.write_note, run, Note.PINNED, record, pack_value(int(pin))))

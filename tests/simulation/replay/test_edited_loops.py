@@ -238,7 +238,7 @@ def test_an_edit_that_contradicts_what_was_done_stops_the_task_and_a_comment_doe
     assert outcome(agent_of(body), agent_of(f"{body}    # unchanged\n"), at)[0] == "done"
 
 
-@pytest.mark.parametrize(("fee", "state"), [(10, "done"), (5, "failed")])
+@pytest.mark.parametrize(("fee", "state"), [(10, "done"), (5, "held")])
 def test_an_answer_counts_after_an_edit_only_if_the_question_has_its_numbers(fee, state):
     body = """
     euros = 100 - FEE

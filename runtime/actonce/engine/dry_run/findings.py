@@ -11,6 +11,7 @@ from pathlib import Path
 from actonce.core.errors import PayloadInvalid, storable, told
 from actonce.features.steps.errors import related
 from actonce.features.steps.operations import Divergence
+from actonce.features.steps.questions import Change
 from actonce.model.agent import TaskSpec
 
 
@@ -26,6 +27,10 @@ class Verdict(StrEnum):
     HANGS = "hangs"
     UNSURE = "unsure"
     """An operation without a record comes before the end of its history, so the rest was not replayed."""
+    ADAPTS = "adapts"
+    """Its policy lets a new step run before the end of its history, so the rest was not replayed."""
+    ASKS = "asks"
+    """It asks for its approval again, since the question has changed."""
     DIFFERS = "differs"
     """It continues, with a difference that a replica would report."""
     HEALS = "heals"
@@ -48,6 +53,8 @@ class Finding:
 
 def of_divergence(divergence: Divergence, error: BaseException | None, spec: TaskSpec) -> Finding:
     """`error` has ended the handler, which may also have caught the divergence."""
+    if divergence.voids is not None:
+        return Finding(Verdict.ASKS, f"{divergence}, so it asks again")
     if divergence.is_accepted:
         outcome = "the task would restart"
     else:
@@ -56,6 +63,13 @@ def of_divergence(divergence: Divergence, error: BaseException | None, spec: Tas
     return Finding(
         Verdict.DIVERGES, f"{divergence}; {outcome}", next(filter(None, (_line(one, spec) for one in raised)), "")
     )
+
+
+def of_change(change: Change, spec: TaskSpec) -> Finding:
+    """For an approval that has no answer yet."""
+    if change.may_ask_again:
+        return Finding(Verdict.ASKS, "its question has changed, so it asks again after a yes")
+    return of_divergence(Divergence(change.why), None, spec)
 
 
 def of_error(error: BaseException, spec: TaskSpec, *, last_error: str) -> Finding:

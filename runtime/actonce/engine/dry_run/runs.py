@@ -14,7 +14,7 @@ from actonce.core.values.typed import unpack_typed
 from actonce.engine.calling import ReplayAttempt, call_handler
 from actonce.engine.conclusion import conclude, differences_of
 from actonce.engine.context_calls import Calls
-from actonce.engine.dry_run.findings import Finding, Verdict, of_divergence, of_error
+from actonce.engine.dry_run.findings import Finding, Verdict, of_change, of_divergence, of_error
 from actonce.engine.dry_run.services import dry_services
 from actonce.engine.engine import Engine
 from actonce.features.effects.resends import RESEND
@@ -239,8 +239,16 @@ class DryRuns:
             return of_error(progress.error, spec, last_error=state.tries.error if state.tries else "")
         if progress.calls is None or replay is None:
             return Finding(Verdict.FITS)
+        changes = sorted(replay.questions.open_changes(), key=lambda change: change.may_ask_again)
+        if changes and not changes[0].may_ask_again:
+            return of_change(changes[0], spec)
         if not progress.has_returned and (left := _unchecked(replay)):
+            if replay.adapted:
+                why = f"it runs the new step {replay.adapted[-1]!r} before {left}; it stops rather than act twice"
+                return Finding(Verdict.ADAPTS, why)
             return Finding(Verdict.UNSURE, f"it goes on before it has come to {left}, so it may do that again")
+        if changes:
+            return of_change(changes[0], spec)
         if is_held(state):
             return Finding(Verdict.HEALS, "it is held, and fits this code")
         if difference := next(differences_of(replay), ""):
@@ -279,6 +287,6 @@ def _unchecked(replay: Replay) -> str:
     """Names a part of the history that the dry run has not come to; "" if there is none."""
     matcher = replay.matcher
     for record in matcher.unexplained():
-        if not matcher.is_spare(record):
+        if not (matcher.is_spare(record) or matcher.is_left_out(record)):
             return repr(record.id)
     return "the end of its history" if replay.labels.has_entries_ahead() else ""

@@ -11,9 +11,10 @@ from actonce.engine.engine import Engine
 from actonce.engine.status.paging import Match, Page, Source, read_page, resident_among
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.steps import Steps
-from actonce.features.chats.questions import Question, Reply, is_approval, question_key, read_notes, wait_subject
+from actonce.features.chats.questions import Question, Reply, question_key, read_notes, wait_subject
 from actonce.features.conversations.messages import MESSAGE
 from actonce.features.conversations.taking import taker_of
+from actonce.features.steps.recorded import is_approval
 from actonce.features.waits.signals import SIGNAL
 from actonce.model.conversations import split_conversation
 from actonce.model.run import is_reminder

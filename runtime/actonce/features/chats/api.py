@@ -11,8 +11,11 @@ import msgspec
 
 from actonce.core.errors import ConfigError, PayloadInvalid
 from actonce.features.chats.events import ChatEvent, Draft, read_event, wait_marker, well_formed
-from actonce.features.chats.questions import DEFAULT_QUESTION, Question, is_approval, notes_in, wait_subject
+from actonce.features.chats.questions import DEFAULT_QUESTION, Question, notes_in, wait_subject
+from actonce.features.steps.contents import numbers_in
 from actonce.features.steps.operations import Divergence
+from actonce.features.steps.questions import Questions
+from actonce.features.steps.recorded import is_approval
 from actonce.features.streams.api import pack_event
 from actonce.features.waits.api import WaitSpec
 from actonce.features.waits.service import OpenWait
@@ -35,11 +38,17 @@ class Asking:
         *,
         emit: Callable[[object], None],
         record: Callable[[Question, bool, OpenWait], None],
+        has_answer: Callable[[OpenWait], bool],
+        questions: Questions,
     ) -> None:
-        """`record` is called on the engine thread, and is told whether an event has stated the question."""
+        """`has_answer` and `record` run on the engine thread. `record` is told whether an event states the question."""
         self._chat = chat
         self._emit = emit
         self._record = record
+        self._has_answer = has_answer
+        self._questions = questions
+        self._deployed: set[OpenWait] = set()
+        """The approvals that another version of the app has asked for."""
         self._earlier = dict(notes_in(steps, Question))
         """By subject, what earlier runs have asked and this one has not asked again."""
         self._lock = threading.Lock()
@@ -49,18 +58,19 @@ class Asking:
         """The approvals that no wait has taken yet, each after the step that emitted it."""
         self._count = 0
 
-    def emitted(self, emitted: object, step: str) -> None:
-        """Read an event as the readers of the stream will."""
+    def emitted(self, emitted: object, step: str) -> ChatEvent | None:
+        """Read an event as the readers of the stream will, and return that."""
         try:
             event = read_event(self._chat, unpack_value(pack_event(emitted)))
         except PayloadInvalid:
-            return  # the readers report it
+            return None  # the readers report it
         if event is not None:
             with self._lock:
                 self._draft.add(event)
                 self._writing_step = step
                 if event["type"] == "approval":
                     self._announced.append((step, event))
+        return event
 
     def withdraw(self, step: str) -> None:
         """A step starts over."""
@@ -82,21 +92,40 @@ class Asking:
             self._draft = Draft()
             self._emit(wait_marker(self._count))
         is_announced = "question" in announced or "name" in announced
-        check = partial(self._check_answer, question) if is_announced else None
-        return replace(spec, before_begin=partial(self._ask, question, is_announced), check_answer=check)
+        return replace(
+            spec,
+            on_entry=partial(self._enter, question, is_announced),
+            before_begin=partial(self._ask, question, is_announced),
+            check_answer=partial(self._check_answer, question) if is_announced else None,
+        )
+
+    def _enter(self, question: Question, is_announced: bool, label: str, wait: OpenWait) -> None:
+        if self._questions.compare_event_by(label, partial(self._describe_change, question, is_announced, wait)):
+            self._deployed.add(wait)
 
     def _ask(self, question: Question, is_announced: bool, wait: OpenWait) -> None:
-        self._earlier.pop(wait_subject(wait.name, wait.since_ms), None)
-        self._record(question, is_announced, wait)
+        """After a deploy, the old question stays until its answer is judged, unless an event can replace it now."""
+        if wait not in self._deployed or (is_announced and not self._has_answer(wait)):
+            self._earlier.pop(wait_subject(wait.name, wait.since_ms), None)
+            self._record(question, is_announced, wait)
 
     def _check_answer(self, question: Question, wait: OpenWait) -> None:
         """The handler may have acted on a replayed answer, so it is too late to ask again."""
+        if wait not in self._deployed and (why := self._describe_change(question, True, wait)):
+            raise Divergence(why)
+
+    def _describe_change(self, question: Question, is_announced: bool, wait: OpenWait) -> str:
+        """Without an event, the text before the wait is the question. A rerun lacks what finished steps have said."""
         asked = self._earlier.get(wait_subject(wait.name, wait.since_ms))
-        if asked is not None and not asked.asks_the_same(question):
-            raise Divergence(
+        if asked is None:
+            return ""
+        has_new_number = CUT not in asked.said and not set(numbers_in([question.said])) <= set(numbers_in([asked.said]))
+        if (is_announced and not asked.asks_the_same(question)) or (wait in self._deployed and has_new_number):
+            return (
                 f"the question {asked.question!r:.100} was answered, and its text or arguments have changed: "
                 "keep the old one for open tasks with ctx.patched, and make a text that varies in a step"
             )
+        return ""
 
     def _take_announced(self, signal: str) -> ChatEvent:
         """

@@ -32,6 +32,11 @@ def read_event(chat: ChatSpec, emitted: object) -> ChatEvent | None:
     return _standard_form(emitted)
 
 
+def read_approval(emitted: object) -> ChatEvent | None:
+    """The standard form of an approval event outside a chat; None for any other value."""
+    return _standard_form(emitted) if isinstance(emitted, dict) and emitted.get("type") == "approval" else None
+
+
 def _standard_form(emitted: object) -> ChatEvent | None:
     match emitted:
         case str(text) | {"type": "delta", "text": str(text)}:

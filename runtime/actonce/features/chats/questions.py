@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import math
-import re
 from collections.abc import Iterable
 from hashlib import blake2b
 from typing import TypeVar
@@ -14,7 +13,6 @@ import msgspec
 from actonce_crdt import Note, State, Step, pack_value, read_note, unpack_value
 
 DEFAULT_QUESTION = "Do you approve?"
-_APPROVAL_NAME = re.compile(r"approval($|[^a-z])")
 
 
 class Question(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -48,11 +46,6 @@ class Reply(msgspec.Struct, frozen=True, kw_only=True):
 
 _Noted = TypeVar("_Noted", Question, Reply)
 _NOTES = {Question: Note.ASKED, Reply: Note.REPLIED}
-
-
-def is_approval(signal: str) -> bool:
-    """Whether the name alone makes a signal an approval, as "approval" and "approval:refund" do."""
-    return _APPROVAL_NAME.match(signal) is not None
 
 
 def digest(*parts: object, size: int = 12) -> str:

@@ -114,6 +114,7 @@ class StepRunner:
             steps=services.steps,
             run=run,
             deadline=deadline,
+            mesh_version=services.values.blobs.mesh_version,
             is_main_flow=self.is_main_flow,
             before_new=services.before_new,
         )

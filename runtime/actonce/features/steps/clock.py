@@ -41,6 +41,10 @@ class Clock:
             return None
         return time and time.replace(tzinfo=time.tzinfo or UTC).timestamp()
 
+    def explains_all(self, old: object, new: object) -> bool:
+        """Whether two plain values differ only in timestamps that have followed the clock."""
+        return self.set_back(_scalars(old), _scalars(new)) == list(_parts(_scalars(old)))
+
     def set_back(self, old: Iterable[object], new: Iterable[object]) -> list[object]:
         """The new scalars, with the old timestamp wherever the clock explains the difference."""
         earlier = (part for part in _parts(old) if self._seconds(part) is not None)
@@ -53,8 +57,7 @@ class Clock:
 
 def same_but_for_clock(old: object, new: object, *, elapsed_s: float, now_s: float, lead_s: float = 0.0) -> bool:
     """Whether two plain values differ only in timestamps that have followed the clock. See `Clock`."""
-    clock = Clock(now_s=now_s, elapsed_s=elapsed_s, lead_s=lead_s)
-    return clock.set_back(_scalars(old), _scalars(new)) == list(_parts(_scalars(old)))
+    return Clock(now_s=now_s, elapsed_s=elapsed_s, lead_s=lead_s).explains_all(old, new)
 
 
 def _parts(scalars: Iterable[object]) -> Iterator[object]:

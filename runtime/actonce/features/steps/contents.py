@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
+from hashlib import blake2b
 from itertools import islice
 from zlib import crc32
 
@@ -19,6 +20,7 @@ _WORD = re.compile(r"\w+(?:[-.:/@]\w+)*")
 """An address, a date or a time is one word."""
 _TIME = re.compile(r"\d+:\d\d|\d+[-./]\d+[-./]\d+|^\d{10}")
 """A time of day, a date or a Unix time."""
+_AMOUNT = re.compile(r"\d+(?:[-./]\d+)*")
 
 
 def values_in(stored: bytes, *, with_keys: bool = False) -> Iterator[object]:
@@ -72,9 +74,24 @@ def wording(values: Iterable[object]) -> str:
     return f" {' '.join(_WORD.findall(' '.join(texts)))} "
 
 
-def words_without_times(stored: bytes) -> list[str]:
-    """The other words of a stored value, in their order."""
-    return [word for word in wording(values_in(stored)).split() if not _TIME.search(word)]
+def words_without_times(values: Iterable[object]) -> list[str]:
+    """The other words of texts and numbers, in their order."""
+    return [word for word in wording(values).split() if not _TIME.search(word)]
+
+
+def numbers_in(values: Iterable[object]) -> list[str]:
+    """Those of the `words_without_times` that have a digit, such as "40.50" and "order-7"."""
+    return [word for word in words_without_times(values) if any(map(str.isdigit, word))]
+
+
+def amounts_in(values: Iterable[object]) -> list[str]:
+    """Those of the `numbers_in` that have no letter."""
+    return list(filter(_AMOUNT.fullmatch, words_without_times(values)))
+
+
+def digest_of_words(values: Iterable[object]) -> bytes:
+    """Of the `words_without_times`."""
+    return blake2b(" ".join(words_without_times(values)).encode(errors="replace"), digest_size=6).digest()
 
 
 def _texts(values: Iterable[object]) -> Iterator[str]:

@@ -7,8 +7,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 
+from actonce.core.handler_source import HandlerSource
 from actonce.features.steps import legacy
-from actonce.features.steps.contents import members_of
+from actonce.features.steps.clock import Clock
+from actonce.features.steps.contents import members_of, numbers_in, values_in
+from actonce.features.steps.operations import Operation
 from actonce.features.steps.recorded import (
     BEGINNING,
     CALL,
@@ -24,7 +27,18 @@ from actonce.features.steps.recorded import (
     start_of_wait,
 )
 from actonce.features.steps.records import CHILD, POST, WAIT, Group, Pin, Record
-from actonce_crdt import LOOSE_EPOCH, ClaimId, EffectState, Intent, Note, Step, read_note, unpack_value
+from actonce_crdt import (
+    LOOSE_EPOCH,
+    ClaimId,
+    EffectState,
+    Intent,
+    Note,
+    Step,
+    parse_ref,
+    read_note,
+    stamp_wall_s,
+    unpack_value,
+)
 
 SCHEDULE_CHANGES = ("ctx.schedule ", "ctx.unschedule ")
 
@@ -41,16 +55,21 @@ class History:
         effects: Iterable[EffectState],
         reopened: int,
         payload: bytes = b"",
+        source: HandlerSource | None = None,
+        now_s: float = 0.0,
     ) -> None:
         """
         Args:
             steps: all its `Step` entries, of which `lineage` are those that the run may use.
             reopened: as in `Recorded`.
+            source: of the handler that runs now, and `now_s` its wall clock.
         """
         self.task = task
         self.recorded = Recorded(lineage, reopened)
         self.lineage = lineage
         self._payload = payload
+        self._source = source
+        self._now_s = now_s
         self.intents: dict[str, Intent] = {}
         self.ended: dict[str, Moment] = {}
         """When the posts and gathers ended, and the cancelled calls and parallel errors."""
@@ -68,6 +87,9 @@ class History:
         self.reads: dict[str, Step] = {}
         self.pins: dict[str, Pin] = {}
         self.repeated: set[str] = set()
+        self.asked_again: set[str] = set()
+        """The keys under which questions are sent again after a deploy."""
+        self.statements: set[bytes] = set()
         self.patches: dict[str, bool] = {}
         self.thread_writes: list[tuple[str, str]] = []
         """(label, name in memory)"""
@@ -88,6 +110,19 @@ class History:
         """That of the post with this key, or of the effect with this label."""
         intents = self.intents
         return intents.get(self.current_key(subject)) or intents.get(self.current_key(f"{self.task}/{subject}#0"))
+
+    def has_other_numbers(self, post: Operation) -> bool:
+        """Whether a post with other input was sent with other numbers. It may have been, if it went into a blob."""
+        intent = self.intent_of(post.id)
+        if intent is None:
+            return False
+        return bool(parse_ref(intent.body)) or numbers_in(values_in(intent.body)) != numbers_in(values_in(post.body))
+
+    def clock_since(self, intent: Intent) -> Clock:
+        """How the wall clock has moved since the run that made this post."""
+        sent_s = stamp_wall_s(intent.stamp)
+        first = next((one.began[1] for one in self.records.values() if one.began[0] == intent.epoch), intent.stamp)
+        return Clock(now_s=self._now_s, elapsed_s=self._now_s - sent_s, lead_s=max(0.0, sent_s - stamp_wall_s(first)))
 
     def distrust(self, label: str) -> None:
         """The handler may not get the recorded error of this call again, so what followed it is provisional."""
@@ -188,6 +223,8 @@ class History:
                 self.argument_changes[subject] = step
             case Note.REPEATED:
                 self.repeated.add(subject)
+            case Note.VOIDED:
+                self.asked_again.add(unpack_value(step.result)["post"])
             case Note.PATCHED if unpack_value(step.result) or moment_of(step) > self.rewound:
                 self.patches[subject] = self.patches.get(subject, False) or unpack_value(step.result)
             case Note.THREAD_WROTE:
@@ -212,6 +249,9 @@ class History:
                 record = by_claim[subject][claim] = Record.unpack(subject, packed, moment_of(step))
                 record.began = began.setdefault(subject, record.began)
                 record.is_provisional = claim in abandoned
+                self.statements.add(record.statement)
+                if self._source is not None and not record.app and record.version == self._source.verbatim_version:
+                    record.version = self._source.version
         for subject, records in by_claim.items():
             latest = next(reversed(records.values()))
             entry = self.intent_of(subject) or self.recorded.results.get(subject)

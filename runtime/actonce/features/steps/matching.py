@@ -10,14 +10,24 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 
 from actonce.core.handler_source import HandlerSource
-from actonce.features.steps.contents import hashes_of, name_different_members, names_other, words_without_times
-from actonce.features.steps.history import History
+from actonce.features.steps.contents import (
+    amounts_in,
+    hashes_of,
+    name_different_members,
+    names_other,
+    numbers_in,
+    values_in,
+    words_without_times,
+)
+from actonce.features.steps.history import SCHEDULE_CHANGES, History
 from actonce.features.steps.operations import ASK_AGAIN, Divergence, Operation
 from actonce.features.steps.recorded import BEGINNING, SIGNALS, Moment
 from actonce.features.steps.records import ACTIONS, CHILD, EFFECT, MAIN, POST, STEP, WAIT, Group, Pin, Record
-from actonce_crdt import parse_ref
+from actonce_crdt import parse_ref, unpack_value, without_notes
 
 CURE = "let a step decide the path, or after a deploy roll back or use ctx.patched"
+CANCEL = "ctx.cancel"
+DRAWS = ("ctx.now", "ctx.uuid", "ctx.random")
 
 
 class Matcher:
@@ -28,23 +38,29 @@ class Matcher:
         history: History,
         *,
         source: HandlerSource,
+        app: bytes,
         attempt: int,
         waived_epoch: float,
         keeps_results: bool,
+        adapts: bool,
         is_running: Callable[[str], bool],
     ) -> None:
         """
         Args:
+            app: the version of the app.
             waived_epoch: the policy or an operator lets the run depart from the records up to this epoch.
             keeps_results: it does so without running the steps again.
+            adapts: the policy lets new steps run, and recorded ones be left out.
             is_running: whether the branch with this digest exists in this run, and has not returned.
         """
         self._history = history
         self._source = source
         self._version = source.version
+        self._app = app
         self._attempt = attempt
         self._waived_epoch = waived_epoch
         self._keeps_results = keeps_results
+        self.adapts = adapts
         self._is_running = is_running
         self.unused: dict[Record, None] = {}
         """In the order in which they began."""
@@ -56,6 +72,8 @@ class Matcher:
         """Those of them that an edit may have put out of step, until an unchanged call matches a later record."""
         self._contradicted: list[Record] = []
         """The used records that an edit contradicts. No later match confirms them: it may only repeat their outcome."""
+        self._in_other_words: set[Record] = set()
+        """Those of them that are posts for the same item, with the same amounts."""
         self._taken_marks: set[bytes] = set()
         """The inputs and edited statements of `stand_ins`, which spare most searches of them."""
         self._index: dict[object, dict[Record, None]] = defaultdict(dict)
@@ -151,7 +169,7 @@ class Matcher:
 
     def _fits_by_order(self, operation: Operation, record: Record) -> bool:
         """Whether it may be this operation although its input differs, as when that holds the time."""
-        if not record.is_binding:
+        if not (record.is_binding or self._history.current_key(record.id) in self._history.asked_again):
             is_in_place = operation.position == record.position and operation.has_statement_of(record)
             return record.is_legacy or (is_in_place and not self.is_other_member(operation, record))
         may_change_places = record.group.type == POST and not self._is_edited(record)
@@ -178,7 +196,8 @@ class Matcher:
         After an edit, a constant of the code is another member too, unless the call is a post that picks among those.
         """
         mine, theirs = operation.words, record.words
-        if mine != theirs and self._is_edited(record) and operation.has_statement_of(record):
+        is_same_call = operation.has_statement_of(record) and not operation.is_step_in_place_of(record)
+        if mine != theirs and self._is_edited(record) and is_same_call:
             constants = hashes_of(self._source.constants)
             is_filler = record.group.type == POST and names_other(theirs, mine, constants)
             if names_other(mine, theirs, constants) and not is_filler:
@@ -215,6 +234,10 @@ class Matcher:
     def _is_edited(self, record: Record) -> bool:
         return not record.is_legacy and record.version != self._version
 
+    def is_deployed(self, record: Record | None) -> bool:
+        """Whether another version of the app has made it. In a record without one, the handler's file decides."""
+        return record is not None and (record.app != self._app if record.app else self._is_edited(record))
+
     def is_waived(self, record: Record) -> bool:
         """Whether the policy or an operator lets the run depart from it."""
         return record.ran[0] <= self._waived_epoch
@@ -237,6 +260,9 @@ class Matcher:
             self._ends_of_waits = [end for end in self._ends_of_waits if end[0] > record.began]
         if self._is_edited(record) and record.is_binding and self._is_contradicted(operation, record):
             self._contradicted.append(record)
+            is_same_post = record.group.type == POST and operation.has_item_of(record)
+            if is_same_post and not self.shows_other_data(operation, only_amounts=True):
+                self._in_other_words.add(record)
         if is_reworded and is_exact:
             self._successors[record.statement] = operation.statement
         if record.has_key or (is_exact and (record.input or not is_reworded)):
@@ -248,25 +274,49 @@ class Matcher:
             self.stand_ins[record] = operation
             self._taken_marks.update([record.input, record.statement[:-1]] if is_reworded else [record.input])
             may_be_shifted = is_reworded or (self._is_edited(record) and record.group.type == STEP)
-            if may_be_shifted and not (is_exact and operation.position == record.position):
+            has_no_data = operation.is_step_in_place_of(record) and not (operation.input or operation.surroundings)
+            if may_be_shifted and not (has_no_data or (is_exact and operation.position == record.position)):
                 self.unconfirmed.append(record)
 
     def _is_contradicted(self, operation: Operation, record: Record) -> bool:
         is_other_post = record.group.type == POST and not (record.has_key or operation.has_input_of(record))
         if is_other_post and self.shows_other_data(operation):
             return True
+        if is_other_post and operation.has_item_of(record) and self._has_only_followed_the_clock(operation):
+            return False
         around = (operation.surrounding_words, record.surrounding_words)
         return operation.contradicts(record) or name_different_members(*around, self._history.collections)
 
-    def shows_other_data(self, post: Operation) -> bool:
-        """Whether an edit changes a sent post, beyond times and dates. Of a reworded call, only numbers count."""
+    def _has_only_followed_the_clock(self, post: Operation) -> bool:
+        intent = self._history.intent_of(post.id)
+        if intent is None or parse_ref(intent.body):
+            return False
+        sent, current = (unpack_value(without_notes(body)) for body in (intent.body, post.body))
+        return self._history.clock_since(intent).explains_all(sent, current)
+
+    def shows_other_data(self, post: Operation, *, only_amounts: bool = False) -> bool:
+        """Whether an edit changes a sent post, beyond times and dates. Of a reworded call, only numbers count.
+
+        With `only_amounts`, other words do not count. Another order still does, as an answer may be a place in a menu.
+        """
         intent = self._history.intent_of(post.id)
         if post.record is None or not self._is_edited(post.record) or intent is None or parse_ref(intent.body):
             return False
-        sent, current = words_without_times(intent.body), words_without_times(post.body)
-        if not post.has_statement_of(post.record):
-            sent, current = ([word for word in words if any(map(str.isdigit, word))] for words in (sent, current))
+        shown = words_without_times if post.has_statement_of(post.record) else numbers_in
+        sent, current = shown(values_in(intent.body)), shown(values_in(post.body))
+        if only_amounts and sorted(sent) != sorted(current):
+            return amounts_in(sent) != amounts_in(current)
         return sent != current
+
+    def excuse(self, question: Operation) -> None:
+        """A changed post does not stop the run, since its answer decides what happens."""
+        self._contradicted = [one for one in self._contradicted if one is not question.record]
+
+    def settle_other_words(self, *, are_excused: bool) -> None:
+        """The run has come to a wait. Unless that is an approval, the posts before it may name another host."""
+        if are_excused:
+            self._contradicted = [one for one in self._contradicted if one not in self._in_other_words]
+        self._in_other_words.clear()
 
     def add(self, record: Record) -> None:
         """The run makes this operation."""
@@ -384,6 +434,9 @@ class Matcher:
             return False
         if self.is_spare(record) and not operation.has_statement_of(record):
             return False
+        is_retry = 0 < record.attempt < self._attempt and not self.is_deployed(record)
+        if is_retry and (mine == CHILD or operation.group.target in DRAWS):
+            return False
         if mine == POST:
             return theirs == WAIT and (record.attempt or 1) == self._attempt
         return not record.is_legacy or (mine in ACTIONS and operation.record is None)  # the gaps among them run again
@@ -418,10 +471,32 @@ class Matcher:
         new = "a new " if operation.record is None else ""
         is_call = operation.group.type in (STEP, EFFECT)
         for one in (record, *(one for one in self.unexplained(operation) if new and self._blocks(operation, one))):
+            if self.may_pass(operation, one):
+                continue
             is_namesake = is_call and one.group == operation.group and not operation.has_input_of(one)
             how = " with other input" if is_namesake else ""
             why = f"{new}{operation.group} comes before {one.id!r}, which is recorded{how}: {CURE}"
             self._depart(one, why, restarts=operation.group.type in (STEP, WAIT))
+
+    def may_pass(self, operation: Operation, record: Record) -> bool:
+        """Whether the policy adapts to this obstacle: a step was added before it, or it is a step that is gone."""
+        is_replaced = _only_computes(record) and (operation.record is not None or operation.newest > record.ran)
+        return self.is_left_out(record) or (self.adapts and (_only_computes(operation) or is_replaced))
+
+    def is_left_out(self, record: Record) -> bool:
+        """Whether it is a step that the policy lets the run do without, and the run has got past it."""
+        return self.adapts and _only_computes(record) and self._is_passed(record)
+
+    def check_adapted(self, action: Operation) -> None:
+        """
+        Raises:
+            Divergence: it is made inside a step that the policy has let run before a recorded action.
+        """
+        if self.adapts and action.group.scope and action.record is None:
+            for one in self.unexplained():
+                if one.has_acted and one.position.branch in (MAIN, action.position.branch) and self.is_deployed(one):
+                    why = f"a new {action.group} comes before {one.id!r}, which is recorded: {CURE}"
+                    self._depart(one, why, restarts=False)
 
     def check_confirmed(self) -> None:
         """The run is about to do something, or to succeed.
@@ -478,6 +553,12 @@ class Matcher:
             if record.is_binding and not (is_left_out or is_apology or record.group.scope or self.is_spare(record)):
                 return True
         return False
+
+
+def _only_computes(record: Record) -> bool:
+    """Whether it is a step that is not known to act."""
+    is_action = record.has_acted or record.group.target.startswith((CANCEL, *SCHEDULE_CHANGES))
+    return record.group.type == STEP and not is_action
 
 
 def _is_stale(operation: Operation, record: Record) -> bool:

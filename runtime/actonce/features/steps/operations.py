@@ -9,10 +9,23 @@ from itertools import islice
 from actonce.features.steps.contents import values_in, word_digests
 from actonce.features.steps.identity import VALUES_KEPT, Identity
 from actonce.features.steps.recorded import BEGINNING, Moment
-from actonce.features.steps.records import CHILD, EFFECT, Pin, Record, input_digest
+from actonce.features.steps.records import CHILD, EFFECT, STEP, Pin, Record, input_digest
 
 READ_BYTES_MAX = 1 << 20
 ASK_AGAIN = "`actonce dead retry --from STEP --void-answers` asks again"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VoidAnswer:
+    """What is undone so that the next run asks a question again."""
+
+    signal: str
+    key: str
+    """Of the entry of the signal that has answered it."""
+    labels: Sequence[str]
+    """The steps of the wait."""
+    post: str
+    """The key under which the question was sent last; "" for an event."""
 
 
 class Divergence(Exception):
@@ -24,6 +37,7 @@ class Divergence(Exception):
         *,
         restarts: bool = False,
         pin: tuple[str, Pin] | None = None,
+        voids: VoidAnswer | None = None,
         is_accepted: bool = False,
         line: int = 0,
     ) -> None:
@@ -34,6 +48,8 @@ class Divergence(Exception):
         """Running the steps again would end it."""
         self.pin = pin
         """Pinning this record would end it."""
+        self.voids = voids
+        """Asking again would end it."""
         self.is_accepted = is_accepted
         """The handler is to start again after that, and the task goes on."""
 
@@ -91,6 +107,15 @@ class Operation(Record):
         is_other_item = bool(self.item and record.item) and self.item != record.item
         is_for_item = bool(self.item or record.item) or not self.has_branch_of(record)
         return is_other_item or (is_other_input and (is_for_item or self.group.type in (EFFECT, CHILD)))
+
+    def has_item_of(self, record: Record) -> bool:
+        """Whether their loops, if any, are at the same item, in the same asyncio task."""
+        return self.item == record.item and self.has_branch_of(record)
+
+    def is_step_in_place_of(self, record: Record) -> bool:
+        """Whether it is a step outside a loop over items, with the name and the place of the record."""
+        is_in_place = (self.group, self.position) == (record.group, record.position)
+        return is_in_place and self.group.type == STEP and not (self.item or record.item or record.is_parallel)
 
     def has_moved(self) -> bool:
         """Whether its loop has come to it in another order than when it was recorded."""

@@ -1,17 +1,23 @@
-"""An answer counts only for what was asked. Checks that, where the rules of matching let a rerun go on. Pure."""
+"""An answer counts only for what was asked. Checks that, where the rules of matching let a rerun go on. Pure.
+
+After a deploy, a changed approval is judged when its answer is there: a no stands, and a yes is asked for again.
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from actonce.features.steps.contents import values_in, wording
+from actonce.features.steps.contents import digest_of_words, values_in, wording
 from actonce.features.steps.history import History
 from actonce.features.steps.matching import Matcher
 from actonce.features.steps.operations import ASK_AGAIN, Divergence, Operation
-from actonce.features.steps.recorded import IN_BRANCH
-from actonce.features.steps.records import POST, STEP, Record
+from actonce.features.steps.recorded import IN_BRANCH, SIGNALS, Moment, is_approval
+from actonce.features.steps.records import ACTIONS, POST, STEP, WAIT, Record
 
+VOID_VERSION = 5
+"""Below this mesh version no question is asked again, since an earlier release would deliver the void answer."""
 VALUE_CHARS_MIN = 3
 """A shorter value may equal a day or an hour by chance."""
 
@@ -25,12 +31,33 @@ class _Difference:
     current: str
 
 
+@dataclass(frozen=True, slots=True)
+class Change:
+    """How a deploy has changed the question of an approval."""
+
+    why: str
+    may_ask_again: bool
+    post: Operation | None = None
+    """The question, unless that is an event."""
+    is_by_app: bool = False
+    """Only the app's version tells it from a number that differs in every run."""
+
+
+@dataclass(slots=True)
+class _Approval:
+    wait: Operation
+    change: Change | None
+    compare_event: Callable[[], str]
+    """Says how its event has changed; "" if it has not."""
+
+
 class Questions:
     """The questions of one rerun."""
 
-    def __init__(self, history: History, matcher: Matcher) -> None:
+    def __init__(self, history: History, matcher: Matcher, *, may_ask_again: bool) -> None:
         self._history = history
         self._matcher = matcher
+        self._may_ask_again = may_ask_again
         self._posts: dict[str, list[Operation]] = defaultdict(list)
         """Branch -> its posts since its last question."""
         self._differing: dict[str, list[Operation]] = {}
@@ -40,6 +67,10 @@ class Questions:
         self._asked_before: dict[Operation, Record] = {}
         """The posts whose own record another question has taken."""
         self._differences: list[_Difference] = []
+        self._events: dict[str, bytes] = {}
+        """Signal -> the digest of the approval event that no wait has taken yet."""
+        self._approvals: dict[str, _Approval] = {}
+        """By label, until they are answered."""
         self.answered_otherwise: list[str] = []
         """The keys of such posts whose question was answered."""
 
@@ -51,53 +82,99 @@ class Questions:
             if record is not None and record.id in self._asked:
                 self._asked_before[post] = record
 
+    def announced(self, signal: str, texts: Sequence[str]) -> None:
+        """The run has emitted an approval event that shows these texts. Any thread."""
+        self._events[signal] = digest_of_words(texts)
+
+    def begins(self, wait: Operation) -> None:
+        """A wait takes its approval event, also in a first run."""
+        if self._events:
+            wait.event = self._events.pop(_signal_of(wait), b"")
+
     def ask(self, wait: Operation) -> bool:
         """The run has come to a wait for an answer. Returns whether it would have worded the question otherwise.
 
         Raises:
             Divergence: the answer may be to something else than this run has asked.
         """
-        matcher = self._matcher
         posts = self._take_posts(wait)
         if posts and posts[-1] in self._asked_before:
-            raise matcher.mistake(self._asked_before[posts[-1]])
+            raise self._matcher.mistake(self._asked_before[posts[-1]])
         self._asked.update(post.id for post in posts[-1:])
         differing = [one for one in posts if one.record and one.record.has_acted and not one.has_input_of(one.record)]
         self._differing[wait.id] = differing
-        for post in differing:
-            record = post.record
-            assert record is not None
-            is_same_run = (record.version, record.attempt) == (post.version, post.attempt)
-            may_be_redone = not is_same_run or record.is_provisional or matcher.is_waived(record)
-            if may_be_redone and post.newest > record.ran and not record.handles_error:
-                raise _other_answer(wait, record, "its content has changed with a step that ran again")
-            if post is posts[-1] and (record in matcher.unconfirmed or matcher.is_other_member(post, record)):
-                raise _other_answer(wait, record, "the handler now asks something else")
-            if post is posts[-1] and matcher.shows_other_data(post):
-                raise _other_answer(wait, record, "the edited code would show other data")
-        if wait.record is not None and wait.record.has_outcome:
-            self._check_nothing_replaced(wait, wait.record, posts)
-        else:
+        question = self._question_among(posts, wait) if is_for_approval(wait) else None
+        change = None
+        for post, why in self._changes(wait, posts, differing):
+            if post is None or post is not question:
+                raise Divergence(why)
+            self._matcher.excuse(post)
+            change = change or Change(why, may_ask_again=True, post=post)
+        if wait.record is None or not wait.record.has_outcome:
             self._differences = [one for one in self._differences if one.post.position.branch != wait.position.branch]
             self._check_no_open_question(wait)
+        if is_for_approval(wait):
+            for post in self._with_other_numbers(posts, differing):
+                if change is None or post is not question:
+                    why = _other_answer(wait, post, "the deployed code would show other numbers")
+                    change = Change(why, may_ask_again=post is question, post=post, is_by_app=change is None)
+            self._approvals[wait.id] = _Approval(wait, change, lambda: _compare_events(wait))
         return bool(differing)
 
     def _take_posts(self, wait: Operation) -> list[Operation]:
         branches = (branch for branch, posts in self._posts.items() if posts[-1].id == wait.position.after)
         return self._posts.pop(next(branches, wait.position.branch), [])
 
-    def _check_nothing_replaced(self, wait: Operation, own: Record, posts: list[Operation]) -> None:
+    def _question_among(self, posts: list[Operation], wait: Operation) -> Operation | None:
+        """The post that may be sent again: the only one since the last step or wait, sent by another version."""
+        if not posts or not self._may_ask_again or any(one.round == posts[-1].round for one in posts[:-1]):
+            return None
+        post = posts[-1]
+        is_last = all(one is None or one.position.after == post.id for one in (wait, wait.record))
+        record = post.record
+        was_asked = record is not None and record.has_acted and (wait.record or post.has_statement_of(record))
+        return post if is_last and was_asked and self._matcher.is_deployed(record) else None
+
+    def _changes(
+        self, wait: Operation, posts: list[Operation], differing: list[Operation]
+    ) -> Iterator[tuple[Operation | None, str]]:
+        """Why an answer cannot count, each time with the post that would have to be sent again."""
+        matcher = self._matcher
+        for post in differing:
+            record = post.record
+            assert record is not None
+            is_same_run = (record.version, record.attempt) == (post.version, post.attempt)
+            may_be_redone = not is_same_run or record.is_provisional or matcher.is_waived(record)
+            if (may_be_redone or matcher.adapts) and post.newest > record.ran and not record.handles_error:
+                yield post, _other_answer(wait, post, "its content has changed with a step that ran again")
+            if post is posts[-1] and (record in matcher.unconfirmed or matcher.is_other_member(post, record)):
+                may_be_added = record in matcher.unconfirmed
+                yield None if may_be_added else post, _other_answer(wait, post, "the handler now asks something else")
+            if post is posts[-1] and matcher.shows_other_data(post, only_amounts=not is_for_approval(wait)):
+                yield post, _other_answer(wait, post, "the edited code would show other data")
+        if wait.record is not None and wait.record.has_outcome:
+            yield from self._replacements(wait, wait.record, posts)
+
+    def _replacements(
+        self, wait: Operation, own: Record, posts: list[Operation]
+    ) -> Iterator[tuple[Operation | None, str]]:
         has_later_post = any(post.record is None or post.record.began > own.began for post in posts)
         for record in self._matcher.unused:
             if record.began > own.began:
                 return
             if record.sealed_by is own and record.is_binding:
                 if record.group.type == POST and record.id == own.position.after and has_later_post:
-                    raise _other_answer(wait, record, "another post has taken its place")
-                if record.group.type == STEP and not record.has_key and wait.newest > own.began:
-                    raise Divergence(
-                        f"{wait.id!r} was recorded after step {record.id!r}, which a new step replaces: {ASK_AGAIN}"
-                    )
+                    yield None, _other_answer(wait, record, "another post has taken its place")
+                if record.group.type == STEP and not record.has_key and wait.newest > own.ran:
+                    why = f"{wait.id!r} was recorded after step {record.id!r}, which a new step replaces: {ASK_AGAIN}"
+                    yield posts[-1] if posts else None, why
+
+    def _with_other_numbers(self, posts: list[Operation], differing: list[Operation]) -> Iterator[Operation]:
+        """Of the posts that the person may have read: those beside the last one, and those to its sink."""
+        for post in differing:
+            is_shown = post.round == posts[-1].round or post.group.target == posts[-1].group.target
+            if is_shown and self._matcher.is_deployed(post.record) and self._history.has_other_numbers(post):
+                yield post
 
     def _check_no_open_question(self, wait: Operation) -> None:
         """Edited code asks before it has come to an older question, whose answer this wait would take."""
@@ -110,13 +187,58 @@ class Questions:
                 )
                 raise Divergence(f"{wait.id!r} could take the answer to {record.id!r}, which comes later: {cure}")
 
+    # Approvals after a deploy
+
+    def compare_event_by(self, label: str, compare: Callable[[], str]) -> bool:
+        """A chat records its questions itself. Returns whether another version of the app has begun this wait."""
+        approval = self._approvals.get(label)
+        if approval is None or not self._matcher.is_deployed(approval.wait.record):
+            return False
+        approval.compare_event = compare
+        return True
+
+    def open_changes(self) -> Iterator[Change]:
+        """Those of the approvals that the run waits for."""
+        return filter(None, map(self._change_of, list(self._approvals.values())))
+
+    def _change_of(self, approval: _Approval) -> Change | None:
+        if approval.change is not None or not self._matcher.is_deployed(approval.wait.record):
+            return approval.change
+        why = approval.compare_event()
+        return Change(why, may_ask_again=self._may_ask_again) if why else None
+
+    def stands(self, label: str) -> None:
+        """The wait with this label has timed out, or has got a no."""
+        approval = self._approvals.pop(label, None)
+        if approval is not None and self._change_of(approval) is not None:
+            self._differing.pop(label, None)
+
+    def must_ask_again(self, label: str, answered: Moment) -> Change | None:
+        """The change for which the answer to this wait is void. `answered` is when the handler first got that.
+
+        Raises:
+            Divergence: the question has changed, and cannot be asked again.
+        """
+        approval = self._approvals.pop(label, None)
+        change = None if approval is None else self._change_of(approval)
+        if change is None:
+            return None
+        later = [one for one in self._history.records.values() if one.began > answered]
+        actions = [one for one in later if one.has_acted and one.group.type in ACTIONS]
+        if change.is_by_app and change.post and any(one.group[:2] != change.post.group[:2] for one in actions):
+            return None  # what was approved has been done
+        if not change.may_ask_again or any(one.has_acted or one.group.type == WAIT for one in later):
+            raise Divergence(change.why)
+        return change
+
     def answered(self, label: str) -> None:
         """The handler gets the answer to the question with this label."""
         for post in self._differing.pop(label, ()):
             self.answered_otherwise.append(post.id)
             intent = self._history.intent_of(post.id)
             if intent is not None and (sent := wording(values_in(intent.body))).strip():
-                self._differences.append(_Difference(post, sent, wording(values_in(post.body))))
+                current = self._history.clock_since(intent).set_back(values_in(intent.body), values_in(post.body))
+                self._differences.append(_Difference(post, sent, wording(current)))
 
     def check_action(self, action: Operation) -> None:
         """
@@ -133,6 +255,25 @@ class Questions:
                     )
 
 
-def _other_answer(wait: Operation, post: Record, why: str) -> Divergence:
+def is_for_approval(wait: Operation) -> bool:
+    """Whether the name of its signal, or an approval event, makes a wait one for an approval."""
+    has_event = bool(wait.event or (wait.record is not None and wait.record.event))
+    return has_event or is_approval(_signal_of(wait))
+
+
+def _signal_of(wait: Record) -> str:
+    target = wait.group.target
+    return target.removeprefix(SIGNALS).removesuffix(IN_BRANCH) if target.startswith(SIGNALS) else ""
+
+
+def _compare_events(wait: Operation) -> str:
+    """A rerun lacks an event that a finished step has emitted."""
+    sent = b"" if wait.record is None else wait.record.event
+    if sent and wait.event and sent != wait.event:
+        return f"{wait.id!r} would take an answer to an approval event that the deployed code changes: {ASK_AGAIN}"
+    return ""
+
+
+def _other_answer(wait: Operation, post: Record, why: str) -> str:
     cure = ASK_AGAIN if wait.record is not None else f"`actonce dead retry --repeat {post.id}` asks again"
-    return Divergence(f"{wait.id!r} would take an answer to {post.id!r} as it was sent, but {why}: {cure}")
+    return f"{wait.id!r} would take an answer to {post.id!r} as it was sent, but {why}: {cure}"

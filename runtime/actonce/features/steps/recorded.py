@@ -9,6 +9,7 @@ between that error and its release are *provisional*: each is used where it stil
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
@@ -43,6 +44,8 @@ MARK = "@"
 DURATION_MARK = "@+"
 RECORD_MARK = "@@"
 """From mesh version 4, a fingerprint may be followed by the step's duration in ms, and then by its record in Base64."""
+
+_APPROVAL_NAME = re.compile(r"approval($|[^a-z])")
 
 Moment = tuple[float, int]
 """Orders the entries of a task: their writer's epoch, and their stamp."""
@@ -183,6 +186,11 @@ def is_question(step: Step) -> bool:
     return step.name.startswith(QUESTIONS) and read_note(step)[0] is None
 
 
+def is_approval(signal: str) -> bool:
+    """Whether the name alone makes a signal an approval, as "approval" and "approval:refund" do."""
+    return _APPROVAL_NAME.match(signal) is not None
+
+
 def start_of_wait(label: str) -> str:
     """For a step that records what ended a wait, the label of the one that began it; else ""."""
     return label[: -len(" ended")] if label.startswith(WAITS) and label.endswith((" ended", ":ended")) else ""
@@ -254,6 +262,8 @@ def describe_step(step: Step) -> str:
             return f"found that {label} was mistaken for another operation"
         case Note.REPEATED:
             return f"was told to repeat {label}"
+        case Note.VOIDED:
+            return f"asks again, since a deploy has changed the question: send {label!r} again, with any key"
         case Note.PATCHED:
             return f"chose the {'new' if unpack_value(step.result) else 'old'} code at patch {label!r}"
         case Note.THREAD_WROTE:

@@ -73,7 +73,13 @@ class Record:
     """See `contents.word_digests`."""
     version: bytes = b""
     statement: bytes = b""
-    """With `version`: see `HandlerSource`. Both are empty in a record of an earlier release."""
+    """With `version`: see `HandlerSource`. Both are empty in a record of a release before 0.4.0."""
+    verbatim_version: bytes = b""
+    """What release 0.4.0 has in place of `version`."""
+    app: bytes = b""
+    """The version of the app; empty in a record of an earlier release."""
+    event: bytes = b""
+    """Of a wait: the digest of its approval event."""
     attempt: int = 0
     delay_ms: int = 0
     """How long the handler took to come to it from the operation that it follows."""
@@ -130,6 +136,7 @@ class Record:
         """The inverse of `pack`."""
         group, position, *values = msgpack.unpackb(packed)
         fields = dict(zip(_STORED, values, strict=False))
+        fields.setdefault("version", fields.get("verbatim_version", b""))
         return cls(group=Group(*group), position=Position(*position), id=subject, began=moment, ran=moment, **fields)
 
 
@@ -138,7 +145,7 @@ _STORED = (
     "has_key",
     "input",
     "words",
-    "version",
+    "verbatim_version",
     "statement",
     "attempt",
     "delay_ms",
@@ -150,6 +157,9 @@ _STORED = (
     "surroundings",
     "item",
     "surrounding_words",
+    "version",
+    "app",
+    "event",
 )
 """In the order of the stored format, which may only be extended."""
 _stored_values = attrgetter(*_STORED)

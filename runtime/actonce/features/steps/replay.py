@@ -13,6 +13,7 @@ from itertools import takewhile
 from typing import Any
 
 from actonce.core.errors import StepsChanged
+from actonce.core.handler_source import STATEMENT_BYTES
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.features.steps.branches import GRACE_S, Branches
 from actonce.features.steps.calls import current_task, origin
@@ -20,10 +21,10 @@ from actonce.features.steps.functions import inside, latest, note_call, skippabl
 from actonce.features.steps.history import History
 from actonce.features.steps.identity import MAIN_BRANCH, THREAD_BRANCH, of_items
 from actonce.features.steps.labels import Labels
-from actonce.features.steps.matching import Matcher
+from actonce.features.steps.matching import CANCEL, Matcher
 from actonce.features.steps.operations import Divergence, Operation
 from actonce.features.steps.order import DeliveryOrder, Ticket
-from actonce.features.steps.questions import Questions
+from actonce.features.steps.questions import VOID_VERSION, Questions, is_for_approval
 from actonce.features.steps.reads import Reads
 from actonce.features.steps.recorded import BEGINNING, NOW, SUBSTEP, Moment
 from actonce.features.steps.records import ACTIONS, CHILD, EFFECT, MAIN, POST, STEP, Group, Position, Record
@@ -36,7 +37,6 @@ from actonce_crdt import Note, lineage, pack_value
 
 log = logging.getLogger("actonce.handlers")
 
-CANCEL = "ctx.cancel"
 PAUSE_S = 0.02
 POLL_S_MIN = 0.001
 POLL_S_MAX = 0.25
@@ -57,6 +57,7 @@ class Replay:
         steps: Steps,
         run: Run,
         deadline: AttemptDeadline,
+        mesh_version: int,
         is_main_flow: Callable[[], bool],
         before_new: Callable[[Run], Coroutine[Any, Any, None]] | None,
     ) -> None:
@@ -75,23 +76,31 @@ class Replay:
             effects=run.effects,
             reopened=run.reopened_epoch,
             payload=run.payload,
+            source=run.spec.source,
+            now_s=bridge.world.wall(),
         )
         self._branches = Branches(is_rerun=not self.history.is_empty, now_s=self.started_s)
         self.waived_epoch = math.inf if run.spec.on_changed in ("restart", "keep") else run.reopened_epoch
         keeps_results = run.spec.on_changed == "keep"
+        self._app = run.spec.source.app_version()
         self.matcher = Matcher(
             self.history,
             source=run.spec.source,
+            app=self._app,
             attempt=run.attempt,
             waived_epoch=self.waived_epoch,
             keeps_results=keeps_results,
+            adapts=run.spec.on_changed == "adapt",
             is_running=self._branches.is_running,
         )
         self.labels = Labels(self.history, waived_epoch=self.waived_epoch, keeps_results=keeps_results)
-        self.questions = Questions(self.history, self.matcher)
+        may_ask_again = run.spec.on_changed != "hold" and mesh_version >= VOID_VERSION
+        self.questions = Questions(self.history, self.matcher, may_ask_again=may_ask_again)
         self.reads = Reads(self.history, reopened_epoch=run.reopened_epoch)
         self.order = DeliveryOrder(bridge.world.runner.loop, self._earliest_delivery_s)
         self.divergence: Divergence | None = None
+        self.adapted: list[str] = []
+        """The names of the new steps that the policy has let run before a record."""
         self.is_parallel = False
         """An operation has run outside the main flow, or beside another one."""
         self.may_skip_steps = False
@@ -138,13 +147,16 @@ class Replay:
         else:
             position = Position(branch.digest, previous.position.after, previous.position.offset + 1)
         source = self._run.spec.source
-        statement, items = source.calling_statement() if relayed is None else (relayed.statement, [])
+        statements, items = source.calling_statement() if relayed is None else (relayed.statement, [])
+        verbatim = statements[STATEMENT_BYTES:]
         operation = Operation(
             group=Group(its_type, target, scope or ""),
             position=position,
             has_key=has_key,
             version=source.version,
-            statement=statement,
+            verbatim_version=source.verbatim_version,
+            app=self._app,
+            statement=verbatim if verbatim in self.history.statements else statements[:STATEMENT_BYTES],
             item=of_items(items) if relayed is None else relayed.item,
             attempt=self._run.attempt,
             is_skippable=bool(skippable.get()),
@@ -245,6 +257,8 @@ class Replay:
         if record is None:
             with self.checking():
                 matcher.overrule(operation, awaited)
+            if matcher.adapts and operation.record is None and operation.group.type == STEP:
+                self.adapted.append(operation.group.target)
         return record
 
     def _check_not_mistaken(self, operation: Operation, found: Record | None) -> None:
@@ -268,7 +282,7 @@ class Replay:
         if self.order.has_replays(record.ran) or any(moment < record.ran for moment in self.parked.values()):
             return False
         due_s = self._branches.due_s(takewhile(lambda one: one.began <= record.began, matcher.unused))
-        if is_obstacle and not matcher.is_waived(record):
+        if is_obstacle and not (matcher.is_waived(record) or matcher.is_left_out(record)):
             due_s = max(due_s, self._progress_s + GRACE_S)
         elif self._branches.has_silent_sibling(operation.task):
             due_s = max(due_s, self._branches.reached_s.get(record.position.after, self.started_s) + GRACE_S)
@@ -306,6 +320,7 @@ class Replay:
         with self.checking():
             self.matcher.check_confirmed()
             if operation.group.type in ACTIONS:
+                self.matcher.check_adapted(operation)
                 self.questions.check_action(operation)
 
     async def await_earlier_records(self, operation: Operation) -> None:
@@ -319,7 +334,9 @@ class Replay:
         reads = self.reads.wait_begins(wait.id, written.__contains__)
         if reads and (wait.record is None or not wait.record.has_outcome):
             self.note(Note.READ, wait.id, reads)
+        self.questions.begins(wait)
         if not self.history.is_empty:
+            self.matcher.settle_other_words(are_excused=not is_for_approval(wait))
             with self.checking():
                 is_reworded = wait.is_question and self.questions.ask(wait)
                 if (cure := self.reads.cure()) is not None and (is_reworded or self.matcher.has_strayed()):

@@ -227,6 +227,12 @@ class Steps:
             if memory.errors[index].label == label:
                 memory.errors[index] = _Error(label, NOTHING_BEFORE, RELEASED)
 
+    def run_again(self, run: Run, labels: Sequence[str]) -> None:
+        """Have the next run make these finished steps again."""
+        if (memory := self._current(run)) is not None:
+            for label in labels:
+                self._note(memory, Note.RAISED, label, NOTHING_BEFORE, RELEASED)
+
     def effect_error(self, run: Run, key: str) -> bytes:
         """The error that the function of this effect raised, or b""."""
         memory = self._current(run)

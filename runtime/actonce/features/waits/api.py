@@ -23,6 +23,7 @@ from actonce.core.values.typed import unpack_typed
 from actonce.core.world import RunAsync
 from actonce.features.steps.api import StepRunner, inside
 from actonce.features.steps.calls import origin
+from actonce.features.steps.operations import Divergence, VoidAnswer
 from actonce.features.steps.options import Step, keyed_name
 from actonce.features.steps.recorded import IN_BRANCH
 from actonce.features.waits.service import SLEEP, OpenWait, Outcome, Waits
@@ -74,6 +75,8 @@ class WaitSpec:
     """Turns the recorded value into the one to return, in every replay."""
     before_begin: Callable[[OpenWait], None] | None = None
     """Runs on the engine thread before other replicas learn of the wait."""
+    on_entry: Callable[[str, OpenWait], None] | None = None
+    """Gets the wait and its label in every run, before it has an outcome."""
     check_answer: Callable[[OpenWait], None] | None = None
     """Runs before the handler gets an answer, also in a replay. It may raise `Divergence`."""
 
@@ -151,6 +154,7 @@ class WaitRunner:
             place = await step(name + IN_BRANCH, _own_label, name)
             entry = Step(place, key="began")
         repeats = 0
+        labels = [place] if place else []
         while True:
             entered: list[str] = []
             label, start, since_ms, until_ms = await step(entry, self._entry(spec, deadline_ms, entered))
@@ -165,30 +169,49 @@ class WaitRunner:
                 is_new=bool(entered),
                 in_branch=in_branch,
             )
+            place = place or label
+            labels += [label, wait.step]
+            if spec.on_entry is not None:
+                spec.on_entry(place, wait)
             try:
                 outcome: Outcome = await step(ending, self._outcome(spec, wait))
             finally:
                 self._services.tell(partial(self._services.waits.end, self.run, wait))
             error: ActonceError
             if outcome is not None:
-                self._steps.replay.questions.answered(place or label)
-                if spec.check_answer is not None:
-                    with self._steps.replay.checking():
-                        spec.check_answer(wait)
                 try:
-                    return outcome[0] if spec.resolve is None else await call(partial(self._resolve, spec, outcome[0]))
+                    value = outcome[0] if spec.resolve is None else await call(partial(self._resolve, spec, outcome[0]))
                 except PayloadInvalid as misfit:
                     error = misfit
+                else:
+                    self._check_answer(spec, wait, labels, key=outcome[0], is_denial=value is False)
+                    return value
             elif spec.source == SLEEP:
                 return None
             else:
                 subject = f"{spec.source} {spec.name!r}" if spec.name else spec.source
                 error = WaitTimeout(f"no {subject} came within {max(0, until_ms - since_ms) / 1000:,.10g} s")
-            place = place or label
             repeats += 1
             entry = Step(place, key=f"retry {repeats}")
             if not self.run.reopened or not await call(partial(self._may_repeat, wait, keyed_name(entry))):
+                self._steps.replay.questions.stands(place)
                 raise error
+
+    def _check_answer(self, spec: WaitSpec, wait: OpenWait, labels: list[str], *, key: Json, is_denial: bool) -> None:
+        """Raise `StepsChanged` if the answer is to another question. `labels` are those of the wait's steps so far."""
+        replay = self._steps.replay
+        history = replay.history
+        label = labels[0]
+        with replay.checking():
+            if is_denial:
+                replay.questions.stands(label)
+            elif (change := replay.questions.must_ask_again(label, history.end_of(wait.step))) is not None:
+                post = "" if change.post is None else history.current_key(change.post.id)
+                void = VoidAnswer(signal=spec.name, key=str(key), labels=labels, post=post)
+                raise Divergence(f"a deploy has changed the question of {label!r}", voids=void, is_accepted=True)
+            replay.questions.answered(label)
+            if spec.check_answer is not None:
+                spec.check_answer(wait)
 
     async def _resolve(self, spec: WaitSpec, recorded: Json) -> Any:
         assert spec.resolve is not None

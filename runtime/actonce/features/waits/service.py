@@ -17,8 +17,10 @@ from typing import Protocol
 from actonce.core.events import Event
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel, World, nothing
+from actonce.features.steps.operations import VoidAnswer
 from actonce.features.steps.service import Steps
 from actonce.features.waits.holds import Holds
+from actonce.features.waits.void_answers import write_void_answer
 from actonce.model.run import Gate, Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.alarms import Alarms
@@ -239,6 +241,16 @@ class Waits:
             return False
         intents = (state.effects[key].intent for key in state.effects_of(run.task))
         return all(intent is None or intent.stamp < steps[-1].stamp for intent in intents)
+
+    def has_wakeup(self, run: Run, wait: OpenWait) -> bool:
+        """Whether something would end a wait that is about to begin."""
+        loaded = self._loaded.get(run.task)
+        is_taken = self._taken_check(loaded if loaded is not None and loaded.run is run else _Loaded(run))
+        return self._sources[wait.source].offer(run, wait, is_taken) is not None
+
+    def void_answer(self, run: Run, void: VoidAnswer) -> None:
+        """Have the next run ask a question again."""
+        write_void_answer(self._steps, self._ledger.view_of(run.task), run, void)
 
     def will_unload(self, task: str) -> bool:
         """Whether the task's handler has only durable waits, and is unloaded if nothing else happens."""

@@ -4,6 +4,8 @@ A signal is acknowledged like a submission. With a key, a repeat is recognised f
 Without one, a signal that equals the previous one of its name is a repeat unless the task is waiting for that name
 again. So a double click does not answer a question that has not been asked yet.
 
+Once a signal is void (see `void_answers.py`), its key is free for the answer to the new question.
+
 A client that retries adds a request id to a signal without a key. The rule above still applies, and a retry is also
 recognised as it would be by a key, even if the first attempt has already moved the task on to its next wait.
 """
@@ -28,6 +30,7 @@ from actonce.core.settings import Settings
 from actonce.core.world import World
 from actonce.features.chats.questions import Question, keys_of_other_questions, read_notes, wait_subject
 from actonce.features.waits.service import WAITS_VERSION, OpenWait, Waits, Wakeup
+from actonce.features.waits.void_answers import void_among
 from actonce.mesh.blobs.service import Blobs
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.mesh.membership import Membership
@@ -69,12 +72,14 @@ class _Request:
     """`value` is what an entry can hold."""
     held_until: float | None = None
     """Set once it looks like a repeat."""
+    renewals: int = 0
+    """How many void signals have had its key."""
 
     @property
     def chosen_id(self) -> str | None:
         """The signal's id, if the sender determines it."""
         if self.key is not None:
-            return f"={self.key}"
+            return "+" * self.renewals + f"={self.key}"
         return None if self.request_id is None else f"~{self.request_id}"
 
 
@@ -152,6 +157,7 @@ class Signals:
             return
         self._ledger.require_version(WAITS_VERSION, "a signal")
         named = self._named(request.task, request.name)
+        self._renew_key(request, named)
         same_key = [one for one in named if one.id == request.chosen_id]
         if not same_key and request.held_until is None:
             _check_open(request.task, state)
@@ -170,6 +176,15 @@ class Signals:
             self._attempt_later(request)
         else:
             self._confirm_repeat(request)
+
+    def _renew_key(self, request: _Request, named: Sequence[Signal]) -> None:
+        """The key of a chat's question is not renewed: it names the question that was answered."""
+        if request.key is not None and named:
+            view = self._ledger.view_of(request.task)
+            void = void_among(view, named)
+            if void and all(request.key != asked.key for _, asked in read_notes(view, request.task, Question)):
+                while request.chosen_id in void:
+                    request.renewals += 1
 
     def _await_task(self, request: _Request) -> None:
         """A submission is acknowledged when one peer has it, so it may still be on its way here.
@@ -250,6 +265,8 @@ class Signals:
             others = keys_of_other_questions(self._ledger.view_of(run.task), run.task, subject)
             named = [one for one in named if not (one.keyed and one.id[1:] in others)]
         consumed = {one.id for one in named if is_taken(one.key)}
+        if any(one.id not in consumed for one in named):
+            consumed |= void_among(self._ledger.view_of(run.task), named)
         return next((Wakeup(value=one.key, sent_ms=one.sent_ms) for one in named if one.id not in consumed), None)
 
     def is_ready(self, task: str, condition: Condition) -> bool:

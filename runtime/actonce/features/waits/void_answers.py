@@ -1,0 +1,57 @@
+"""The signals that no longer count, because a deploy has changed the question that they answered.
+
+They are those from the answer that was voided, up to the sending of the new question.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from actonce.features.steps.operations import VoidAnswer
+from actonce.features.steps.service import Steps
+from actonce.model.run import Run
+from actonce_crdt import Note, Signal, State, pack_value, read_note, stamp_wall_s, unpack_value
+
+RECEIPT_S = 1.0
+"""A program may answer a post before its sink has returned the receipt."""
+
+
+class _Voided(msgspec.Struct, frozen=True, kw_only=True):
+    """The content of a `voided` note, whose subject is the name of the signals."""
+
+    since: int
+    """The stamp of the first one."""
+    post: str
+    """The key of the new question; "" for an event."""
+
+
+def write_void_answer(steps: Steps, view: State, run: Run, void: VoidAnswer) -> None:
+    """Write, in one update, what makes the next run send the question and begin its wait again."""
+    answer = view.signals.get(void.key)
+    voided = _Voided(since=0 if answer is None else answer.stamp, post=void.post and f"{void.post}+")
+    steps.write_note(run, Note.VOIDED, void.signal, pack_value(msgspec.to_builtins(voided)))
+    if void.post:
+        steps.write_note(run, Note.REPEATED, void.post, b"")
+    steps.run_again(run, void.labels)
+
+
+def void_among(view: State, named: Sequence[Signal]) -> set[str]:
+    """The ids of the void ones among the signals of one task and name."""
+    void: set[str] = set()
+    for step in view.steps_of(named[0].task) if named else ():
+        if step.name.startswith(named[0].name) and read_note(step)[:2] == (Note.VOIDED, named[0].name):
+            voided = msgspec.convert(unpack_value(step.result), _Voided)
+            since = (one for one in named if one.stamp >= voided.since)
+            void.update(one.id for one in since if one.stamp < step.stamp or _is_before(one, view, voided.post))
+    return void
+
+
+def _is_before(signal: Signal, view: State, post: str) -> bool:
+    """A post may have waited for its sink long after its intent."""
+    effect = view.effects.get(post)
+    if effect is None or effect.intent is None:
+        return False
+    sent_s = 0.0 if effect.receipt is None else stamp_wall_s(effect.receipt.stamp) - RECEIPT_S
+    return signal.stamp < effect.intent.stamp or stamp_wall_s(signal.stamp) < sent_s
