@@ -11,6 +11,7 @@ from tests.simulation.chats.chatting import Shop, echo, read_events, refund, sta
 from actonce import WaitTimeout
 from actonce.server.http.chats.conversation import UNDISCLOSED
 from actonce.server.http.routes import agui
+from actonce_crdt import VERSION
 
 
 async def run_agent(user, run_id, text=None, **fields):
@@ -102,6 +103,44 @@ def test_a_message_is_known_by_its_id_and_by_its_run(version):
             assert events[-1]["result"] == "Bought."
         restored = (await run_agent(user, "reload"))[1]["messages"]
         await run_agent(user, "regenerate", messages=restored[:1])
+        assert shop.bought == 1
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("version", [3, VERSION])
+@pytest.mark.parametrize(("history", "sends_history"), [("agent", False), ("agent", True), ("client", True)])
+def test_a_script_may_give_all_messages_one_id(version, history, sends_history):
+    cart = []
+
+    async def handler(ctx, message):
+        cart.append(message["text"])
+        ctx.conversation.list("cart").append(message["text"])
+        return " ".join(cart)
+
+    async def scenario():
+        user = await start(handler, "ab", version=version, history=history)
+        texts = ["tea", "milk", "tea", "milk", "tea", *["tea"] * sends_history]
+        shown = []
+        for number, text in enumerate(texts):
+            messages = [*shown, {"id": "1", "role": "user", "content": text}]
+            for user.at in "ab":  # the second run is a reconnect
+                answer = (await run_agent(user, f"{user.at}{number}", messages=messages))[-1]["result"]
+                assert answer == " ".join(texts[: number + 1])
+                await asyncio.sleep(1)
+            if sends_history:
+                shown = [*messages, {"id": "2", "role": "assistant", "content": answer}]
+        assert cart == texts
+
+    run(scenario)
+
+
+def test_the_first_message_is_still_known_after_others_with_their_own_ids():
+    async def scenario():
+        shop = Shop()
+        user = await start(shop.reply)
+        for run_id, message_id, text in (("1", "m", "buy"), ("2", "n", "hello"), ("3", "m", "buy")):
+            await run_agent(user, run_id, messages=[{"id": message_id, "role": "user", "content": text}])
         assert shop.bought == 1
 
     run(scenario)

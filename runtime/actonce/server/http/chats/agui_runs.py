@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import pairwise
 
 from ag_ui.core import AssistantMessage, Message, ResumeEntry, RunAgentInput, UserMessage
 from pydantic import ValidationError
@@ -11,7 +12,7 @@ from pydantic import ValidationError
 from actonce.core.errors import KeyReused, NoSuchTask, PayloadInvalid, WrongState
 from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.events import well_formed
-from actonce.features.chats.questions import Question, Reply
+from actonce.features.chats.questions import Question, Reply, digest
 from actonce.server.http.chats.agui_events import RunWriter
 from actonce.server.http.chats.conversation import RECENT_TURNS, Conversation
 from actonce.server.http.chats.dialogue import resolve, send
@@ -24,8 +25,6 @@ from actonce_transports import HttpResponse
 MESSAGE_KEYS_VERSION = 4
 """Below this mesh version a turn has the key of its run, by which release 0.3.0 looks for it."""
 ALIAS_TURNS = 10
-_ALIAS = Reply(key="", number=0, signal="", approves=False)
-"""Noted under the other key of a turn, so that either finds it. It answers no question."""
 
 
 async def start_run(chat: Conversation) -> HttpResponse:
@@ -92,18 +91,33 @@ async def _send(chat: Conversation, run: RunAgentInput, recent: Sequence[ChatTur
         await chat.submit(message, known.task.partition("/")[2])  # which refuses another text
         return TurnFollower(chat, known.task)
     turns, key = await _turns_of(chat, run.messages[-1], recent)
-    if turns and (turns[-1].state != "failed" or queries.chat_activity(turns[-1].task).has_acted):
+    is_known = bool(turns) and not _is_id_reused(chat, run.messages, turns[-1], recent)
+    if is_known and (turns[-1].state != "failed" or queries.chat_activity(turns[-1].task).has_acted):
         return TurnFollower(chat, turns[-1].task)
     if queries.mesh_version() < MESSAGE_KEYS_VERSION:
         key, alias = alias, key
-    answer = await send(chat, Utterance(message=last, history=history, key=key, has_id=True), message)
+    answer = await send(chat, Utterance(message=last, history=history, key=key, has_id=is_known or not turns), message)
     if isinstance(answer, Question):
         raise WrongState("this thread has an open interrupt: answer it in `resume`. A run without messages shows it")
     if isinstance(answer, str):
         raise WrongState(answer.strip("*"))
     if queries.mesh_version() >= NOTES_VERSION:
-        chat.call.commands.record_reply(answer.turn.task, alias, _ALIAS)
+        chat.call.commands.record_reply(answer.turn.task, alias, _alias_note(chat, run.messages[-1]))
     return answer
+
+
+def _alias_note(chat: Conversation, message: Message) -> Reply:
+    """Noted under the other key of a turn, so that either finds it. It names the message's id, and no question."""
+    return Reply(key=digest(chat.id, message.id), number=0, signal="", approves=False)
+
+
+def _is_id_reused(chat: Conversation, messages: Sequence[Message], turn: ChatTurn, recent: Sequence[ChatTurn]) -> bool:
+    """Whether the id of the last message no longer names `turn`. A script may give all its messages one id."""
+    *history, last = messages
+    if any(one.id == last.id and after.role == "assistant" for one, after in pairwise(history)):
+        return True
+    note = _alias_note(chat, last)
+    return any(note in later.replies.values() for later in recent if later.stamp > turn.stamp)
 
 
 def _said(message: Message) -> Said:
