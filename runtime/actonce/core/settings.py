@@ -189,15 +189,15 @@ class Settings:
     of a schedule that it makes.
     """
 
-    queued_turns_max: int = 50
+    queued_turns_max: int = 1_000
     """A chat refuses a message with a conversation token or the scope `chat` while its conversation has this many
     unfinished turns that are due. Other submitters are not limited.
     """
 
-    token_messages_per_minute: int = 60
+    token_messages_per_minute: int = 1_000
     """The messages that one conversation token may send to this replica in a minute, at once or spread out."""
 
-    token_streams_max: int = 20
+    token_streams_max: int = 100
     """The answers that one conversation token may stream or wait for at once on this replica."""
 
     record_inputs: bool = False

@@ -20,6 +20,8 @@ from actonce.tasks.turn_queues import Stage, TurnQueues
 QUEUED_TURNS = "queued_turns"
 """The name of the limit, in `Overloaded.limit`."""
 RETRY_AFTER_S = 5.0
+LONG_QUEUE = 50
+"""The unfinished turns from which a conversation counts as long, unless `Settings.queued_turns_max` is lower."""
 HEADROOM = 1.25
 """The share of a limit that short conversations may use while a long one exists."""
 CEILINGS = {Limit.DOCUMENT: DOCUMENT_BYTES_CAP, Limit.OPEN_TASKS: math.inf}
@@ -35,7 +37,7 @@ class TurnLimits:
         self, *, world: World, settings: Settings, admission: Admission, tasks: AllTasks, turns: TurnQueues
     ) -> None:
         self._world = world
-        self._long = settings.queued_turns_max
+        self._long = min(settings.queued_turns_max, LONG_QUEUE)
         self._admission = admission
         self._tasks = tasks
         self._turns = turns

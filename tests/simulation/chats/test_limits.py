@@ -67,6 +67,20 @@ def test_a_full_conversation_refuses_new_messages_on_every_replica_but_no_repeat
     run(scenario)
 
 
+@pytest.mark.slow
+def test_the_defaults_take_a_pasted_list_with_a_stream_for_each_line():
+    async def scenario():
+        user = await end_user(slow)
+        await user.send("hold")
+        streams = [await post(user, f"line {number}", str(number), "openai-stream") for number in range(80)]
+        assert {response.status for response in streams} == {200}
+        assert {(await post(user, f"line {number}")).status for number in range(80, 800)} == {202}
+        for response in streams:
+            await response.stream.aclose()
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("size", [1, 20_000], ids=["inline", "blob"])
 def test_concurrent_messages_do_not_pass_the_limit(size):
     async def scenario():
@@ -146,6 +160,16 @@ def test_a_backend_that_fills_the_mesh_with_one_conversation_leaves_room_for_the
         backend = await start(slow, settings=replace(SETTINGS, queued_turns_max=5, **limit))
         await backend.ask("POST /control", {"mode": "pause"})
         assert 19 <= await accepted(backend, map(str, range(30))) <= 20
+
+    run(scenario)
+
+
+def test_a_queue_counts_as_long_well_below_its_default_limit():
+    async def scenario():
+        backend = await start(slow, settings=replace(SETTINGS, open_tasks_max=60))
+        await backend.ask("POST /control", {"mode": "pause"})
+        assert [(await post(backend, "more")).status for _ in range(62)][-1] == 429
+        assert (await post(backend, "hello", conversation="bob")).status == 202
 
     run(scenario)
 
