@@ -906,6 +906,8 @@ class Parts:
         self.ledger.changed.subscribe(self.revocations.changed)
         self.ledger.changed.subscribe(self.throughput.changed)
         self.ledger.changed.subscribe(lambda keys: wake())
+        self.ledger.progressed.subscribe(self._distribute_progress)
+        self.ledger.progressed.subscribe(lambda keys: wake())
         self.ledger.integrated.subscribe(self.dissemination.push)
         self.ledger.integrated.subscribe(self._record_integrated)
         self.ledger.persisted.subscribe(self.gossip.push)
@@ -1036,6 +1038,11 @@ class Parts:
         self.stream_readers.changed(keys)
         self.chats.changed(keys)
         self.chats.changed(self.occurrences.topics(keys))
+        self.doubts.changed()
+
+    def _distribute_progress(self, keys: list[str]) -> None:
+        self.stream_readers.changed(keys)
+        self.chats.changed(keys)
         self.doubts.changed()
 
     @property

@@ -41,15 +41,19 @@ from actonce_crdt import (
     Change,
     Cut,
     Document,
+    Doubt,
     EntryId,
     EntryInvalid,
     Erase,
     HybridClock,
+    Intent,
     MeshVersion,
+    Receipt,
     Record,
     Reopen,
     Rules,
     State,
+    Step,
     TaskState,
     Unknown,
     decode,
@@ -58,6 +62,8 @@ from actonce_crdt import (
 )
 from actonce_crdt.buckets import Standing
 from actonce_crdt.erasure.stubs import has_stub
+
+_PROGRESS = frozenset({Step, Intent, Receipt, Doubt})
 
 
 class SideRows(Protocol):
@@ -109,7 +115,9 @@ class Ledger:
         """
         self._world = world
         self.changed: Event[[list[str]]] = Event()
-        """The entry keys that changed, after each local write or integrated update."""
+        """The entry keys that changed, after a local write or an integrated update, but for those of `progressed`."""
+        self.progressed: Event[[list[str]]] = Event()
+        """The keys of the steps and effects among them: most entries, and of concern to few. Follows `changed`."""
         self.integrated: Event[[bytes, tuple[int, ...]]] = Event()
         """A peer's update that brought entries, and the client ids of their authors. Precedes `changed`."""
         self.correcting: Event[[]] = Event()
@@ -206,7 +214,10 @@ class Ledger:
         if self.archive.head.has_erasures or type(record) is Erase:
             self._unscreened.append(record)
         self.written.emit(record)
-        self.changed.emit(self._with_loaded([record.key, *self.state.take_flipped()]))
+        if type(record) in _PROGRESS:
+            self._announce(self.state.take_flipped(), [record.key])
+        else:
+            self._announce([record.key, *self.state.take_flipped()], [])
         return self.next_clock
 
     def write_together(self, records: Sequence[Record]) -> None:
@@ -216,9 +227,15 @@ class Ledger:
         self.flush()
         change = self.document.append([encode(record) for record in records])
         self.next_clock += len(records)
-        keys = self._fold(change)
+        keys, progress = self._fold(change)
         self._keep(change)
-        self.changed.emit(self._with_loaded(keys))
+        self._announce(keys, progress)
+
+    def _announce(self, keys: list[str], progress: list[str]) -> None:
+        if keys := self._with_loaded(keys):
+            self.changed.emit(keys)
+        if progress:
+            self.progressed.emit(progress)
 
     def _add(self, record: Record, data: bytes) -> None:
         self.batch.add(data)
@@ -468,10 +485,9 @@ class Ledger:
         made = rewrite(self.state, self.document.front(log, count), self._unread, own, rules, cut)
         change = self.document.compact(log, count, made.entries)
         self.next_clock += len(made.entries)
-        keys = self._fold(change)
+        keys, progress = self._fold(change)
         self._keep(change)
-        if flipped := self._with_loaded([key for key in keys if key not in self.state.tasks]):
-            self.changed.emit(flipped)
+        self._announce([key for key in keys if key not in self.state.tasks], progress)
         return made.forgotten
 
     def sweep_memory(self) -> None:
@@ -564,19 +580,23 @@ class Ledger:
                 self._append(beside, nothing)
             return
         with self.integration_lock:
-            keys = self._fold(change)
+            keys, progress = self._fold(change)
             self._append([Row("update", change.update), *beside], nothing)
             self.journal_bytes += len(change.update)
             self.forgotten += [entry.log for entry in change.added].count(self.name)
             self.integrated.emit(change.update, change.advanced)
-            self.changed.emit(self._with_loaded(keys))
+            self._announce(keys, progress)
             self.correcting.emit()
         if self.eraser.news:
             self.erasure_read.emit()
 
-    def _fold(self, change: Change, *, replayed: bool = False) -> list[str]:
-        """Apply a change to the state. A `replayed` one is from the journal, so the archive has it already."""
+    def _fold(self, change: Change, *, replayed: bool = False) -> tuple[list[str], list[str]]:
+        """Apply a change to the state. A `replayed` one is from the journal, so the archive has it already.
+
+        Returns the keys for `changed`, and those for `progressed`.
+        """
         keys: dict[str, None] = {}
+        progress: dict[str, None] = {}
         wall = self._world.wall()
         add = self.state.add
         newest = 0
@@ -601,14 +621,14 @@ class Ledger:
                 self.residency.prepare(record)
             add(entry.id, record)
             added.append(record)
-            keys[record.key] = None
+            (progress if type(record) in _PROGRESS else keys)[record.key] = None
         self.clock.observe(newest, wall)
         removed: dict[EntryId, Record] = {}
         for entry_id in change.removed:
             gone = self.state.get(entry_id)
             if gone is not None:
                 removed[entry_id] = gone
-                keys[gone.key] = None
+                (progress if type(gone) in _PROGRESS else keys)[gone.key] = None
             self._unread.pop(entry_id, None)
             if self.unreadable.headers:
                 keys.update(dict.fromkeys(self.unreadable.remove(entry_id)))
@@ -631,7 +651,7 @@ class Ledger:
             self.version_raised.emit(self.state.mesh_version)
         if flipped := self.state.take_flipped():
             keys.update(dict.fromkeys(flipped))
-        return list(keys)
+        return list(keys), list(progress)
 
     @property
     def digest(self) -> bytes:

@@ -14,7 +14,7 @@ from actonce.core.journal import Row
 from actonce.storage.archive import Archive
 from actonce.storage.ledger import Ledger
 from actonce.storage.retention import RetentionRules
-from actonce_crdt import Claim, Limits, State, Task, UpdateGap, UpdateInvalid, decode, stamp_wall_s
+from actonce_crdt import Claim, Limits, State, Step, Task, UpdateGap, UpdateInvalid, decode, stamp_wall_s
 
 WALL_S = 1_700_000_000.0
 
@@ -69,10 +69,12 @@ class Made:
     def __init__(self, name: str = "a", client: int = 1) -> None:
         self.bench = Bench()
         self.changed: list[list[str]] = []
+        self.progressed: list[list[str]] = []
         self.integrated: list[tuple[int, ...]] = []
         self.pushed: list[bytes] = []
         self.it = Ledger(self.bench, name, client, Archive(self.bench), RetentionRules(LAN, Agent("kevin")))
         self.it.changed.subscribe(self.changed.append)
+        self.it.progressed.subscribe(self.progressed.append)
         self.it.integrated.subscribe(lambda update, clients: self.integrated.append(clients))
         self.it.persisted.subscribe(self.pushed.append)
 
@@ -104,6 +106,16 @@ def test_what_is_written_is_seen_at_once_and_pushed_only_from_disk() -> None:
     made.bench.sync()
     assert [row.data for row in made.bench.rows] == made.pushed
     assert made.it.state_vector() == {1: 1}
+
+
+def test_a_step_is_reported_apart_from_its_task_at_its_author_and_at_a_peer() -> None:
+    made, peer = Made(), Made("b", 2)
+    made.task()
+    made.it.write(Step("reply/k/1.a.1", made.it.stamp(), "a", "reply/k", 1, 1, 0, "", 0, "plan", "", b"\xc0"))
+    made.flush()
+    peer.it.integrate(*made.pushed)
+    for one in (made, peer):
+        assert (one.changed, one.progressed) == ([["reply/k"]], [["reply/k/1.a.1"]])
 
 
 def test_one_turn_is_one_update() -> None:

@@ -242,7 +242,8 @@ async def an_absent_replica_holds_unread_entries(**options):
 
     seen = []
     ledger = lab.engine("a").ledger
-    ledger.changed.subscribe(lambda keys: seen.append(MARKER.encode() in ledger.state.canonical()))
+    for event in (ledger.changed, ledger.progressed):
+        event.subscribe(lambda keys: seen.append(MARKER.encode() in ledger.state.canonical()))
     lab.heal()
     lab.start("c")
     await lab.erased()

@@ -56,7 +56,7 @@ class Shadow:
             pending[ledger.client_id, ledger.next_clock] = record
             add(record, data)
 
-        def folded(change: Change) -> list[str]:
+        def folded(change: Change) -> tuple[list[str], list[str]]:
             floor = engine.compactor.until
             for entry in change.added:
                 try:
