@@ -135,6 +135,8 @@ class Ledger:
         """`State.mesh_version` has grown to this number, or was recovered. Precedes `integrated`."""
         self.holdout_source: Port[HoldoutSource] = Port()
         self.highest_version = highest_version
+        self.mesh_version = FIRST_VERSION
+        """The mesh version, as far as this replica speaks it. Any thread may read it."""
         self._declared_version = FIRST_VERSION
         """The version that an entry of this process states."""
         self.unreadable = UnreadableEntries()
@@ -241,6 +243,8 @@ class Ledger:
         self.batch.add(data)
         self.state.add((self.client_id, self.next_clock), record)
         self.next_clock += 1
+        if type(record) is MeshVersion:
+            self._follow_version()
 
     @property
     def clock_after_write(self) -> int:
@@ -370,10 +374,8 @@ class Ledger:
 
     # Versions
 
-    @property
-    def mesh_version(self) -> int:
-        """The mesh version, as far as this replica speaks it."""
-        return min(self.state.mesh_version, self.highest_version)
+    def _follow_version(self) -> None:
+        self.mesh_version = min(self.state.mesh_version, self.highest_version)
 
     @property
     def uses_version(self) -> int:
@@ -623,6 +625,8 @@ class Ledger:
             added.append(record)
             (progress if type(record) in _PROGRESS else keys)[record.key] = None
         self.clock.observe(newest, wall)
+        if VERSION_KEY in keys:
+            self._follow_version()
         removed: dict[EntryId, Record] = {}
         for entry_id in change.removed:
             gone = self.state.get(entry_id)
@@ -647,8 +651,10 @@ class Ledger:
         else:
             for entry_id in removed:
                 self.state.remove(entry_id)
-        if self.state.mesh_version > version:
-            self.version_raised.emit(self.state.mesh_version)
+        if VERSION_KEY in keys:  # also if its entry was removed
+            self._follow_version()
+            if self.state.mesh_version > version:
+                self.version_raised.emit(self.state.mesh_version)
         if flipped := self.state.take_flipped():
             keys.update(dict.fromkeys(flipped))
         return list(keys), list(progress)
