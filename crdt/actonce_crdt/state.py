@@ -6,6 +6,7 @@ appear as *late*: see `overdue`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from operator import attrgetter
 from types import MappingProxyType
 from typing import Any
 
@@ -95,8 +96,8 @@ class State:
         self._effects = PartIndex[EffectState](
             lambda one: one.intent.task if one.intent else None, effect.lift, effect.join, effect.records, effect.absorb
         )
-        self._steps = PartIndex[Step](lambda one: one.task, _itself, step.join, _alone)
-        self._signals = PartIndex[Signal](lambda one: one.task, _itself, signals.join, _alone)
+        self._steps = PartIndex[Step](attrgetter("task"), _itself, step.join, _alone)
+        self._signals = PartIndex[Signal](attrgetter("task"), _itself, signals.join, _alone)
         self._marks = Index[Mark](_itself, join_marks, _alone)
         self._cursors = Index[Cursor](_itself, join_cursors, _alone)
         self._rosters = Index[RosterState](roster.lift, roster.join, lambda state: state.steps)

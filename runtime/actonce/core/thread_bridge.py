@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
@@ -50,7 +50,7 @@ async def ask(
 
     def on_engine() -> None:
         try:
-            call(lambda answer: runner.post(lambda: arrive(answer)))
+            call(lambda answer: runner.post(partial(arrive, answer)))
         except ActonceError as error:
             runner.post(partial(refuse, error))
 
@@ -90,17 +90,17 @@ async def ask_unless(
         raise
 
 
-async def wait(
+def wait(
     runner: HandlerRunner,
     call: Callable[[Callable[[], None]], None],
     unanswered: set[asyncio.Future[Any]] | None = None,
-) -> None:
+) -> Coroutine[Any, Any, None]:
     """`ask` for an answer without content."""
 
     def ask_nothing(reply: Callable[[None], None]) -> None:
-        call(lambda: reply(None))
+        call(partial(reply, None))
 
-    await ask(runner, ask_nothing, unanswered)
+    return ask(runner, ask_nothing, unanswered)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,13 +113,13 @@ class ThreadBridge:
 
     world: HandlerWorld
 
-    async def ask(self, call: Callable[[Callable[[Answer], None]], None]) -> Answer:
+    def ask(self, call: Callable[[Callable[[Answer], None]], None]) -> Coroutine[Any, Any, Answer]:
         """Run `call(reply)` on the engine and return the value that it passes to `reply`."""
-        return await ask(self.world.runner, call)
+        return ask(self.world.runner, call)
 
-    async def wait(self, call: Callable[[Callable[[], None]], None]) -> None:
+    def wait(self, call: Callable[[Callable[[], None]], None]) -> Coroutine[Any, Any, None]:
         """Like `ask`, for a reply without a value."""
-        await wait(self.world.runner, call)
+        return wait(self.world.runner, call)
 
     async def ask_unless(self, call: Callable[[Callable[[Answer], None]], Callable[[], None]]) -> Answer:
         """Like `ask`. If the caller is cancelled, the function that `call` returned runs on the engine."""

@@ -199,7 +199,7 @@ class Residency:
         if task:
             if not self._state.knows(task):
                 self._load(task)
-            if task in self.rows and type(record) is Task:
+            if type(record) is Task and task in self.rows:
                 self._resubmitted[task] = None
         elif isinstance(record, Receipt | Doubt):
             effect = self.view_of_effect(record.key).effects.get(record.key)
