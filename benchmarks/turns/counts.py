@@ -1,6 +1,6 @@
 """What one agent turn costs the mesh, counted in the simulator: the same on every machine and under any load.
 
-python -m benchmarks.turns.counts [--turns 600] [--in-flight 24] [--replicas 3]
+python -m benchmarks.turns.counts [--turns 600] [--in-flight 24] [--replicas 3] [--functions]
 
 The turn is that of `actonce bench turns`. Every figure is the sum over all replicas, from the first submission until
 the last result, divided by the number of turns. It includes the heartbeats and the archiving of that time. Each caller
@@ -16,12 +16,16 @@ import asyncio
 import cProfile
 from collections import Counter
 from collections.abc import Callable
+from pathlib import Path
 from types import CodeType
 from typing import Any
 
 import click
 
+import actonce
+import actonce_crdt
 from actonce import Agent, CallableSink, Context
+from actonce.core.archive import ArchiveBatch
 from actonce.core.world import nothing
 from actonce.engine.engine import Engine
 from actonce.lab.bench.turns.measure import IN_FLIGHT
@@ -38,6 +42,7 @@ KIND = "turn"
 TURNS = 600
 RATE = 100.0
 FORMING_S = 3.0
+PACKAGES = tuple(Path(package.__path__[0]) for package in (actonce, actonce_crdt))
 
 
 def make_agent(world: SimWorld, feed: Feed) -> Agent:
@@ -90,7 +95,9 @@ def count_requests(world: SimWorld, counts: Counter[str]) -> None:
 
         setattr(part, method, call)
 
-    def append(rows: list[Any], durable: Callable[[], None], archive: object = None) -> str:
+    def append(rows: list[Any], durable: Callable[[], None], archive: ArchiveBatch | None = None) -> str:
+        if archive is not None:
+            counts["bytes of archive rows"] += sum(len(write.row.data) for write in archive.writes)
         if rows and rows[0].kind == SNAPSHOT:
             counts["bytes of snapshots"] += len(rows[0].data)
             return "snapshots"
@@ -112,8 +119,8 @@ async def formed(replicas: int) -> Cluster:
     return cluster
 
 
-async def count(*, turns: int, in_flight: int, replicas: int, rate: float) -> dict[str, float]:
-    """The figures for one turn."""
+async def count(*, turns: int, in_flight: int, replicas: int, rate: float, functions: bool = False) -> dict[str, float]:
+    """The figures for one turn. With `functions`, also the calls of each function."""
     cluster = await formed(replicas)
     counts: Counter[str] = Counter()
 
@@ -131,18 +138,29 @@ async def count(*, turns: int, in_flight: int, replicas: int, rate: float) -> di
     counts["entries written"] += sum(engine.ledger.next_clock for engine in cluster.live())
     counts["bytes of messages"] = sum(map(len, frames))
     counts.update(f"messages: {type(decode(frame)).__name__}" for frame in frames)
-    counts["Python calls"] = sum(entry.callcount for entry in profile.getstats() if _is_product(entry.code))
+    for entry in profile.getstats():
+        if (function := _product_name(entry.code)) is not None:
+            counts["Python calls"] += entry.callcount
+            if functions:
+                counts[f"calls of {function}"] += entry.callcount
     return {name: counts[name] / turns for name in sorted(counts)}
 
 
-def _is_product(code: CodeType | str) -> bool:
-    path = code.co_filename if isinstance(code, CodeType) else ""
-    return any(f"/{name}/" in path for name in ("actonce", "actonce_crdt")) and "/lab/" not in path
+def _product_name(code: CodeType | str) -> str | None:
+    """The file and name of a function, or None for one of a library or of the simulator."""
+    if isinstance(code, CodeType):
+        path = Path(code.co_filename)
+        for package in PACKAGES:
+            if path.is_relative_to(package) and not path.is_relative_to(package / "lab"):
+                return f"{path.relative_to(package.parent)}: {code.co_qualname}"
+    return None
 
 
-def counted(*, turns: int = TURNS, in_flight: int = IN_FLIGHT, replicas: int = 3, rate: float = RATE) -> list[str]:
+def counted(
+    *, turns: int = TURNS, in_flight: int = IN_FLIGHT, replicas: int = 3, rate: float = RATE, functions: bool = False
+) -> list[str]:
     """The lines of the table."""
-    found = simulate(lambda: count(turns=turns, in_flight=in_flight, replicas=replicas, rate=rate))
+    found = simulate(lambda: count(turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, functions=functions))
     rows = [(name, f"{value:,.{0 if value >= 100 else 2}f}") for name, value in found.items()]
     return table(("", "a turn"), rows)
 
@@ -152,9 +170,10 @@ def counted(*, turns: int = TURNS, in_flight: int = IN_FLIGHT, replicas: int = 3
 @click.option("--in-flight", type=click.IntRange(1), default=IN_FLIGHT, show_default=True)
 @click.option("--replicas", type=click.IntRange(1), default=3, show_default=True)
 @click.option("--rate", type=click.FloatRange(0, min_open=True), default=RATE, show_default=True)
-def main(turns: int, in_flight: int, replicas: int, rate: float) -> None:
+@click.option("--functions", is_flag=True, help="Also list the calls of each function.")
+def main(turns: int, in_flight: int, replicas: int, rate: float, functions: bool) -> None:
     """Count the cost of one turn."""
-    click.echo("\n".join(counted(turns=turns, in_flight=in_flight, replicas=replicas, rate=rate)))
+    click.echo("\n".join(counted(turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, functions=functions)))
 
 
 if __name__ == "__main__":
