@@ -4,8 +4,9 @@ import asyncio
 
 import pytest
 from tests.runtime.harness import run
-from tests.simulation.chats.chatting import start
+from tests.simulation.chats.chatting import content, start
 
+from actonce.core.app import VERSION_VARIABLE
 from actonce.server.http.routes import tasks
 
 
@@ -117,3 +118,80 @@ def test_a_deploy_cannot_change_what_was_approved_earlier(later_amount):
 
     outcome = run(scenario)
     assert outcome == "[5, true, true]" if later_amount == 5 else "'5?' was answered" in outcome
+
+
+@pytest.fixture
+def prices(monkeypatch):
+    """Its last item is the price. Calling `prices.deploy` is a deploy of another file than the handler's."""
+
+    class Prices(list):
+        def deploy(self, price):
+            self.append(price)
+            monkeypatch.setenv(VERSION_VARIABLE, str(price))
+
+    return Prices([585])
+
+
+def booking(prices, form):
+    async def handler(ctx, message):
+        question = f"Book for {prices[-1]}?"
+        ctx.emit({"type": "approval", "question": question} if form == "event" else question)
+        return [prices[-1], await ctx.wait_for("approval")]
+
+    return handler
+
+
+@pytest.mark.parametrize("form", ["event", "text"])
+@pytest.mark.parametrize("by", ["button", "operator"])
+def test_a_yes_to_another_price_is_void_after_a_deploy(prices, form, by):
+    async def say_yes(user, task):
+        approval = await open_approval(user)
+        await answer(user, task, approval | ({} if by == "button" else {"key": None}), True)
+        await asyncio.sleep(10)
+        return approval
+
+    async def scenario():
+        user = await start(booking(prices, form), "abc")
+        task = await user.send("go")
+        await asyncio.sleep(10)
+        prices.deploy(595)
+        first = await say_yes(user, task)
+        await answer(user, task, first, True)  # a late click on the old button
+        second = await say_yes(user, task)
+        assert (first["question"], second["question"]) == ("Book for 585?", "Book for 595?")
+        assert (await user.follow(task))[-1]["answer"] == "[595, true]"
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("form", ["event", "text"])
+def test_a_no_stands_after_a_deploy(prices, form):
+    async def scenario():
+        user = await start(booking(prices, form))
+        task = await user.send("go")
+        await asyncio.sleep(10)
+        prices.deploy(595)
+        await answer(user, task, await open_approval(user), False)
+        assert (await user.follow(task))[-1]["answer"] == "[595, false]"
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("form", ["event", "text"])
+@pytest.mark.parametrize("stream", [False, True])
+def test_a_client_that_says_yes_to_the_old_price_is_shown_the_new_one(prices, form, stream):
+    async def scenario():
+        user = await start(booking(prices, form))
+
+        async def say(text):
+            body = {"model": "reply", "user": "ada", "stream": stream, "messages": [{"role": "user", "content": text}]}
+            said = await content(await user.request("POST /v1/chat/completions", body))
+            await asyncio.sleep(10)
+            return said
+
+        assert "Book for 585?" in await say("go")
+        prices.deploy(595)
+        assert "Book for 595?" in await say("yes")
+        assert "[595, true]" in await say("yes")
+
+    run(scenario)

@@ -285,7 +285,6 @@ def test_an_approval_event_is_a_question_too(shop):
         shop.deploy(bot, 595)
         task.signal("pay", True)
         assert (task.state, shop.charged) == ("held", [])
-        bot.skip("1m")
         task.signal("pay", True)
         assert shop.charged == [595]
 

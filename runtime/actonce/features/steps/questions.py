@@ -192,17 +192,20 @@ class Questions:
     def compare_event_by(self, label: str, compare: Callable[[], str]) -> bool:
         """A chat records its questions itself. Returns whether another version of the app has begun this wait."""
         approval = self._approvals.get(label)
-        if approval is None or not self._matcher.is_deployed(approval.wait.record):
+        if approval is None or not self._began_before_deploy(approval.wait):
             return False
         approval.compare_event = compare
         return True
+
+    def _began_before_deploy(self, wait: Operation) -> bool:
+        return wait.record is not None and wait.record.has_outcome and self._matcher.is_deployed(wait.record)
 
     def open_changes(self) -> Iterator[Change]:
         """Those of the approvals that the run waits for."""
         return filter(None, map(self._change_of, list(self._approvals.values())))
 
     def _change_of(self, approval: _Approval) -> Change | None:
-        if approval.change is not None or not self._matcher.is_deployed(approval.wait.record):
+        if approval.change is not None or not self._began_before_deploy(approval.wait):
             return approval.change
         why = approval.compare_event()
         return Change(why, may_ask_again=self._may_ask_again) if why else None

@@ -86,6 +86,23 @@ def test_a_policy_that_lets_new_work_go_first_fails_the_check(shop):
     assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "open tasks: 4 (unsure 4)")
 
 
+def test_a_step_that_the_policy_adapts_to_passes_the_check(shop):
+    adapting = source("step").replace('task("timed")', 'task("timed", on_changed="adapt")')
+    (shop.folder / "adapting.py").write_text(adapting)
+    done = shop.run("check", "adapting.py:agent", "--kind=timed")
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "open tasks: 1 (adapts 1)")
+    assert "it runs the new step 'moderate' before 'after'" in done.stdout
+
+
+def test_a_changed_approval_would_be_asked_again(shop):
+    dearer = source().replace("for {total}?", "for {total + 1}?").replace('"heavy", on_changed=HOLD', '"heavy"')
+    (shop.folder / "dearer.py").write_text(dearer)
+    done = shop.run("check", "dearer.py:agent", "--kind=heavy")
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "open tasks: 1 (asks 1)")
+    held = shop.run("check", "dearer.py:agent", "--kind=order")
+    assert (held.returncode, "the task would be held" in held.stdout) == (1, True)
+
+
 def test_a_reworded_post_is_only_noted(shop):
     (shop.folder / "reworded.py").write_text(source().replace('"sure?"', '"really?"'))
     done = shop.run("check", "reworded.py:agent", "--kind=chat")
