@@ -262,6 +262,25 @@ def test_it_stops_while_an_earlier_release_could_deliver_the_void_answer(shop, m
         assert (task.state, len(bot.posts()), shop.charged) == ("failed", 1, [])
 
 
+@pytest.mark.parametrize(("later", "posts"), [("Ring bob?", 2), ("Call ada?", 1)])
+def test_other_words_are_asked_for_again_only_if_the_action_holds_them(shop, later, posts):
+    texts = ["Ring ada?"]
+
+    async def job(ctx, payload):
+        await ctx.post("out", texts[-1])
+        if await ctx.wait_for("approval"):
+            await ctx.effect("ring", shop.charged.append, texts[-1][5:8])
+
+    with Harness(release(job)) as bot:
+        task = waiting(bot)
+        texts.append(later)
+        shop.deploy(bot, 595)
+        for _ in range(posts):
+            assert shop.charged == []
+            task.signal("approval", True)
+        assert (bot.posts(), shop.charged) == (texts[:posts], [later[5:8]])
+
+
 def test_a_callback_is_not_asked_for_again(shop):
     async def job(ctx, payload):
         await ctx.post("out", f"Render with {shop.price} samples")

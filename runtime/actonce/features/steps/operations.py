@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import islice
+from typing import NamedTuple
 
 from actonce.features.steps.contents import values_in, word_digests
 from actonce.features.steps.identity import VALUES_KEPT, Identity
@@ -15,16 +16,15 @@ READ_BYTES_MAX = 1 << 20
 ASK_AGAIN = "`actonce dead retry --from STEP --void-answers` asks again"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class VoidAnswer:
-    """What is undone so that the next run asks a question again."""
+class Answer(NamedTuple):
+    """What has ended a wait, with all that is undone so that the next run asks its question again."""
 
     signal: str
-    key: str
-    """Of the entry of the signal that has answered it."""
+    key: object
+    """For a signal, the key of its entry."""
     labels: Sequence[str]
-    """The steps of the wait."""
-    post: str
+    """The steps of the wait, from its own label to that of the outcome."""
+    post: str = ""
     """The key under which the question was sent last; "" for an event."""
 
 
@@ -37,7 +37,7 @@ class Divergence(Exception):
         *,
         restarts: bool = False,
         pin: tuple[str, Pin] | None = None,
-        voids: VoidAnswer | None = None,
+        voids: Answer | None = None,
         is_accepted: bool = False,
         line: int = 0,
     ) -> None:

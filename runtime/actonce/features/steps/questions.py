@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from actonce.features.steps.contents import digest_of_words, values_in, wording
 from actonce.features.steps.history import History
 from actonce.features.steps.matching import Matcher
-from actonce.features.steps.operations import ASK_AGAIN, Divergence, Operation
-from actonce.features.steps.recorded import IN_BRANCH, SIGNALS, Moment, is_approval
+from actonce.features.steps.operations import ASK_AGAIN, Answer, Divergence, Operation
+from actonce.features.steps.recorded import IN_BRANCH, SIGNALS, is_approval
 from actonce.features.steps.records import ACTIONS, POST, STEP, WAIT, Record
 
 VOID_VERSION = 5
@@ -46,6 +46,8 @@ class Change:
 @dataclass(slots=True)
 class _Approval:
     wait: Operation
+    question: Operation | None
+    """The post that may be sent again."""
     change: Change | None
     compare_event: Callable[[], str]
     """Says how its event has changed; "" if it has not."""
@@ -71,6 +73,8 @@ class Questions:
         """Signal -> the digest of the approval event that no wait has taken yet."""
         self._approvals: dict[str, _Approval] = {}
         """By label, until they are answered."""
+        self._unused_answer: tuple[Answer, Operation] | None = None
+        """An answer and its question, which a deploy has reworded, until an action or a wait follows them."""
         self.answered_otherwise: list[str] = []
         """The keys of such posts whose question was answered."""
 
@@ -88,6 +92,7 @@ class Questions:
 
     def begins(self, wait: Operation) -> None:
         """A wait takes its approval event, also in a first run."""
+        self._unused_answer = None
         if self._events:
             wait.event = self._events.pop(_signal_of(wait), b"")
 
@@ -118,7 +123,7 @@ class Questions:
                 if change is None or post is not question:
                     why = _other_answer(wait, post, "the deployed code would show other numbers")
                     change = Change(why, may_ask_again=post is question, post=post, is_by_app=change is None)
-            self._approvals[wait.id] = _Approval(wait, change, lambda: _compare_events(wait))
+            self._approvals[wait.id] = _Approval(wait, question, change, lambda: _compare_events(wait))
         return bool(differing)
 
     def _take_posts(self, wait: Operation) -> list[Operation]:
@@ -212,47 +217,58 @@ class Questions:
 
     def stands(self, label: str) -> None:
         """The wait with this label has timed out, or has got a no."""
-        approval = self._approvals.pop(label, None)
+        approval = self._approvals.get(label)
         if approval is not None and self._change_of(approval) is not None:
             self._differing.pop(label, None)
+        self._approvals.pop(label, None)
 
-    def must_ask_again(self, label: str, answered: Moment) -> Change | None:
-        """The change for which the answer to this wait is void. `answered` is when the handler first got that.
+    def answered(self, answer: Answer) -> None:
+        """The handler is about to get this answer.
 
         Raises:
-            Divergence: the question has changed, and cannot be asked again.
+            Divergence: a deploy has changed the question, which is asked again if that is possible.
         """
+        label = answer.labels[0]
         approval = self._approvals.pop(label, None)
-        change = None if approval is None else self._change_of(approval)
-        if change is None:
-            return None
-        later = [one for one in self._history.records.values() if one.began > answered]
-        actions = [one for one in later if one.has_acted and one.group.type in ACTIONS]
-        if change.is_by_app and change.post and any(one.group[:2] != change.post.group[:2] for one in actions):
-            return None  # what was approved has been done
-        if not change.may_ask_again or any(one.has_acted or one.group.type == WAIT for one in later):
-            raise Divergence(change.why)
-        return change
-
-    def answered(self, label: str) -> None:
-        """The handler gets the answer to the question with this label."""
+        if approval is not None and (change := self._change_of(approval)) is not None:
+            done = (one for one in self._records_after(answer) if one.has_acted and one.group.type in ACTIONS)
+            was_acted_on = change.post is not None and any(one.group[:2] != change.post.group[:2] for one in done)
+            if not (change.is_by_app and was_acted_on):
+                asking = self._asking_again(answer, change.post) if change.may_ask_again else None
+                raise asking or Divergence(change.why)
         for post in self._differing.pop(label, ()):
             self.answered_otherwise.append(post.id)
             intent = self._history.intent_of(post.id)
             if intent is not None and (sent := wording(values_in(intent.body))).strip():
                 current = self._history.clock_since(intent).set_back(values_in(intent.body), values_in(post.body))
                 self._differences.append(_Difference(post, sent, wording(current)))
+                if approval is not None and post is approval.question:
+                    self._unused_answer = (answer, post)
+
+    def _records_after(self, answer: Answer) -> list[Record]:
+        answered = self._history.end_of(answer.labels[-1])
+        return [one for one in self._history.records.values() if one.began > answered]
+
+    def _asking_again(self, answer: Answer, post: Operation | None) -> Divergence | None:
+        """What starts the handler again without this answer. None if an action or a wait has followed that."""
+        if any(one.has_acted or one.group.type == WAIT for one in self._records_after(answer)):
+            return None
+        void = answer._replace(post="" if post is None else self._history.current_key(post.id))
+        return Divergence(f"a deploy has changed the question of {answer.labels[0]!r}", voids=void, is_accepted=True)
 
     def check_action(self, action: Operation) -> None:
         """
         Raises:
             Divergence: it holds a value that this run has put into a question, and that the sent one lacks.
         """
+        unused = self._unused_answer
+        self._unused_answer = None
         for one in self._differences:
             for value in action.values if action.group[:2] != one.post.group[:2] else ():
                 words = wording([value])
                 if len(words.strip()) >= VALUE_CHARS_MIN and words in one.current and words not in one.sent:
-                    raise Divergence(
+                    asking = self._asking_again(*unused) if unused and unused[1] is one.post else None
+                    raise asking or Divergence(
                         f"{action.group} has a value that the answered post {one.post.id!r} did not show: compute it "
                         f"in a step, or with ctx.now; {ASK_AGAIN}"
                     )

@@ -23,7 +23,7 @@ from actonce.core.values.typed import unpack_typed
 from actonce.core.world import RunAsync
 from actonce.features.steps.api import StepRunner, inside
 from actonce.features.steps.calls import origin
-from actonce.features.steps.operations import Divergence, VoidAnswer
+from actonce.features.steps.operations import Answer
 from actonce.features.steps.options import Step, keyed_name
 from actonce.features.steps.recorded import IN_BRANCH
 from actonce.features.waits.service import SLEEP, OpenWait, Outcome, Waits
@@ -184,7 +184,7 @@ class WaitRunner:
                 except PayloadInvalid as misfit:
                     error = misfit
                 else:
-                    self._check_answer(spec, wait, labels, key=outcome[0], is_denial=value is False)
+                    self._check_answer(spec, wait, Answer(spec.name, outcome[0], labels), is_denial=value is False)
                     return value
             elif spec.source == SLEEP:
                 return None
@@ -197,19 +197,13 @@ class WaitRunner:
                 self._steps.replay.questions.stands(place)
                 raise error
 
-    def _check_answer(self, spec: WaitSpec, wait: OpenWait, labels: list[str], *, key: Json, is_denial: bool) -> None:
-        """Raise `StepsChanged` if the answer is to another question. `labels` are those of the wait's steps so far."""
+    def _check_answer(self, spec: WaitSpec, wait: OpenWait, answer: Answer, *, is_denial: bool) -> None:
+        """Raise `StepsChanged` if the answer is to another question."""
         replay = self._steps.replay
-        history = replay.history
-        label = labels[0]
         with replay.checking():
             if is_denial:
-                replay.questions.stands(label)
-            elif (change := replay.questions.must_ask_again(label, history.end_of(wait.step))) is not None:
-                post = "" if change.post is None else history.current_key(change.post.id)
-                void = VoidAnswer(signal=spec.name, key=str(key), labels=labels, post=post)
-                raise Divergence(f"a deploy has changed the question of {label!r}", voids=void, is_accepted=True)
-            replay.questions.answered(label)
+                replay.questions.stands(answer.labels[0])
+            replay.questions.answered(answer)
             if spec.check_answer is not None:
                 spec.check_answer(wait)
 

@@ -17,7 +17,7 @@ from typing import Protocol
 from actonce.core.events import Event
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel, World, nothing
-from actonce.features.steps.operations import VoidAnswer
+from actonce.features.steps.operations import Answer
 from actonce.features.steps.service import Steps
 from actonce.features.waits.holds import Holds
 from actonce.features.waits.void_answers import write_void_answer
@@ -248,7 +248,7 @@ class Waits:
         is_taken = self._taken_check(loaded if loaded is not None and loaded.run is run else _Loaded(run))
         return self._sources[wait.source].offer(run, wait, is_taken) is not None
 
-    def void_answer(self, run: Run, void: VoidAnswer) -> None:
+    def void_answer(self, run: Run, void: Answer) -> None:
         """Have the next run ask a question again."""
         write_void_answer(self._steps, self._ledger.view_of(run.task), run, void)
 

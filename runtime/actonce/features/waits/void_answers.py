@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from actonce.features.steps.operations import VoidAnswer
+from actonce.features.steps.operations import Answer
 from actonce.features.steps.service import Steps
 from actonce.model.run import Run
 from actonce_crdt import Note, Signal, State, pack_value, read_note, stamp_wall_s, unpack_value
@@ -27,9 +27,9 @@ class _Voided(msgspec.Struct, frozen=True, kw_only=True):
     """The key of the new question; "" for an event."""
 
 
-def write_void_answer(steps: Steps, view: State, run: Run, void: VoidAnswer) -> None:
+def write_void_answer(steps: Steps, view: State, run: Run, void: Answer) -> None:
     """Write, in one update, what makes the next run send the question and begin its wait again."""
-    answer = view.signals.get(void.key)
+    answer = view.signals.get(str(void.key))
     voided = _Voided(since=0 if answer is None else answer.stamp, post=void.post and f"{void.post}+")
     steps.write_note(run, Note.VOIDED, void.signal, pack_value(msgspec.to_builtins(voided)))
     if void.post:
