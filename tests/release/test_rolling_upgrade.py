@@ -125,7 +125,7 @@ def test_a_retired_replica_is_refused_and_rejoins_once_it_is_upgraded(rig):
     rig.kill()
     rig.start("b", *FLAGS, join=["a"], program=old_release())
     assert rig.processes.pop("b").wait(WAIT_S) == 1
-    assert "has format 2" in (rig.folder / "b.log").read_text()
+    assert f"has format {VERSION}" in (rig.folder / "b.log").read_text()
 
 
 def test_the_release_reads_every_value_that_an_upgraded_peer_writes(rig):

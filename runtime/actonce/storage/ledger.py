@@ -335,8 +335,8 @@ class Ledger:
 
     def _append(self, rows: Sequence[Row], durable: Callable[[], None]) -> None:
         """Append rows, and in the same commit whatever the archive has taken over from the document."""
-        if not self.archive.exists and self.archives:
-            self.archive.create()
+        if not self.archive.exists:
+            self._raise_format()
         taken = self.archive.take_batch()
         if taken is None:
             self._world.journal.append(rows, durable)
@@ -404,7 +404,13 @@ class Ledger:
         entry = MeshVersion(key=VERSION_KEY, stamp=self.stamp(), author=self.name, version=version)
         self._declared_version = version
         self._add(entry, encode(entry))
+        self._raise_format()
         self.version_raised.emit(version)
+
+    def _raise_format(self) -> None:
+        """Let the commit that holds a raise also move the journal to its format, whether or not this replica agreed."""
+        if self.archives:
+            self.archive.create(self.mesh_version)
 
     def migrate_journal(self, version: int) -> None:
         """Move the journal to the format of `version`, ahead of every later write. Older releases cannot open that."""
@@ -654,6 +660,8 @@ class Ledger:
         if VERSION_KEY in keys:  # also if its entry was removed
             self._follow_version()
             if self.state.mesh_version > version:
+                if not replayed:
+                    self._raise_format()
                 self.version_raised.emit(self.state.mesh_version)
         if flipped := self.state.take_flipped():
             keys.update(dict.fromkeys(flipped))

@@ -131,7 +131,7 @@ def test_a_document_too_large_for_a_snapshot_drains_into_the_archive(tmp_path, m
 
     asyncio.run(run())
     found = maintenance.check(tmp_path)
-    assert (found["damage"], found["format"]) == ("", 2)
+    assert (found["damage"], found["format"]) == ("", store.NEWEST_FORMAT)
     assert tasks - 5 <= found["archived"] <= tasks
     assert sum(map(len, recovered_from(tmp_path).updates)) < 2 * compaction.SNAPSHOT_BYTES_MIN
 

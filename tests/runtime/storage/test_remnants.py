@@ -2,9 +2,11 @@
 
 import random
 from contextlib import closing
+from dataclasses import replace
 from itertools import islice
 
 import pytest
+from tests.runtime.storage.archives import batch_of
 
 from actonce.core.journal import UPDATE, Row
 from actonce.storage.sqlite import remnants
@@ -65,6 +67,12 @@ def test_a_file_counts_as_zeroed_only_if_no_release_without_erasure_could_write_
     store._db.execute(f"PRAGMA user_version={journal_store.ZEROED}")
     journal_store.migrate(store._db, new)
     assert (store._db.execute("PRAGMA user_version").fetchone() == (journal_store.ZEROED,)) is is_zeroed
+
+
+def test_the_file_of_a_new_mesh_needs_no_vacuum(store):
+    store.append([], batches=[replace(batch_of([]), journal_format=journal_store.NEWEST_FORMAT)])
+    assert journal_store.read_format(store._db) == journal_store.NEWEST_FORMAT
+    assert store._db.execute("PRAGMA user_version").fetchone() == (journal_store.ZEROED,)
 
 
 def test_a_reader_delays_the_end_but_no_commit(store, tmp_path):

@@ -36,6 +36,10 @@ def journal_left_open(patch):
     patch.setattr(Ledger, "migrate_journal", lambda self, version: None)
 
 
+def format_ignores_the_raise(patch):
+    patch.setattr(Ledger, "_raise_format", lambda self: self.archives and self.archive.create())
+
+
 def stance_never_voided(patch):
     """An agreement or a retirement stands although an old process of that name has joined since."""
     write = Versions._write
@@ -78,6 +82,7 @@ BUGS = (
     (stored_view_not_remembered, upgrading.partitioned_replica_known_from_the_stored_view),
     (agrees_at_once, upgrading.rollback_before_the_agreement),
     (journal_left_open, upgrading.rollback_after_the_agreement),
+    (format_ignores_the_raise, upgrading.a_new_mesh_closes_its_journals),
     (stance_never_voided, upgrading.rollback_on_an_empty_disk),
     (stance_never_voided, upgrading.retired_replica_returns_before_the_raise),
     (newcomers_accepted_after_agreeing, upgrading.old_newcomer_meets_a_replica_that_has_agreed),

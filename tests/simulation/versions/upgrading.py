@@ -241,6 +241,7 @@ async def retired_replica_restarts(seed):
     await mesh.upgrade("c")
     await mesh.check_once(["before", "only-c"])
     assert not mesh.warns("a", "older release")
+    assert mesh.nodes["c"].disk.archive.journal_format > OLD, "it has never agreed, but has read the raise"
 
 
 async def retired_replica_was_only_cut_off(seed):
@@ -319,6 +320,14 @@ async def each_chain_starts_with_the_version(seed):
     assert [type(decode(chain.entries[0])) for chain in chains] == [MeshVersion, MeshVersion]
 
 
+async def a_new_mesh_closes_its_journals(seed):
+    """Neither its founder nor a joiner ever agrees."""
+    mesh = Mesh(seed, "ab")
+    await mesh.form()
+    await asyncio.sleep(1)
+    assert [node.disk.archive.journal_format for node in mesh.nodes.values()] == [VERSION, VERSION]
+
+
 async def unreadable_entry(seed):
     """The task does not start, and one that is running stops before it posts. Other tasks are not affected."""
     mesh = OldMesh(seed, "a", Plan(work_s=(1.0, 1.0)))
@@ -359,5 +368,6 @@ SCENARIOS = (
     old_follower,
     relayed_links,
     each_chain_starts_with_the_version,
+    a_new_mesh_closes_its_journals,
     unreadable_entry,
 )

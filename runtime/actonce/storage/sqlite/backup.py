@@ -265,6 +265,7 @@ def _write_draft(folder: Path, reader: ExportReader, *, agent: str, replica: str
         rows=rows,
         after={"imported": reader.header.get("journal"), "made_at": reader.header.get("made_at"), "new": True},
         archive=NewArchive(rows=archived, complete=True) if has_archive else None,
+        journal_format=quarantine.format_for(document),
     )
     digest = head.digest_with(document.digest).hex()
     return {"digest": digest, "entries": document.entry_count, "archived": sum(head.rows.values())}

@@ -23,7 +23,6 @@ from errno import ENOENT
 from pathlib import Path
 from typing import Any
 
-from actonce.core.archive import ARCHIVE_VERSION
 from actonce.core.errors import JournalForeign, JournalUnreadable
 from actonce.core.files import sync_file
 from actonce.core.journal import UPDATE, Row, checksum
@@ -125,14 +124,22 @@ def _draft_from(
     document = make_document([row.data for row in rows if row.kind == UPDATE])
     remains = ArchiveSalvage(left.copy)
     archive = None
-    if left.identity.get("format", FORMAT) >= ARCHIVE_FORMAT or remains.exists or _may_have_archived(document):
+    journal_format = max(left.identity.get("format", FORMAT), format_for(document))
+    if journal_format >= ARCHIVE_FORMAT or remains.exists:
         archive = NewArchive(rows=remains.rows(accept_loss=alone), complete=alone)
         if alone and not document.would_skip({}):
             rows.append(Row(UPDATE, history_marker(replica)))
     journal = secrets.token_hex(16)
     after = {"journal": left.journal, "damage": "" if alone else damage, "new": alone}
     head = write_draft(
-        folder, agent=agent, replica=replica, journal=journal, rows=[_opened(left), *rows], after=after, archive=archive
+        folder,
+        agent=agent,
+        replica=replica,
+        journal=journal,
+        rows=[_opened(left), *rows],
+        after=after,
+        archive=archive,
+        journal_format=journal_format,
     )
     return RepairResult(
         journal=journal,
@@ -145,9 +152,10 @@ def _draft_from(
     )
 
 
-def _may_have_archived(document: Document) -> bool:
+def format_for(document: Document) -> int:
+    """The format that keeps out the releases below the document's mesh version."""
     versions = (record.version for record in readable_records(document) if isinstance(record, MeshVersion))
-    return any(version >= ARCHIVE_VERSION for version in versions)
+    return max(versions, default=FORMAT)
 
 
 def _opened(left: Salvage) -> Row:
@@ -184,6 +192,7 @@ def write_draft(
     rows: Sequence[Row],
     after: dict[str, Any],
     archive: NewArchive | None = None,
+    journal_format: int = ARCHIVE_FORMAT,
 ) -> ArchiveHead:
     """A whole journal beside the present one, on disk. It counts once `install` was called.
 
@@ -203,7 +212,7 @@ def write_draft(
         )
         write_head(db, len(rows), CLOSED)
         if archive is not None:
-            migrate(db, ARCHIVE_FORMAT)
+            migrate(db, max(journal_format, ARCHIVE_FORMAT), is_new=True)
         db.execute("COMMIT")
         head = build(db, archive) if archive is not None else ArchiveHead()
         db.execute("PRAGMA wal_checkpoint(TRUNCATE)")

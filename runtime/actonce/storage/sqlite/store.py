@@ -54,7 +54,7 @@ FORMAT = 1
 ARCHIVE_FORMAT = 2
 """The format after the first archive batch: the same tables, and those of `archive.py`."""
 NEWEST_FORMAT = VERSION
-"""The tables of format 2. The number is the mesh version that the replica agreed to, and keeps older releases out."""
+"""The tables of format 2. The number is the mesh version that the replica has or agreed to: older releases stay out."""
 FILE_NAME = "journal.db"
 FILE_HEADER_BYTES = 100
 MAGIC = b"SQLite format 3\x00"
@@ -111,6 +111,8 @@ class Store:
         self._db = connect(path)
         remnants.remove_vacuum_copy(path.parent)  # of a process that was killed
         self._format = read_format(self._db)
+        self._is_new = seq == 1
+        """Whether no process has opened the file before."""
         self._consistent = True
         self._file: int | None = None
         """Open until the database is closed: closing any descriptor of a file drops the process's locks on it."""
@@ -124,7 +126,7 @@ class Store:
             self._db.execute("BEGIN IMMEDIATE")
             for batch in batches:
                 if self._format < batch.journal_format:
-                    migrate(self._db, batch.journal_format)
+                    migrate(self._db, batch.journal_format, is_new=self._is_new)
                     self._format = batch.journal_format
                 archive.write_batch(self._db, batch)
             # A row for each commit, so that the high-water mark shows when such a commit is lost.
@@ -274,14 +276,14 @@ def read_format(db: sqlite3.Connection) -> int:
     return written
 
 
-def migrate(db: sqlite3.Connection, later_format: int) -> None:
-    """Move a journal to a later format, inside the caller's transaction."""
+def migrate(db: sqlite3.Connection, later_format: int, *, is_new: bool = False) -> None:
+    """Move a journal to a later format, inside the caller's transaction. `is_new`: only this process has written it."""
     identity = json.loads(db.execute("SELECT data FROM rows WHERE seq = 1").fetchone()[0])
     data = json.dumps(identity | {"format": later_format}, sort_keys=True).encode()
     db.execute("UPDATE rows SET data = ?, sum = ? WHERE seq = 1", (data, checksum(1, "journal", data)))
     if identity["format"] < ARCHIVE_FORMAT:
         archive.create_tables(db)
-    if identity["format"] < ERASURE_VERSION <= later_format:
+    if identity["format"] < ERASURE_VERSION <= later_format and not is_new:
         db.execute("PRAGMA user_version=0")  # an earlier release may have had the file since it was created
 
 
