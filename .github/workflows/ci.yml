@@ -22,7 +22,7 @@ jobs:
           - run readme static
           - run simulations
           - run processes
-          - run frameworks manual
+          - run frameworks manual promise
           - run seeds newest matrix lab
     runs-on: ubuntu-latest
     timeout-minutes: 30

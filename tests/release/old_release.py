@@ -70,18 +70,38 @@ def old_release(version="0.1.0"):
     pytest.skip(reason)
 
 
-def find_source(origin, version):
-    release = RELEASES[version]
+def find_unpacked(origin, version):
+    """The folder with the release's source, or None if it must be taken from git."""
     for folder in (origin, origin / version):
-        if source_digest(folder) == release.digest:
+        if source_digest(folder) == RELEASES[version].digest:
             return folder
     if not (origin / ".git").exists():
         raise ReleaseUnavailable(f"{origin} is neither that source nor a git repository")
+    return None
+
+
+def copy_of_release(origin, version, *, paths, target):
+    """Make `target` a folder with these paths of the release."""
+    folder = find_unpacked(origin, version)
+    if folder is None:
+        unpack(repository=origin, commit=RELEASES[version].commit, target=target, paths=paths)
+    elif missing := [path for path in paths if not (folder / path).exists()]:
+        raise ReleaseUnavailable(f"{folder} lacks {', '.join(missing)}")
+    else:
+        target.mkdir()
+        for path in paths:
+            (shutil.copytree if (folder / path).is_dir() else shutil.copy)(folder / path, target / path)
+
+
+def find_source(origin, version):
+    release = RELEASES[version]
+    if (folder := find_unpacked(origin, version)) is not None:
+        return folder
     cached = cache_folder() / release.commit
     if cached.exists() and source_digest(cached) != release.digest:  # cleaners of temporary files remove single files
         shutil.rmtree(cached, ignore_errors=True)
     if not cached.exists():
-        unpack(repository=origin, commit=release.commit, target=cached)
+        unpack(repository=origin, commit=release.commit, target=cached, paths=SOURCE_ROOTS.values())
     assert source_digest(cached) == release.digest, f"{cached} is not the source of {release.commit}"
     return cached
 
@@ -103,9 +123,9 @@ def cache_folder():
     return folder
 
 
-def unpack(*, repository, commit, target):
+def unpack(*, repository, commit, target, paths):
     """The target appears whole or not at all, so parallel test processes may race for it."""
-    command = ["git", "-C", str(repository), "archive", commit, *SOURCE_ROOTS.values()]
+    command = ["git", "-C", str(repository), "archive", commit, *paths]
     try:
         archived = subprocess.run(command, capture_output=True, check=False)
     except FileNotFoundError:

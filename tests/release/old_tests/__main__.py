@@ -1,0 +1,81 @@
+"""Run the latest release's own tests and guide examples, unedited, against the current code.
+
+    python -m tests.release.old_tests
+
+It needs the extras `dev` and `integration-tests`, and the release's source as `old_release.py` finds it.
+"""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.release.old_release import SOURCE_VARIABLE, ReleaseUnavailable, copy_of_release
+from tests.release.old_tests.verdict import DIFFERENCES, judge
+from tests.release.program import ROOT, SOURCE_ROOTS, Program
+
+HERE = Path(__file__).parent
+TAKEN = ("tests", "benchmarks", "runtime", "pyproject.toml", "README.md")
+SELECTED = (
+    "tests/docs/test_guides.py",
+    "tests/integrations",
+    "tests/runtime/features/endings",
+    "tests/runtime/features/schedules",
+    "tests/runtime/features/steps",
+    "tests/runtime/testing",
+    "tests/simulation/chats",
+    "tests/simulation/replay",
+)
+"""The quick tests of what programs can see, and all tests of the guides."""
+REPEATED_MAX = 10
+"""Up to this many failures are tried again, since some tests run in real time."""
+
+
+def assemble(folder):
+    """The release's tests, manual and examples around the current packages."""
+    origin = Path(os.environ.get(SOURCE_VARIABLE) or ROOT).resolve()
+    copy_of_release(origin, DIFFERENCES["release"], paths=TAKEN, target=folder)
+    for package, root in SOURCE_ROOTS.items():
+        shutil.rmtree(folder / root / package, ignore_errors=True)
+        shutil.copytree(ROOT / root / package, folder / root / package)
+    shutil.copy(HERE / "plugin.py", folder / "old_tests_plugin.py")
+    shutil.copy(HERE / "differences.toml", folder)
+
+
+def run(folder, tests):
+    command = [sys.executable, "-m", "pytest", "-p", "old_tests_plugin", "-p", "no:randomly", "-n0", "-q", "-rN"]
+    command += ["--tb=short", "--show-capture=no", "--continue-on-collection-errors", *tests]
+    report = folder / "outcomes.json"
+    report.unlink(missing_ok=True)
+    status = subprocess.run(command, cwd=folder, env=Program(source=folder).environment(), check=False).returncode
+    if status not in (0, 1) or not report.exists():
+        sys.exit(f"The release's tests did not run to their end: pytest exited with status {status}.")
+    return json.loads(report.read_text())
+
+
+def main():
+    with tempfile.TemporaryDirectory() as scratch:
+        folder = Path(scratch) / "release"
+        try:
+            assemble(folder)
+        except ReleaseUnavailable as error:
+            sys.exit(f"The tests of {DIFFERENCES['release']} are not available: {error}. Set {SOURCE_VARIABLE}.")
+        outcomes = run(folder, SELECTED)
+        failed_tests = [test for test in judge(outcomes).failed if "::" in test]
+        if 0 < len(failed_tests) <= REPEATED_MAX:
+            outcomes |= run(folder, failed_tests)
+    verdict = judge(outcomes)
+    for label, errors in (("excused", verdict.excused), ("FAILED", verdict.failed)):
+        for test, error in errors.items():
+            print(f"{label} {test}\n    {error.splitlines()[0][:200]}")
+    for fault in verdict.faults:
+        print(f"FAILED: {fault}")
+    print(f"{verdict.passed} passed, {len(verdict.excused)} excused by differences.toml, {len(verdict.failed)} failed")
+    sys.exit(bool(verdict.failed or verdict.faults))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,50 @@
+"""Runs inside the release's pytest: lets its tests import modules that have moved, and writes down each outcome."""
+
+import importlib
+import json
+import sys
+import tomllib
+from importlib.machinery import ModuleSpec
+from pathlib import Path
+
+MOVED = tomllib.loads(Path(__file__).with_name("differences.toml").read_text())["moved"]
+outcomes = {}
+
+
+class MovedModules:
+    """An import finder and loader. A moved package takes its modules along."""
+
+    def find_spec(self, name, path, target=None):
+        for old, new in MOVED.items():
+            if name == old or name.startswith(f"{old}."):
+                return ModuleSpec(name, self, loader_state=new + name.removeprefix(old))
+        return None
+
+    def create_module(self, spec):
+        return None
+
+    def exec_module(self, module):
+        sys.modules[module.__name__] = importlib.import_module(module.__spec__.loader_state)
+
+
+sys.meta_path.insert(0, MovedModules())
+
+
+def pytest_runtest_logreport(report):
+    if report.when == "call" and report.passed:
+        outcomes[report.nodeid] = {"passed": True}
+    elif report.failed:
+        outcomes[report.nodeid] = {"passed": False, "error": report.longreprtext}
+
+
+def pytest_exception_interact(call, report):
+    """Also called for a file that cannot be collected, whose `ImportError` is the cause of pytest's own."""
+    error = call.excinfo.value
+    if report.when == "collect":
+        error = error.__cause__ or error
+    missing = error.name if isinstance(error, ImportError) else None
+    outcomes[report.nodeid] = {"passed": False, "error": f"{type(error).__name__}: {error}", "missing": missing}
+
+
+def pytest_sessionfinish():
+    Path("outcomes.json").write_text(json.dumps(outcomes))
