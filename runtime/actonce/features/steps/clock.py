@@ -39,7 +39,7 @@ class Clock:
             time = datetime.fromisoformat(value) if isinstance(value, str) and _ISO_TIME.fullmatch(value) else None
         except ValueError:
             return None
-        return time and time.replace(tzinfo=time.tzinfo or UTC).timestamp()
+        return None if time is None else time.replace(tzinfo=time.tzinfo or UTC).timestamp()
 
     def explains_all(self, old: object, new: object) -> bool:
         """Whether two plain values differ only in timestamps that have followed the clock."""
