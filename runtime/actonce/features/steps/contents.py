@@ -95,7 +95,7 @@ def digest_of_words(values: Iterable[object]) -> bytes:
 
 
 def _texts(values: Iterable[object]) -> Iterator[str]:
-    return (str(one) for one in values if isinstance(one, str) or (isinstance(one, int) and one in IDS))
+    return (str(one) for one in values if isinstance(one, str) or (isinstance(one, int) and int(one) in IDS))
 
 
 def _hash(text: str) -> bytes:
