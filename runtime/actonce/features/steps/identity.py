@@ -4,6 +4,9 @@ A digest must be equal on every replica, so it covers only data. Any other objec
 out. So are lists and dicts that a closure holds, since these are usually shared and change as the handler runs.
 
 Each has a *legacy* twin, which also covers the names of classes and functions. Earlier releases recorded that one.
+
+A call's digest may be *packed*: a long container that holds only data then counts by its image, which is made in C, and
+a long text by its hash. Release 0.4.0 walked these too. For any other input the two digests are equal.
 """
 
 from __future__ import annotations
@@ -16,21 +19,33 @@ from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum, auto
 from functools import partial
-from hashlib import blake2b
-from itertools import islice
+from hashlib import blake2b, sha256
+from itertools import chain, islice
+from operator import itemgetter
 from pathlib import PurePath
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 from uuid import UUID
 
+from actonce.core.values.images import image_of
 from actonce.features.steps.contents import word_digests
 
 DEPTH_MAX = 12
 VALUES_MAX = 20_000
 """Values that one digest covers, which bounds its cost. The rest are left out."""
 VALUES_KEPT = 64
+FIRST_VALUES_READ = 8 * VALUES_KEPT
+
+PACKED_VERSION = 5
+"""From this mesh version on, every replica can compute a packed digest."""
+LONG_ITEMS = 16
+LONG_TEXT = 4096
+"""With `LONG_ITEMS`: the lengths from which a value is packed. Stored digests depend on them."""
 
 SCALARS = (str, bytes, int, float, UUID, Decimal, date, time, timedelta, PurePath)
+_SCALARS_AND_ENUMS = (*SCALARS, Enum)
+_CONTAINERS = frozenset((tuple, list, dict, set, frozenset))
+_ONLY_CODE = frozenset([CodeType])
 
 renames: dict[str, Callable[[str], str]] = {}
 """Module -> the name that legacy digests hold in place of the qualified name of each of its classes and functions."""
@@ -79,10 +94,14 @@ MAIN_BRANCH = Branch("", "")
 THREAD_BRANCH = Branch("thread", "thread")
 
 
-def of_call(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Identity:
+def of_call(
+    fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, Any], *, packs: bool = False
+) -> Identity:
     """The identity of `fn(*args, **kwargs)`."""
-    digest = _Digest()
-    digest.add((fn, args, kwargs), _Reach.ARGUMENT)
+    digest = _Digest(packs=packs)
+    digest.add([(fn, args, kwargs)], _Reach.ARGUMENT)
+    if _ONLY_CODE.issuperset(map(type, digest.opaque)):
+        return Identity(digest.data(), digest.text(), tuple(digest.values), tuple(digest.opaque))
     attributes = tuple(islice(_attributes(digest.opaque), VALUES_KEPT))
     contents = tuple(_first_data(one for one in digest.opaque if type(one) in (dict, list)))
     around = contents if digest.values else (*attributes, *contents)
@@ -95,7 +114,7 @@ def of_call(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, 
 def of_value(value: object) -> bytes:
     """The digest of the data in a value."""
     digest = _Digest()
-    digest.add(value, _Reach.ARGUMENT)
+    digest.add([value], _Reach.ARGUMENT)
     return digest.data()
 
 
@@ -118,20 +137,23 @@ def of_coroutine(coroutine: object) -> Branch:
     values = frame.f_locals
     digest = _Digest()
     name = _recorded_name(frame.f_globals.get("__name__"), code.co_qualname)
-    digest.add((name, *map(values.get, names)), _Reach.BRANCH)
-    digest.add(tuple(map(values.get, code.co_freevars)), _Reach.CAPTURED)
+    digest.add([(name, *map(values.get, names))], _Reach.BRANCH)
+    digest.add([tuple(map(values.get, code.co_freevars))], _Reach.CAPTURED)
     return Branch(digest.data(skip=1).hex() or "task", digest.text())  # without the name
 
 
 def of_plain_arguments(args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> str:
     """The legacy digest of a thread, of which nothing else is known."""
     digest = _Digest()
-    digest.add((args, kwargs), _Reach.BRANCH)
+    digest.add([(args, kwargs)], _Reach.BRANCH)
     return digest.text()
 
 
 class _Digest:
-    def __init__(self) -> None:
+    """Walks values. What it writes without `packs` is in stored records, and must not change."""
+
+    def __init__(self, *, packs: bool = False) -> None:
+        self._packs = packs
         self._all: list[bytes] = []
         self._data: list[bytes] = []
         self.values: list[object] = []
@@ -146,71 +168,157 @@ class _Digest:
         joined = b"".join(self._data[skip:])
         return blake2b(joined, digest_size=8).digest() if joined else b""
 
-    def add(self, value: object, reach: _Reach, depth: int = 0) -> None:
-        self._left -= 1
-        if value is None:
-            self._write("None")
-            if reach is not _Reach.CAPTURED:
-                self._data.append(self._all[-1])
-        elif isinstance(value, Enum):
-            self._write(f"{type(value).__qualname__}.{value.name}")
+    def add(self, values: Iterable[Any], reach: _Reach, depth: int = 0) -> None:
+        """Every step comes here, so the commonest values take no call of their own."""
+        for value in values:
+            self._left -= 1
+            cls = type(value)
+            if cls is str and len(value) < LONG_TEXT:
+                data = value.encode(errors="surrogatepass")
+            elif cls is int or cls is bool:
+                data = hex(value).encode()
+            elif value is None:
+                self._all.append(_NONE)
+                if reach is not _Reach.CAPTURED:
+                    self._data.append(_NONE)
+                continue
+            elif cls not in _CONTAINERS and isinstance(value, _SCALARS_AND_ENUMS):
+                self._add_scalar(value)
+                continue
+            else:
+                if depth >= DEPTH_MAX or self._left <= 0 or not self._add_parts(value, reach, depth + 1):
+                    self._all.append(_written(_name_of(cls)))
+                    self.opaque.append(value)
+                continue
+            written = b"str %d %b" % (len(data), data)
+            self._all.append(written)
+            self._data.append(written)
+            if len(self.values) < VALUES_KEPT:
+                self.values.append(value)
+
+    def _add_scalar(self, value: Any) -> None:
+        if isinstance(value, Enum):
+            self._all.append(_written(f"{type(value).__qualname__}.{value.name}"))
             self._data.append(f"{value.name} ".encode())
-        elif isinstance(value, SCALARS):
-            self._write(hex(value) if isinstance(value, int) else value)
-            self._data.append(self._all[-1])
-            if len(self.values) < VALUES_KEPT and not isinstance(value, bytes):
-                self.values.append(value if type(value) in (int, float, bool) else str(value))
-        elif depth < DEPTH_MAX and self._left > 0 and (parts := self._parts(value, reach)) is not None:
-            self._write(f"{type(value).__qualname__}(")
-            for part, its_reach in parts:
-                self.add(part, its_reach, depth + 1)
-            self._write(")")
+            return
+        if self._packs and isinstance(value, str | bytes) and len(value) >= LONG_TEXT:
+            written = sha256(value if isinstance(value, bytes) else value.encode(errors="surrogatepass")).digest()
         else:
-            self._write(_name_of(type(value)))
-            self.opaque.append(value)
+            written = _written(hex(value) if isinstance(value, int) else value)
+        self._all.append(written)
+        self._data.append(written)
+        if len(self.values) < VALUES_KEPT and not isinstance(value, bytes):
+            self.values.append(_shown(value))
 
-    def _parts(self, value: Any, reach: _Reach) -> Iterable[tuple[object, _Reach]] | None:
-        """What a container, a model or a callable consists of; None for anything else."""
+    def _add_parts(self, value: Any, reach: _Reach, depth: int) -> bool:
+        """Add what a container, a model or a callable consists of. False for anything else."""
+        if self._packs and reach is _Reach.ARGUMENT and type(value) in _CONTAINERS and len(value) >= LONG_ITEMS:
+            self._add_long(value, depth)
+            return True
+        parts: Iterable[object]
+        held: Iterable[object] = ()
         if isinstance(value, tuple):
-            return ((item, reach) for item in value)
-        if isinstance(value, dict) and reach is not _Reach.CAPTURED:
-            return ((item, reach) for item in sorted(value.copy().items(), key=lambda item: _sort_key(item[0])))
-        if reach is _Reach.BRANCH:
-            return None
-        if callable(value) and (parts := self._parts_of_callable(value, reach)) is not None:
-            return parts
-        if reach is _Reach.CAPTURED:
-            return None
-        if isinstance(value, list):
-            return ((item, reach) for item in value.copy())
-        if isinstance(value, set | frozenset):
-            return ((item, reach) for item in sorted(value, key=_sort_key))
-        names = field_names(value)
-        return None if names is None else ((getattr(value, name, None), reach) for name in names)
+            parts = value
+        elif isinstance(value, dict) and reach is not _Reach.CAPTURED:
+            parts = _sorted_items(value) if value else ()
+        elif reach is _Reach.BRANCH:
+            return False
+        elif callable(value) and (found := self._parts_of_callable(value)) is not None:
+            parts, held = found
+        elif reach is _Reach.CAPTURED or (items := _items_of(value)) is None:
+            return False
+        else:
+            parts = items
+        self._all.append(_OPENINGS.get(type(value)) or _written(f"{type(value).__qualname__}("))
+        if parts:
+            self.add(parts, reach, depth)
+        if held:
+            self.add(held, _Reach.CAPTURED, depth)
+        self._all.append(_CLOSING)
+        return True
 
-    def _parts_of_callable(self, value: Any, reach: _Reach) -> list[tuple[object, _Reach]] | None:
+    def _add_long(self, value: Any, depth: int) -> None:
+        image = image_of(value, is_sorted=True)
+        if image is None:
+            self._packs = False  # it may hold itself, and then each of its parts would be tried in vain
+            self._add_parts(value, _Reach.ARGUMENT, depth)
+            self._packs = True
+            return
+        written = sha256(image).digest()
+        self._all.append(written)
+        self._data.append(written)
+        self.values += _first_values(value, VALUES_KEPT - len(self.values))
+
+    def _parts_of_callable(self, value: Any) -> tuple[Sequence[object], Sequence[object]] | None:
+        """Those that count as its arguments, and those that it has captured."""
         if isinstance(value, partial):
-            return [(value.func, reach), (value.args, reach), (tuple(sorted(value.keywords.items())), reach)]
+            return (value.func, value.args, tuple(sorted(value.keywords.items()))), ()
         if isinstance(value, MethodType):
-            return [(value.__func__, reach), (value.__self__, _Reach.CAPTURED)]
-        if isinstance(value, FunctionType):
-            self._write(_name_of(value))
-            if value.__name__ == "<lambda>":
-                self._write(value.__code__.co_names)
-            self.opaque.append(value.__code__)
-            if value in self._functions:  # closures may hold each other
-                return []
-            self._functions.add(value)
-            return [((value.__defaults__, *captured(value)), _Reach.CAPTURED)]
+            return (value.__func__,), (value.__self__,)
         if not isinstance(getattr(value, "__qualname__", None), str):
             return None
-        self._write(_name_of(value))
-        owner = getattr(value, "__self__", None)  # of a built-in method
-        return [(owner, _Reach.CAPTURED)]
+        self._all.append(_written(_name_of(value)))
+        if not isinstance(value, FunctionType):
+            return (), (getattr(value, "__self__", None),)  # of a built-in method
+        if value.__name__ == "<lambda>":
+            self._all.append(_written(value.__code__.co_names))
+        self.opaque.append(value.__code__)
+        if value in self._functions:  # closures may hold each other
+            return (), ()
+        self._functions.add(value)
+        return (), ((value.__defaults__, *captured(value)),)
 
-    def _write(self, value: object) -> None:
-        data = value if isinstance(value, bytes) else str(value).encode(errors="surrogatepass")
-        self._all.append(f"{type(value).__name__} {len(data)} ".encode() + data)
+
+def _written(value: object) -> bytes:
+    data = value if isinstance(value, bytes) else str(value).encode(errors="surrogatepass")
+    return f"{type(value).__name__} {len(data)} ".encode() + data
+
+
+_NONE = _written("None")
+_OPENINGS: dict[type, bytes] = {cls: _written(f"{cls.__qualname__}(") for cls in (*_CONTAINERS, FunctionType)}
+_CLOSING = _written(")")
+
+
+def _shown(scalar: object) -> object:
+    return scalar if type(scalar) in (str, int, float, bool) else str(scalar)
+
+
+def _sorted_items(value: dict[Any, Any]) -> list[tuple[Any, Any]]:
+    items = value.copy()
+    has_text_keys = set(map(type, items)) == {str}
+    return sorted(items.items(), key=itemgetter(0) if has_text_keys else lambda item: _sort_key(item[0]))
+
+
+def _items_of(value: Any) -> list[object] | None:
+    """Those of a list or a set, or the values of a model's fields."""
+    if isinstance(value, list):
+        return value.copy()
+    if isinstance(value, set | frozenset):
+        return sorted(value, key=None if set(map(type, value)) == {str} else _sort_key)
+    names = field_names(value)
+    return None if names is None else [getattr(value, name, None) for name in names]
+
+
+def _first_values(container: object, count: int) -> list[object]:
+    """The first texts and numbers that a walk would keep."""
+    found: list[object] = []
+    pending: list[Any] = [container]
+    for _ in range(FIRST_VALUES_READ):
+        if not pending or len(found) >= count:
+            break
+        value = pending.pop()
+        if type(value) is str:
+            found.append(value)
+        elif isinstance(value, dict):
+            pending += reversed([*chain.from_iterable(_sorted_items(value)[:count])])
+        elif isinstance(value, list | tuple):
+            pending += reversed(value[:count])
+        elif value is not None and not isinstance(value, Enum | bytes):
+            if isinstance(value, SCALARS):
+                found.append(_shown(value))
+            else:
+                pending += reversed((_items_of(value) or [])[:count])
+    return found
 
 
 def _attributes(objects: Iterable[object]) -> Iterable[object]:
