@@ -15,6 +15,8 @@ from __future__ import annotations
 import functools
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import aclosing, closing, suppress
+from itertools import repeat
+from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -138,12 +140,18 @@ def _request(method: str, model: BaseChatModel, prompts: _Prompts, options: dict
         type(model).__qualname__,
         {name: value for name, value in model.asdict().items() if name != "_type"},
         {name: value for name, value in options.items() if name not in _TRACING_OPTIONS},
-        [[list(map(vars(message).get, _MESSAGE_FIELDS)) for message in prompt] for prompt in prompts],
+        list(map(_fields_of, prompts)),
     ]
     try:
         return digest(msgspec.msgpack.encode(parts, enc_hook=repr))
     except (ValueError, OverflowError):  # a lone surrogate, or an integer of over 64 bits
         return digest(ascii(parts).encode())
+
+
+def _fields_of(prompt: Sequence[BaseMessage]) -> list[list[Any]]:
+    """Those of each message, without a loop in Python."""
+    getters = map(attrgetter("__dict__.get"), prompt)
+    return list(map(list, map(map, getters, repeat(_MESSAGE_FIELDS))))
 
 
 def _pack(result: Any) -> tuple[Any, ...]:

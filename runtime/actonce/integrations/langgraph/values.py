@@ -7,12 +7,15 @@ stored already. A new message therefore costs its own size and two references, h
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
+from functools import partial
 from hashlib import blake2b
+from itertools import chain
 from typing import Any
 
 import msgspec
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
+from actonce.integrations.langgraph.known_items import LENGTH_MIN, KnownItems
 from actonce.integrations.langgraph.records import DictNode, Leaf, ListNode, Node, Record, Ref, Segment, TupleNode
 
 REF_BYTES = 16
@@ -45,6 +48,10 @@ class Values:
         self.nodes: dict[Ref, Node] = {}
         self._lists: dict[int, tuple[object, Ref]] = {}
         """The lists of the latest checkpoint, by identity. The graph streams the same objects a moment later."""
+        self._items: dict[int, tuple[SerializerProtocol, KnownItems]] = {}
+        """By the id of the serializer."""
+        self._chains: dict[Ref, tuple[list[Ref], Ref]] = {}
+        """The first item of a list -> all items of the latest such list, and its reference."""
 
     def add(self, value: Any, serde: SerializerProtocol) -> Ref:
         """Keep a value. Raises what the serializer raises."""
@@ -74,7 +81,12 @@ class Values:
             node = self.nodes[node.prefix]
             assert isinstance(node, ListNode)
             parts.append(node.items)
-        return [self.load(item, serde) for part in reversed(parts) for item in part]
+        refs = list(chain.from_iterable(reversed(parts)))
+        items = [self.load(item, serde) for item in refs]
+        if len(items) >= LENGTH_MIN and self._is_stored_alike(items[0], refs[0], serde):
+            self._known_items(serde).add_loaded(items, refs)
+        self._chains[refs[0]] = (refs, ref)
+        return items
 
     def segment(self, records: Iterable[Record], *known: Container[Ref]) -> Segment:
         """These records, with the values that they need and that are not `known`."""
@@ -95,7 +107,7 @@ class Values:
         if type(value) is list and value and not isinstance(value[0], int | float):
             if is_chunk and (recent := self._lists.get(id(value))):
                 return recent[1]
-            return self._add_list([self._add_leaf(item, serde, is_chunk) for item in value])
+            return self._add_list(self._add_items(value.copy(), serde, is_chunk))
         node: Node
         if type(value) is tuple:
             node = TupleNode([self._add(item, serde, depth=depth + 1, is_chunk=is_chunk) for item in value])
@@ -104,6 +116,26 @@ class Values:
         else:
             return self._add_leaf(value, serde, is_chunk)
         return self._keep(node)
+
+    def _is_stored_alike(self, item: Any, ref: Ref, serde: SerializerProtocol) -> bool:
+        """Otherwise a turn stores the whole list anew, as it must once the serializer encrypts or has a new key."""
+        try:
+            return Leaf(*serde.dumps_typed(item)) == self.nodes[ref]
+        except TypeError:
+            return False
+
+    def _known_items(self, serde: SerializerProtocol) -> KnownItems:
+        if id(serde) not in self._items:
+            self._items[id(serde)] = (serde, KnownItems())
+        return self._items[id(serde)][1]
+
+    def _add_items(self, items: list[Any], serde: SerializerProtocol, is_chunk: bool) -> list[Ref]:
+        try:
+            return self._known_items(serde).refs_of(items, partial(self._add_leaf, serde=serde, is_chunk=False))
+        except TypeError:
+            if not is_chunk:
+                raise
+            return [self._add_leaf(item, serde, is_chunk) for item in items]
 
     def _add_leaf(self, value: Any, serde: SerializerProtocol, is_chunk: bool) -> Ref:
         try:
@@ -115,15 +147,18 @@ class Values:
 
     def _add_list(self, items: list[Ref]) -> Ref:
         """The reference of a list is a hash chain over its items, so it does not depend on how the list is split."""
-        ref = b""
-        prefix = None
-        prefix_length = 0
-        for length, item in enumerate(items, 1):
+        earlier, ref = self._chains.get(items[0], ([], b""))
+        if items[: len(earlier)] != earlier:
+            earlier, ref = [], b""
+        prefix = ref or None
+        prefix_length = len(earlier)
+        for length, item in enumerate(items[len(earlier) :], len(earlier) + 1):
             ref = blake2b(ref + item, digest_size=REF_BYTES, person=b"list").digest()
             if ref in self.nodes:
                 prefix = ref
                 prefix_length = length
         self.nodes.setdefault(ref, ListNode(prefix=prefix, items=items[prefix_length:]))
+        self._chains[items[0]] = (items, ref)
         return ref
 
     def _keep(self, node: Node) -> Ref:

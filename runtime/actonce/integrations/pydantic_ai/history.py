@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from operator import eq
 from typing import Any
 
 from pydantic_ai import AgentRunResult, ModelMessage, ModelMessagesTypeAdapter, RunContext, UserError
@@ -109,9 +110,7 @@ def _dump(messages: list[ModelMessage]) -> list[Any]:
 def _replace(name: str, *, old: list[Any], new: list[Any]) -> None:
     """Write only what changed. A run mostly appends, but a history processor may have dropped or rewritten messages."""
     items = running_context().conversation.list(name)
-    kept = 0
-    while kept < min(len(old), len(new)) and old[kept] == new[kept]:
-        kept += 1
+    kept = [*map(eq, old, new), False].index(False)
     added = new[kept:]
     if kept < len(old) and len(old) - kept >= len(items):  # the first item changes, and it may be a bundle
         added = bundled(new) if len(items) < len(old) else new
