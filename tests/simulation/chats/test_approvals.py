@@ -164,6 +164,25 @@ def test_a_yes_to_another_price_is_void_after_a_deploy(prices, form, by):
     run(scenario)
 
 
+def test_a_price_in_the_text_before_an_event_counts_too(prices):
+    async def handler(ctx, message):
+        ctx.emit(f"That is {prices[-1]}.")
+        return await ask(ctx, "Book it?")
+
+    async def scenario():
+        user = await start(handler)
+        task = await user.send("go")
+        first = await open_approval(user)
+        prices.deploy(595)
+        epoch = user.lab.state(task).epoch
+        user.lab.restart("a")
+        await user.lab.sure(lambda: user.lab.state(task).waiting.epoch > epoch)  # the new code waits too
+        await answer(user, task, first, True)
+        assert (await open_approval(user))["key"] != first["key"]
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("form", ["event", "text"])
 def test_a_no_stands_after_a_deploy(prices, form):
     async def scenario():

@@ -105,27 +105,27 @@ class Asking:
 
     def _ask(self, question: Question, is_announced: bool, wait: OpenWait) -> None:
         """After a deploy, the old question stays until its answer is judged, unless an event can replace it now."""
-        if wait not in self._deployed or (is_announced and not self._has_answer(wait)):
-            self._earlier.pop(wait_subject(wait.name, wait.since_ms), None)
-            self._record(question, is_announced, wait)
+        subject = wait_subject(wait.name, wait.since_ms)
+        if wait in self._deployed and subject in self._earlier:
+            is_other_event = is_announced and not self._earlier[subject].asks_the_same(question)
+            if not is_other_event or self._has_answer(wait):
+                return
+        self._earlier.pop(subject, None)
+        self._record(question, is_announced, wait)
 
     def _check_answer(self, question: Question, wait: OpenWait) -> None:
         """The handler may have acted on a replayed answer, so it is too late to ask again."""
-        if wait not in self._deployed and (why := self._describe_change(question, True, wait)):
-            raise Divergence(why)
+        asked = self._earlier.get(wait_subject(wait.name, wait.since_ms))
+        if asked is not None and not asked.asks_the_same(question):
+            raise Divergence(_has_changed(asked))
 
     def _describe_change(self, question: Question, is_announced: bool, wait: OpenWait) -> str:
-        """Without an event, the text before the wait is the question. A rerun lacks what finished steps have said."""
+        """The text before the wait is a part of the question. A rerun lacks what finished steps have said."""
         asked = self._earlier.get(wait_subject(wait.name, wait.since_ms))
         if asked is None:
             return ""
         has_new_number = CUT not in asked.said and not set(numbers_in([question.said])) <= set(numbers_in([asked.said]))
-        if (is_announced and not asked.asks_the_same(question)) or (wait in self._deployed and has_new_number):
-            return (
-                f"the question {asked.question!r:.100} was answered, and its text or arguments have changed: "
-                "keep the old one for open tasks with ctx.patched, and make a text that varies in a step"
-            )
-        return ""
+        return _has_changed(asked) if has_new_number or (is_announced and not asked.asks_the_same(question)) else ""
 
     def _take_announced(self, signal: str) -> ChatEvent:
         """
@@ -141,6 +141,13 @@ class Asking:
             )
         self._announced = [(step, event) for step, event in self._announced if event["signal"] != signal]
         return merged
+
+
+def _has_changed(asked: Question) -> str:
+    return (
+        f"the question {asked.question!r:.100} was answered, and its text or arguments have changed: "
+        "keep the old one for open tasks with ctx.patched, and make a text that varies in a step"
+    )
 
 
 def _question(announced: ChatEvent, said: str) -> Question:

@@ -40,7 +40,7 @@ class Change:
     post: Operation | None = None
     """The question, unless that is an event."""
     is_by_app: bool = False
-    """Only the app's version tells it from a number that differs in every run."""
+    """Only the app's version tells it from what differs in every run. It lapses once the answer was acted on."""
 
 
 @dataclass(slots=True)
@@ -213,14 +213,12 @@ class Questions:
         if approval.change is not None or not self._began_before_deploy(approval.wait):
             return approval.change
         why = approval.compare_event()
-        return Change(why, may_ask_again=self._may_ask_again) if why else None
+        return Change(why, may_ask_again=self._may_ask_again, is_by_app=True) if why else None
 
-    def stands(self, label: str) -> None:
-        """The wait with this label has timed out, or has got a no."""
-        approval = self._approvals.get(label)
-        if approval is not None and self._change_of(approval) is not None:
-            self._differing.pop(label, None)
-        self._approvals.pop(label, None)
+    def stands(self, label: str) -> bool:
+        """The wait with this label has timed out, or has got a no. Returns whether that overrides a change."""
+        approval = self._approvals.pop(label, None)
+        return approval is not None and self._change_of(approval) is not None
 
     def answered(self, answer: Answer) -> None:
         """The handler is about to get this answer.
@@ -232,7 +230,7 @@ class Questions:
         approval = self._approvals.pop(label, None)
         if approval is not None and (change := self._change_of(approval)) is not None:
             done = (one for one in self._records_after(answer) if one.has_acted and one.group.type in ACTIONS)
-            was_acted_on = change.post is not None and any(one.group[:2] != change.post.group[:2] for one in done)
+            was_acted_on = any(change.post is None or one.group[:2] != change.post.group[:2] for one in done)
             if not (change.is_by_app and was_acted_on):
                 asking = self._asking_again(answer, change.post) if change.may_ask_again else None
                 raise asking or Divergence(change.why)

@@ -201,8 +201,8 @@ class WaitRunner:
         """Raise `StepsChanged` if the answer is to another question."""
         replay = self._steps.replay
         with replay.checking():
-            if is_denial:
-                replay.questions.stands(answer.labels[0])
+            if is_denial and replay.questions.stands(answer.labels[0]):
+                return
             replay.questions.answered(answer)
             if spec.check_answer is not None:
                 spec.check_answer(wait)
