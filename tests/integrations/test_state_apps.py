@@ -1,6 +1,7 @@
 """Apps with state in `deps` or `context`, on PydanticAI and the OpenAI Agents SDK."""
 
 import asyncio
+import io
 import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -243,12 +244,12 @@ def test_clients_are_left_alone_and_secrets_are_not_stored(kit, monkeypatch, cap
 
 def test_what_cannot_be_stored_is_reported_and_stops_only_a_replay(kit, caplog):
     async def login(run) -> str:
-        state(run).other = require("pydantic").SecretStr("hush")
+        state(run).other = io.StringIO("hush")
         return "ok"
 
     assert play(kit, shop(kit, ["login"], kit.tool(login)))[0][0][3] == "ok"
-    assert ".other holds a SecretStr" in caplog.text
-    with pytest.raises(actonce.TaskFailed, match=r"\.other holds a SecretStr.*(durable=False|@unrecorded)"):
+    assert ".other holds a StringIO" in caplog.text
+    with pytest.raises(actonce.TaskFailed, match=r"\.other holds a StringIO.*(durable=False|@unrecorded)"):
         play(kit, shop(kit, ["login", "pay"], kit.tool(login)))
     assert not CALLS["pay"]
     assert play(kit, shop(kit, ["login", "pay"], kit.tool(login, reruns=True)))[0][0][3] == "ok|paid"

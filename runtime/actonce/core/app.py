@@ -177,6 +177,15 @@ def _imports_of(code: CodeType) -> Iterator[str]:
 # Distributions
 
 
+def distribution_of(package: str) -> str:
+    """The name of the distribution that has installed a loaded top-level package or module; "" if none has."""
+    names = getattr(sys.modules.get(package), "__dict__", {})
+    place = next(iter(names.get("__path__") or ()), names.get("__file__"))
+    root = _open_folder(os.path.dirname(place)) if isinstance(place, str) else None
+    installed = None if root is None else _installed_in(root).get(package)
+    return "" if installed is None else installed.distribution
+
+
 def _installed_in(root: _Folder) -> Mapping[str, _Installed]:
     """By top-level name."""
     with suppress(OSError):

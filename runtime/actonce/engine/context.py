@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from datetime import datetime
 from functools import partial
@@ -16,6 +16,7 @@ from types import FunctionType
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
+from actonce.core.blocks import contextmanager
 from actonce.core.durations import Duration
 from actonce.core.errors import ConfigError
 from actonce.core.naming import Key
@@ -218,7 +219,9 @@ class Context:
         if (known := _run_states.get(key)) is not None:
             return known
         version = partial(self._backend.call, Calls.mesh_version)
-        return _run_states.setdefault(key, RunState(self, self._run, state, name=name, cure=cure, mesh_version=version))
+        warn = partial(self._backend.notify, Calls.rerun_would_stop)
+        made = RunState(self, self._run, state, name=name, cure=cure, mesh_version=version, warn=warn)
+        return _run_states.setdefault(key, made)
 
     def patched(self, name: str) -> bool:
         """Whether this task takes the new code of a change: `if ctx.patched("audit"): await ctx.spawn(...)`.

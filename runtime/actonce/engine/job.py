@@ -137,7 +137,7 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
             terms = with_functions(Terms(), run.spec, payload)
             await services.wait(partial(services.conversations.enqueue, run, terms))
             return READ_AGAIN
-        with anyio.fail_after(run.spec.timeout_s) as scope:
+        with anyio.move_on_after(run.spec.timeout_s) as scope:  # `fail_after` would replace a frozen error
             try:
                 value = await _call(services, run, payload, scope)
             except Exception as error:
@@ -151,6 +151,8 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
                     check_reads(run)
                 _tell_where(run, error, late=scope.cancel_called)
                 raise
+        if scope.cancelled_caught and anyio.current_time() >= scope.deadline:
+            raise TimeoutError
         check_reads(run)
         result = services.values.pack("the result", value, with_notes=True)
         if run.spec.kind != RECLAIM:  # the engine itself reads the results of these

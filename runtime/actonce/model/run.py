@@ -28,7 +28,7 @@ def is_reminder(state: TaskState) -> bool:
     return task is not None and bool(task.not_before_ms) and task.key.startswith(task.kind + STORED_MARK)
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, weakref_slot=True, eq=False)
 class Run:
     """One attempt of a task by its claimant."""
 

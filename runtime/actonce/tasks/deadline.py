@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, nullcontext
 
 import anyio
 
+from actonce.core.blocks import contextmanager
 from actonce.model.run import Gate, Run
 
 SLOT_KEPT_S = 5.0

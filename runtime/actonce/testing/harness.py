@@ -54,6 +54,7 @@ class Harness:
         settings: Settings = LAN,
         seed: int = 0,
         timeout: Duration | None = 30,
+        strict: bool = False,
     ) -> None:
         """Start the replica. The agent's own sinks are never called, and its sources do not run.
 
@@ -64,6 +65,8 @@ class Harness:
             start: the first time on the virtual clock, with its zone. By default it is the real time.
             seed: for `ctx.random`, `ctx.uuid` and the jitter of retries.
             timeout: the real time that handlers may work without coming to rest.
+            strict: run a handler again from its start after every wait, however short, as a long wait or a restart
+                does. A call raises `AssertionError` as soon as a step does something that would stop such a rerun.
 
         Raises:
             ConfigError: an option is invalid, or the agent's declarations are inconsistent.
@@ -81,6 +84,7 @@ class Harness:
             start_s=start_s,
             seed=seed,
             timeout_s=as_seconds(timeout, name="timeout"),
+            is_strict=strict,
         )
         open_sinks(self._sinks)
 

@@ -16,6 +16,7 @@ import actonce
 from actonce.core.archive import NEVER, OpenTask
 from actonce.engine.engine import Engine
 from actonce.engine.status import reporting
+from actonce.model.run import Run
 from actonce.testing.loop import awaited_frames
 
 DUE_MARGIN_S = 0.0005
@@ -54,8 +55,12 @@ def _waits(engine: Engine, task: str) -> bool:
 
 def has_branches(engine: Engine) -> bool:
     """Whether a handler has started asyncio tasks or threads that may work while it waits."""
-    runs = engine.executor.running.values()
-    return any(run.branches or any(getattr(wait, "in_branch", False) for wait in run.open_waits) for run in runs)
+    return any(map(is_branched, engine.executor.running.values()))
+
+
+def is_branched(run: Run) -> bool:
+    """The same for one handler."""
+    return bool(run.branches) or any(getattr(wait, "in_branch", False) for wait in run.open_waits)
 
 
 def next_due_s(engine: Engine) -> float:

@@ -20,6 +20,7 @@ from actonce.engine.commands import Commands
 from actonce.engine.engine import Engine
 from actonce.engine.job import run_handler
 from actonce.engine.services import HandlerServices
+from actonce.features.steps.api import RERUN_WOULD_STOP
 from actonce.lab.sim.blobs import BlobDisk
 from actonce.lab.sim.disk import Disk
 from actonce.model.agent import Agent
@@ -54,7 +55,9 @@ class HarnessReplica:
     engine: Engine
     world: HarnessWorld
 
-    def __init__(self, agent: Agent, *, settings: Settings, start_s: float, seed: int, timeout_s: float | None) -> None:
+    def __init__(
+        self, agent: Agent, *, settings: Settings, start_s: float, seed: int, timeout_s: float | None, is_strict: bool
+    ) -> None:
         self.agent = agent
         self.points = Points()
         self.errors: dict[str, BaseException] = {}
@@ -65,6 +68,9 @@ class HarnessReplica:
         """The latest outcome of each task. A test may read it after the engine has forgotten the task."""
         self.loop = ManualLoop()
         self._settings = settings
+        self._is_strict = is_strict
+        self._obstacles: list[str] = []
+        """What would stop a rerun, until a strict harness raises it."""
         self._start_s = start_s
         self._timeout_s = math.inf if timeout_s is None else timeout_s
         self._rng = random.Random(seed)
@@ -99,8 +105,14 @@ class HarnessReplica:
 
         def perform(services: HandlerServices, run: Run) -> Cancel:
             self.errors.pop(run.task, None)
-            steps = replace(services.for_steps, watch=watcher.step_event, on_call=watcher.step_called)
+            steps = replace(services.for_steps, watch=step_event, on_call=watcher.step_called)
             return world.runner.start(partial(run_handler, replace(services, for_steps=steps, on_error=raised), run))
+
+        def step_event(event: str, run: Run, text: str) -> None:
+            if event != RERUN_WOULD_STOP:
+                watcher.step_event(event, run, text)
+            elif self._is_strict:
+                self._obstacles.append(f"task {run.task!r} would fail after a long wait or a restart: {text}")
 
         def raised(run: Run, error: BaseException) -> None:
             if not run.revoked:
@@ -252,11 +264,16 @@ class HarnessReplica:
             next_timer_s = self._run_ready()
             if self.world.error is not None:
                 raise ReplicaFailed(f"the engine failed: {self.world.error!r}") from self.world.error
+            if self._obstacles:
+                obstacles, self._obstacles = self._obstacles, []
+                raise AssertionError("\n".join(obstacles))
             is_resting = False
             if self.world.dead:
                 self.restart()
             elif handlers and self.points.due:
                 self._act()
+            elif handlers and self._is_strict and self._unload_waiting():
+                pass
             elif is_done():
                 return
             else:
@@ -267,6 +284,16 @@ class HarnessReplica:
                 raise progress.stuck(self.engine, f"{self._timeout_s:g} s of real time")
             if self.loop.time() > latest_s:
                 raise progress.stuck(self.engine, f"{WORK_S_MAX / 86_400:g} days of virtual time")
+
+    def _unload_waiting(self) -> bool:
+        """Whether there was a handler that only waits. One with branches must first be quiet for a while."""
+        engine = self.engine
+        runs = [run for run in engine.executor.running.values() if not run.revoked]
+        may_be_busy = progress.has_branches(engine) and not self._is_at_rest()
+        waiting = [run for run in runs if not (may_be_busy and progress.is_branched(run))]
+        for run in waiting:
+            self.world.guard(partial(engine.waits.unload_now, run.task))
+        return any(run.revoked for run in waiting)
 
     def _move_clock(self, next_timer_s: float, end_s: float, *, is_resting: bool) -> None:
         settings = self._settings

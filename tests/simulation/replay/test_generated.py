@@ -3,7 +3,7 @@
 import pytest
 from tests.simulation.replay.trials import check
 
-from actonce.features.steps.arguments import Arguments
+from actonce.features.changes.arguments import Arguments
 from actonce.features.steps.caught import CaughtErrors
 from actonce.features.steps.matching import Matcher
 from actonce.features.steps.order import DeliveryOrder
@@ -41,7 +41,7 @@ def errors_forgotten(patch):
 
 
 def arguments_not_restored(patch):
-    patch.setattr(Arguments, "restore", lambda *args, **options: True)
+    patch.setattr(Arguments, "restore", lambda *args, **options: "")
 
 
 def segments_ignored(patch):

@@ -157,8 +157,8 @@ def test_what_a_step_changes_in_its_arguments_is_restored_or_stops_the_rerun(ite
     with Harness(release(job)) as bot:
         task = bot.submit("job")
         calls.append("by another task")
-        if item == "tea":
-            assert task.result(within="2h") == [["tea"], ["hot"], {"new": 1}, 3]
+        if type(item) is not object:
+            assert task.result(within="2h") == [[item], ["hot"], {"new": 1}, 3]
         else:
             with pytest.raises(TaskFailed, match="return the value from the step"):
                 task.result(within="2h")

@@ -1,6 +1,6 @@
 """Objects as JSON data that needs no annotation to be read: a scalar as it is, anything else as [tag, ...].
 
-Decoding unpickles nothing and calls none of the app's constructors. It finds classes among those that are loaded.
+Decoding unpickles nothing and calls none of the app's constructors. It finds classes in the packages that are loaded.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import sys
 from base64 import b64decode, b64encode
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from enum import Enum
 from functools import partial
@@ -23,9 +24,13 @@ from actonce.core.values.exact.classes import model_class
 from actonce.core.values.plain_values import is_numpy_scalar
 from actonce.features.changes import tables
 from actonce.features.changes.objects import (
+    OBJECTS,
     Kind,
     attributes_of,
     is_of_app,
+    is_plain,
+    is_row,
+    is_text,
     kind_of,
     kind_of_class,
     package_of,
@@ -40,17 +45,10 @@ _COLLECTIONS: dict[str, Any] = {
     for cls in (list, tuple, set, frozenset, bytearray, deque, dict, OrderedDict, Counter, defaultdict)
 }
 _TIMES: dict[str, Any] = {cls.__name__: cls for cls in (date, time, datetime)}
-_TEXT_MODULES = ("decimal", "fractions", "ipaddress", "pathlib", "uuid", "zoneinfo", "pydantic.networks")
 
 
 class Unstorable(Exception):
     """The message says what the value is, and never holds the value."""
-
-
-def _is_text(cls: type) -> bool:
-    """Whether `cls(str(value))` gives a value back."""
-    is_pandas = package_of(cls) == "pandas" and cls.__name__ in ("Timestamp", "Timedelta", "Period")
-    return is_pandas or cls is complex or package_of(cls) in _TEXT_MODULES or cls.__module__ in _TEXT_MODULES
 
 
 def module_name(name: object) -> str:
@@ -60,6 +58,10 @@ def module_name(name: object) -> str:
 
 def _name_of(cls: type) -> str:
     return f"{module_name(cls.__module__)}:{cls.__qualname__}"
+
+
+def _is_made_blank(cls: type) -> bool:
+    return kind_of_class(cls) in OBJECTS and is_plain(cls)
 
 
 class Encoder:
@@ -101,13 +103,15 @@ class Encoder:
             return ["item", self.encode(sys.modules["numpy"].asarray(value))]
         if isinstance(value, type):
             return ["class", _name_of(value)]
-        return ["text", _name_of(cls), str(value)] if _is_text(cls) and cls(str(value)) == value else None
+        return ["text", _name_of(cls), str(value)] if is_text(cls) and cls(str(value)) == value else None
 
     def _compound(self, value: Any) -> Any:
         cls = type(value)
         kind = kind_of(value)
-        if kind is Kind.OBJECT:
-            return ["object", _name_of(cls), {name: self.encode(one) for name, one in attributes_of(value).items()}]
+        if _is_made_blank(cls) and not is_row(value):
+            attributes = attributes_of(value)
+            if attributes or kind is Kind.OBJECT:  # a library knows its sentinel by identity
+                return ["object", _name_of(cls), {name: self.encode(one) for name, one in attributes.items()}]
         if kind is Kind.TABLE:
             if tables.size_of(value) > BYTES_MAX:
                 raise Unstorable(f"a {cls.__name__} of over {BYTES_MAX >> 20} MiB")
@@ -163,7 +167,7 @@ class Decoder:
                 return self.decode(array)[()]
             case ["class", name]:
                 return self._class(name)
-            case ["text", name, text] if _is_text(self._class(name)):
+            case ["text", name, text] if is_text(self._class(name)):
                 return self._class(name)(text)
         raise ValueError(f"{data[1]} is another kind of class now")
 
@@ -172,7 +176,7 @@ class Decoder:
         match data:
             case ["known", reference]:
                 return self._follow(reference)
-            case ["object", name, attributes] if kind_of_class(self._class(name)) is Kind.OBJECT:
+            case ["object", name, attributes] if _is_made_blank(self._class(name)):
                 return self._object(self._class(name), attributes, keep)
             case ["table", "numpy" | "pandas" as package, parts]:
                 importlib.import_module(package)  # the skipped tool may have been the one to import it
@@ -208,6 +212,9 @@ class Decoder:
     def _class(self, name: str) -> Any:
         if name not in self._classes:
             module, _, qualname = name.partition(":")
+            if module.partition(".")[0] in sys.modules and not module.endswith("__main__"):
+                with suppress(ImportError):  # an SDK imports its types with the first request, which is skipped
+                    importlib.import_module(module)
             found: Any = sys.modules.get(self._home if module == module_name(self._home) else module)
             for part in qualname.split("."):
                 found = getattr(found, "__dict__", {}).get(part)

@@ -4,49 +4,75 @@ from __future__ import annotations
 
 import sys
 from collections import deque
+from collections.abc import Iterable, Sequence
 from dataclasses import is_dataclass
+from datetime import date, datetime, time, timedelta
 from enum import Enum, auto
 from functools import cache, cached_property, lru_cache
-from types import MemberDescriptorType, SimpleNamespace
+from itertools import repeat
+from operator import or_
+from types import MemberDescriptorType, MethodDescriptorType, SimpleNamespace, WrapperDescriptorType
 from typing import Any
 
+from actonce.core.app import distribution_of
 from actonce.core.values.annotations import is_model, is_pydantic_model
 from actonce.core.values.exact.classes import model_class
 from actonce.features.changes import tables
-from actonce.features.steps import arguments
 
 ATOMS = frozenset((str, int, float, bool, bytes, type(None)))
+ABSENT: Any = object()
+"""The value of a key or an attribute that is not set."""
+ROW_STATES = frozenset(("_sa_instance_state", "_state"))
 
-_app_packages: set[str] = set()
+_TEXT_MODULES = ("decimal", "fractions", "ipaddress", "pathlib", "uuid", "zoneinfo", "pydantic.networks")
+
+_app_distributions = {""}
+"""A package that no distribution has installed is the app's too."""
 
 
 def add_app_package(package: str) -> None:
-    """That of a handler is the app's, even if it is installed like a library."""
-    if package not in _app_packages and package not in sys.stdlib_module_names and package != "actonce":
-        _app_packages.add(package)
+    """That of a handler is the app's, with all that was installed together with it."""
+    if (distribution := _distribution_of(package)) not in _app_distributions and not _is_built_in(package):
+        _app_distributions.add(distribution)
         is_of_app.cache_clear()
         kind_of_class.cache_clear()
 
 
 @cache
 def is_of_app(module: str) -> bool:
-    """The package decides, since an extension module has no file and a lazy one imports when it is asked for one."""
+    """Whether it is no library's."""
     package = module.partition(".")[0]
-    return package in _app_packages or (arguments.is_of_app(package) and arguments.is_of_app(module))
+    return not _is_built_in(package) and _distribution_of(package) in _app_distributions
+
+
+_distribution_of = cache(distribution_of)
+
+
+def _is_built_in(package: str) -> bool:
+    return package in sys.stdlib_module_names or package in ("actonce", "actonce_crdt", "actonce_transports")
 
 
 class Kind(Enum):
     """What an object is to a snapshot."""
 
+    VALUE = auto()
+    """Nothing changes it in place: a number, a text, an enum, a time."""
     SEQUENCE = auto()
     MAPPING = auto()
     SET = auto()
     OBJECT = auto()
     """A model, or an instance of the app's own class."""
+    FOREIGN = auto()
+    """An instance of any other class of an installed distribution. It is looked into if it holds only data."""
     TABLE = auto()
     CLIENT = auto()
     """A connection, pool or lock. Its inside is no state of the run, and may hold credentials."""
+    SECRET = auto()
     OPAQUE = auto()
+
+
+COLLECTIONS = (Kind.SEQUENCE, Kind.MAPPING, Kind.SET)
+OBJECTS = (Kind.OBJECT, Kind.FOREIGN)
 
 
 def kind_of(value: object) -> Kind:
@@ -58,8 +84,8 @@ def kind_of(value: object) -> Kind:
 @lru_cache(maxsize=4096)
 def kind_of_class(cls: type) -> Kind:
     """As `kind_of`."""
-    if issubclass(cls, Enum | type):
-        return Kind.OPAQUE
+    if cls in ATOMS or cls in (date, time, datetime, timedelta) or issubclass(cls, Enum) or is_text(cls):
+        return Kind.VALUE
     if issubclass(cls, list | tuple | deque | bytearray):
         return Kind.SEQUENCE
     if issubclass(cls, dict):
@@ -68,11 +94,23 @@ def kind_of_class(cls: type) -> Kind:
         return Kind.SET
     if tables.is_table(cls):
         return Kind.TABLE
+    if _defines(cls, "get_secret_value") or cls.__name__ == "Secret":
+        return Kind.SECRET
     if _is_client(cls):
         return Kind.CLIENT
-    if _defines(cls, "__mapper__"):  # a row of SQLAlchemy, whose attributes come and go as its session loads them
+    if is_model(cls) or cls is SimpleNamespace:
+        return Kind.OBJECT
+    if issubclass(cls, type) or _is_built_in(package_of(cls)):
         return Kind.OPAQUE
-    return Kind.OBJECT if is_model(cls) or cls is SimpleNamespace or _is_own(cls) else Kind.OPAQUE
+    if is_of_app(str(cls.__module__)):
+        return Kind.OBJECT
+    return Kind.FOREIGN if is_plain(cls) else Kind.OPAQUE  # type: ignore[arg-type]
+
+
+@lru_cache(maxsize=4096)
+def is_inert(cls: type) -> bool:
+    """Whether an instance has nothing to record, whoever the app is: a value, or `ctx`."""
+    return kind_of_class(cls) is Kind.VALUE or (package_of(cls) == "actonce" and not is_dataclass(cls))
 
 
 def package_of(cls: Any) -> str:
@@ -80,69 +118,100 @@ def package_of(cls: Any) -> str:
     return str(getattr(cls, "__module__", "")).partition(".")[0]
 
 
-def _defines(cls: type, name: str) -> bool:
-    return any(name in vars(base) for base in cls.__mro__)
+def is_text(cls: type) -> bool:
+    """Whether `cls(str(value))` gives a value back."""
+    is_pandas = package_of(cls) == "pandas" and cls.__name__ in ("Timestamp", "Timedelta", "Period")
+    return is_pandas or cls is complex or package_of(cls) in _TEXT_MODULES or cls.__module__ in _TEXT_MODULES
 
 
-def _is_own(cls: type) -> bool:
-    bases = [base for base in cls.__mro__ if package_of(base) not in ("abc", "typing", "collections")]
-    return cls is not object and len(bases) > 1 and all(is_of_app(str(base.__module__)) for base in bases[:-1])
+@lru_cache(maxsize=4096)
+def is_plain(cls: type) -> bool:
+    """Whether an instance is no more than its attributes: no part of it is written in C or in the standard library."""
+    bases = [base for base in cls.__mro__[:-1] if package_of(base) not in ("abc", "typing", "collections")]
+    members = (one for base in bases for one in vars(base).values() if _is_native_member(one, base))
+    has_hidden_part = any(_is_built_in(package_of(base)) for base in bases) or any(members)
+    return is_model(cls) or cls is SimpleNamespace or not has_hidden_part
+
+
+def _is_native_member(member: Any, cls: type) -> bool:
+    return type(member) in (MethodDescriptorType, WrapperDescriptorType) and member.__objclass__ is cls
+
+
+def _defines(cls: type, *names: str) -> bool:
+    return any(name in vars(base) for base in cls.__mro__ for name in names)
 
 
 def _is_client(cls: type) -> bool:
     if package_of(cls) == "actonce":
         return not is_dataclass(cls)
-    methods = ["__enter__", "__aenter__", "aclose"]
+    is_manager = _defines(cls, "__enter__", "__aenter__", "aclose")
     if is_model(cls):
-        return not is_of_app(cls.__module__) and any(_defines(cls, name) for name in methods)
-    if getattr(cls, "__hash__", None) is None or _defines(cls, "__next__"):  # an image or a buffer can be closed too
-        return False
-    if not _is_own(cls):
-        methods += ["close", "dispose"]
-    return cls.__name__.endswith("Client") or any(_defines(cls, name) for name in methods)
+        return is_manager and not is_of_app(cls.__module__)
+    return _may_be_client(cls) and (is_manager or cls.__name__.endswith("Client"))
 
 
-def kind_of_root(value: object) -> Kind:
-    """The state itself has the app's class even if that is installed as a library, or closes the clients in it."""
-    package = package_of(type(value))
-    kind = kind_of(value)
-    if kind is Kind.CLIENT:
-        return Kind.OBJECT if _is_own(type(value)) and not type(value).__name__.endswith("Client") else kind
-    is_unknown = kind is Kind.OPAQUE and package not in sys.stdlib_module_names
-    return (
-        Kind.OBJECT if is_unknown and not isinstance(value, Enum) and not _defines(type(value), "__mapper__") else kind
-    )
+def _may_be_client(cls: type) -> bool:
+    """An image, a buffer or a generator can be closed too."""
+    return getattr(cls, "__hash__", None) is not None and not _defines(cls, "__next__", "__anext__")
 
 
-def content_of(value: Any, kind: Kind) -> Any:
-    """A shallow copy as a list or a dict, or the digest of a table. None for what is not looked into."""
+def can_be_closed(value: object) -> bool:
+    """A ticket can, and so can a connection. It is a client if it also cannot be stored."""
+    return _may_be_client(type(value)) and _defines(type(value), "close", "dispose") and not is_row(value)
+
+
+def is_row(value: object) -> bool:
+    """Whether it is a row of SQLAlchemy or Django, whose attributes come and go as its session loads them."""
+    attributes = getattr(value, "__dict__", {})
+    return "_sa_instance_state" in attributes or type(attributes.get("_state")).__name__ == "ModelState"
+
+
+def is_state_with_clients(cls: type) -> bool:
+    """Whether a client that is given to a call directly is the app's state, which closes the clients in it."""
+    return is_of_app(str(cls.__module__)) and not cls.__name__.endswith("Client")
+
+
+def contents_of(objects: Sequence[Any], kind: Kind) -> Iterable[Any]:
+    """A list or a dict for each of some objects of one class, without a call in Python. It may be the object's own."""
+    cls: type = type(objects[0])
+    if cls in (list, tuple, dict):
+        return objects
     match kind:
         case Kind.SEQUENCE:
-            return list(value)
+            return map(list, objects)
         case Kind.MAPPING:
-            return dict(value)
+            return map(dict, objects)
         case Kind.SET:
-            return dict.fromkeys(value)
-        case Kind.OBJECT:
-            return attributes_of(value)
+            return map(dict.fromkeys, objects)
         case Kind.TABLE:
-            return tables.digest(value)
-    return None
+            return ({tables.digest(one): None} for one in objects)
+    slots = _layout(cls)[0]
+    in_dicts = map(getattr, objects, repeat("__dict__"), repeat({}))
+    if not slots:
+        return in_dicts
+    rows = zip(*(map(getattr, objects, repeat(name), repeat(ABSENT)) for name in slots), strict=True)
+    return map(or_, map(dict, map(zip, repeat(slots), rows)), in_dicts)
 
 
-def attributes_of(value: Any) -> dict[str, Any]:
-    """Private ones too, but no cached properties. Pydantic keeps its extras and private attributes in slots."""
+def attributes_of(value: Any, content: dict[str, Any] | None = None) -> dict[str, Any]:
+    """Private ones too, but no cached properties. Pydantic keeps its extras and private attributes in slots.
+
+    Args:
+        content: what `contents_of` has given for it earlier.
+    """
     cls: type = type(value)
-    slots, cached = _layout(cls)
-    found = {name: getattr(value, name) for name in slots if hasattr(value, name)} | getattr(value, "__dict__", {})
-    return {name: one for name, one in found.items() if name not in cached and name != "__orig_class__"}
+    cached = _layout(cls)[1]
+    if content is None:
+        [content] = contents_of([value], Kind.OBJECT)
+    return {name: one for name, one in content.items() if name not in cached and one is not ABSENT}
 
 
 @lru_cache(maxsize=4096)
 def _layout(cls: type) -> tuple[list[str], set[str]]:
     members = [(name, one) for base in cls.__mro__ for name, one in vars(base).items() if name != "__dict__"]
     slots = [name for name, one in members if type(one) is MemberDescriptorType]
-    return slots, {name for name, one in members if type(one) is cached_property}
+    cached = {name for name, one in members if type(one).__name__ == cached_property.__name__}  # Django has its own
+    return slots, {*cached, "__orig_class__"}
 
 
 def set_attribute(value: Any, name: str, item: object) -> None:

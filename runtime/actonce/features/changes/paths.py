@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from actonce.features.changes.encoding import Decoder, Encoder
-from actonce.features.changes.objects import ATOMS, Kind, attributes_of, kind_of
+from actonce.features.changes.objects import COLLECTIONS, Kind, attributes_of, kind_of
 
 
 class Node(NamedTuple):
@@ -18,35 +18,35 @@ class Node(NamedTuple):
     length: int | None = None
     """Of the parent, if that is a sequence. In one of another length the index may mean another item."""
 
-    def children(self, content: Any) -> Iterable[Node]:
-        """The parts of its content that may have parts themselves."""
-        if isinstance(content, list):
-            return (Node(one, self, index, len(content)) for index, one in enumerate(content) if type(one) not in ATOMS)
-        if isinstance(content, dict):
-            return (Node(one, self, key) for key, one in content.items() if type(one) not in ATOMS)
-        return ()
+    def way(self) -> list[Node]:
+        """The nodes from its root to this one."""
+        return [] if self.parent is None else [*self.parent.way(), self]
 
     def path(self) -> list[Any]:
         """The way to it, as JSON data. Raises `Unstorable`."""
-        return [] if self.parent is None else [*self.parent.path(), [Encoder().encode(self.key), self.length]]
+        return [[Encoder().encode(one.key), one.length] for one in self.way()]
 
     def describe(self) -> str:
         """The way to it for a message, without the keys of dicts, which are the user's data."""
         if self.parent is None or self.parent.parent is None:
             return str(self.key)
-        is_item = kind_of(self.parent.value) in (Kind.SEQUENCE, Kind.MAPPING, Kind.SET)
-        return self.parent.describe() + ("[...]" if is_item else f".{self.key}")
+        return self.parent.describe() + ("[...]" if kind_of(self.parent.value) in COLLECTIONS else f".{self.key}")
 
 
-def follow(root: Any, path: list[Any], home: str) -> Iterable[Any]:
-    """The objects on a path. Raises `LookupError`."""
+def follow(root: Any, path: list[Any], home: str, earlier: Callable[[Any], Any] = lambda value: None) -> Iterator[Any]:
+    """The objects on a path. Raises `LookupError`.
+
+    Args:
+        earlier: gives the content in which to look, where that is not the present one.
+    """
     value = root
     for encoded, length in path:
         key = Decoder(home).decode(encoded)
+        content = earlier(value) or value
         if length is None:
-            value = (value if isinstance(value, dict) else attributes_of(value)).get(key)
+            value = (content if isinstance(content, dict) else attributes_of(value)).get(key)
         else:
-            value = value[key] if kind_of(value) is Kind.SEQUENCE and len(value) == length else None
+            value = content[key] if kind_of(value) is Kind.SEQUENCE and len(content) == length else None
         if value is None:
             raise LookupError("the handler has built it with other contents than before")
         yield value

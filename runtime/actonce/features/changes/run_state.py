@@ -9,16 +9,16 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
 from functools import partial
 from hashlib import blake2b
 from typing import Any, Protocol
 
 import anyio
 
+from actonce.core.blocks import contextmanager
+from actonce.features.changes.arguments import effect_changes
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.watch import NOTE_BYTES_MAX, TOO_LARGE, Batch, EffectChanges, Watch
-from actonce.features.steps.arguments import effect_changes
 from actonce.features.steps.functions import within
 from actonce.features.steps.legacy import RECORDS_VERSION
 from actonce.features.steps.options import Step
@@ -46,11 +46,19 @@ class RunState:
     """The steps of the calls that are given one object. See `Context.run_state`."""
 
     def __init__(
-        self, context: StepContext, run: Run, state: object, *, name: str, cure: str, mesh_version: Callable[[], int]
+        self,
+        context: StepContext,
+        run: Run,
+        state: object,
+        *,
+        name: str,
+        cure: str,
+        mesh_version: Callable[[], int],
+        warn: Callable[[str], None],
     ) -> None:
         self._context = context
         self._mesh_version = mesh_version
-        self.watch = Watch(name, state, Shared(context, run.spec.handler, state), task=run.task, cure=cure)
+        self.watch = Watch(name, state, Shared(run, run.spec.handler, state), warn=warn, cure=cure)
         self._unconfirmed: list[Batch] = []
         self._waiting: list[anyio.CancelScope] = []
         self._closings = 0

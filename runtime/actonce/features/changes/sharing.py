@@ -8,15 +8,16 @@ from __future__ import annotations
 import inspect
 import sys
 import weakref
-from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cached_property
+from itertools import compress
+from operator import not_
 from typing import Any
 
 from actonce.features.changes.encoding import module_name
-from actonce.features.changes.objects import Kind, add_app_package, content_of, is_of_app, kind_of, package_of
-from actonce.features.changes.paths import Node
+from actonce.features.changes.layers import Layers
+from actonce.features.changes.objects import Kind, add_app_package, is_of_app, package_of
 from actonce.features.steps.identity import captured
 
 VALUES_MAX = 5_000
@@ -27,71 +28,75 @@ _users: dict[int, weakref.ref[Any] | None] = {}
 
 
 class Shared:
-    """What the app's global variables and the handler's closure hold, and what another attempt was given too."""
+    """What the app's global variables and the handler's closure hold, and what another attempt was given too.
 
-    def __init__(self, attempt: object, handler: Callable[..., Any], state: object) -> None:
+    Args:
+        state: an object that may be new although a global holds it, as in `sessions[user] = Basket()`. So `claim`
+            decides on it, unless that cannot and it is a variable's own value.
+        names: the global variables of a further module.
+    """
+
+    def __init__(
+        self, attempt: object, handler: Callable[..., Any], state: object = None, names: Mapping[str, Any] | None = None
+    ) -> None:
         handler = inspect.unwrap(handler)
         add_app_package(package_of(handler))
         self.home = str(getattr(handler, "__module__", ""))
         self._handler = handler
         self._state = state
+        self._names = names or {}
         self._attempt = weakref.ref(attempt)
 
     @cached_property
     def variables(self) -> dict[str, Any]:
         """By module and name."""
-        return _variables(self._handler)
+        handler = self._handler
+        closure = captured(handler) if inspect.isfunction(handler) else []
+        found: dict[str, Any] = {f"closure {number}": one for number, one in enumerate(closure)}
+        found["self"] = getattr(handler, "__self__", None)
+        modules = [getattr(one, "__dict__", {}) for name, one in sys.modules.copy().items() if is_of_app(name)]
+        for names in (getattr(handler, "__globals__", {}), *modules, self._names):
+            module = module_name(names.get("__name__"))
+            for name, one in dict(names).items():
+                if not name.startswith("__"):
+                    found.setdefault(f"{module}:{name}", one)
+        return found
 
     @cached_property
-    def nodes(self) -> dict[int, Node]:
-        """What those held at the first snapshot, by id."""
-        return _reachable(self.variables, without=self._state)
+    def held(self) -> Layers:
+        """What those held when this was first read."""
+        state = self._state
+        may_be_new = hasattr(state, "__weakref__") or not any(one is state for one in self.variables.values())
+        room = VALUES_MAX
+
+        def admit(objects: list[Any], kind: Kind, depth: int) -> list[Any]:
+            nonlocal room
+            admitted = []
+            for one in objects if kind in (Kind.OBJECT, Kind.SEQUENCE, Kind.MAPPING) else ():
+                size = len(getattr(one, "__dict__", ()) if kind is Kind.OBJECT else one) + 1
+                if size <= room and not (one is state and may_be_new):
+                    room -= size
+                    admitted.append(one)
+            return admitted
+
+        held = Layers(self.variables, admit)
+        if may_be_new:
+            held.seen.pop(id(state), None)
+        return held
 
     def __contains__(self, value: object) -> bool:
-        return id(value) in self.nodes or _users.get(id(value), self._attempt) is not self._attempt
+        return id(value) in self.held.seen or _users.get(id(value), self._attempt) is not self._attempt
 
-    def claim(self, value: object) -> None:
-        """The attempt has this object in its state."""
+    def not_held(self, objects: list[Any]) -> list[Any]:
+        """Those that no variable holds."""
+        return list(compress(objects, map(not_, map(self.held.seen.__contains__, map(id, objects)))))
+
+    def claim(self, value: object) -> bool:
+        """The attempt has this object in its state. Returns whether it is the only one that has had it."""
         if id(value) not in _users:
-            with suppress(TypeError):  # it has slots
+            with suppress(TypeError):  # it is a collection, or has slots
                 weakref.finalize(value, _users.pop, id(value), None)
                 _users[id(value)] = self._attempt
         elif _users[id(value)] is not self._attempt:
             _users[id(value)] = None
-
-
-def _variables(handler: Callable[..., Any]) -> dict[str, Any]:
-    closure = captured(handler) if inspect.isfunction(handler) else []
-    found: dict[str, Any] = {f"closure {number}": one for number, one in enumerate(closure)}
-    found["self"] = getattr(handler, "__self__", None)
-    modules = [getattr(one, "__dict__", {}) for name, one in sys.modules.copy().items() if is_of_app(name)]
-    for names in (getattr(handler, "__globals__", {}), *modules):
-        module = module_name(names.get("__name__"))
-        for name, one in names.copy().items():
-            if not name.startswith("__"):
-                found.setdefault(f"{module}:{name}", one)
-    return found
-
-
-def _reachable(variables: dict[str, Any], *, without: object) -> dict[int, Node]:
-    """The state itself may be new although a global holds it, as in `sessions[user] = Basket()`.
-
-    So `Shared.claim` decides on it, unless that cannot and it is a variable's own value.
-    """
-    found: dict[int, Node] = {}
-    root = Node(variables)
-    pending = deque(root.children(variables))
-    room = VALUES_MAX
-    while pending:
-        node = pending.popleft()
-        value = node.value
-        if id(value) in found or (value is without and (node.parent is not root or hasattr(value, "__weakref__"))):
-            continue
-        found[id(value)] = node
-        with suppress(Exception):  # a lazy object may refuse to be read
-            kind = kind_of(value) if room > 0 else Kind.OPAQUE
-            if kind is Kind.OBJECT or (kind in (Kind.SEQUENCE, Kind.MAPPING) and len(value) <= room):
-                content = content_of(value, kind)
-                room -= len(content)
-                pending += node.children(content)
-    return found
+        return _users.get(id(value), self._attempt) is self._attempt

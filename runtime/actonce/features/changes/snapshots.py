@@ -6,17 +6,34 @@ A change says what a place holds afterwards. So it may include the work of a hoo
 from __future__ import annotations
 
 import json
-from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from operator import eq, is_
 from typing import Any, NamedTuple
 
 from actonce.features.changes import tables
 from actonce.features.changes.encoding import BYTES_MAX, Decoder, Encoder, Unstorable
-from actonce.features.changes.objects import Kind, attributes_of, content_of, kind_of, kind_of_root, set_attribute
+from actonce.features.changes.layers import Layers, holding_only_data
+from actonce.features.changes.objects import (
+    ABSENT,
+    COLLECTIONS,
+    OBJECTS,
+    Kind,
+    attributes_of,
+    can_be_closed,
+    is_state_with_clients,
+    kind_of,
+    set_attribute,
+)
 from actonce.features.changes.paths import Node, follow
 from actonce.features.changes.sharing import Shared
+
+SELF = "self"
+"""The root that is the object of a method."""
+FEW_VALUES = 1_000
+"""So many are copied faster than the app's variables are searched."""
+FEW_OBJECTS = 8
+"""More of one class at one depth are data, such as messages, and no services that other tasks use too."""
 
 Place = tuple[int, object]
 """The id of a container, and a key in it; None for all of a sequence or a table."""
@@ -30,6 +47,8 @@ class Change(NamedTuple):
     """One of "set" and "delete" for a key, "append" and "replace" from an index on, and "table"."""
     key: Any = None
     value: Any = None
+    old: Any = ABSENT
+    """What the key held before, or all the items of a sequence. Once loaded, the mark of that: see `Snapshot.dump`."""
 
     @property
     def place(self) -> Place:
@@ -38,7 +57,7 @@ class Change(NamedTuple):
 
     def apply(self) -> None:
         """Make it. A second call changes nothing more."""
-        target, action, key, value = self
+        target, action, key, value, _ = self
         if action == "table":
             tables.overwrite(target, value)
         elif action in ("append", "replace"):
@@ -56,7 +75,7 @@ class Change(NamedTuple):
                 object.__delattr__(target, key)
 
     def _write_tail(self) -> None:
-        target, action, start, items = self
+        target, action, start, items, _ = self
         with suppress(ValueError):  # arrays cannot be compared
             if action == "append" and len(target) > start + len(items) and all(map(eq, list(target)[start:], items)):
                 return  # the list has outlived the first run, and has grown since
@@ -66,49 +85,96 @@ class Change(NamedTuple):
 
 
 class Snapshot:
-    """A shallow copy of every container in some named objects."""
+    """A shallow copy of every container in some named objects.
 
-    def __init__(self, roots: dict[str, Any], shared: Shared) -> None:
+    Args:
+        is_state: they are an agent's state, which is looked into whatever its class. Else they are the arguments of a
+            call, which mostly stay as they are, so the app's variables are searched only once that pays.
+    """
+
+    def __init__(self, roots: dict[str, Any], shared: Shared, *, is_state: bool = True) -> None:
         self._shared = shared
-        self._nodes: dict[int, Node] = {}
-        self._copies: list[tuple[Any, Kind, Any]] = []
-        top = Node(roots)
-        pending = deque(top.children(roots))
-        while pending:
-            node = pending.popleft()
-            value = node.value
-            if self._nodes.setdefault(id(value), node) is not node:
-                continue
-            with suppress(Exception):  # a proxy that refuses to be read is like any object that is not looked into
-                kind = kind_of_root(value) if node.parent is top else kind_of(value)
-                if kind in (Kind.OBJECT, Kind.TABLE):
-                    shared.claim(value)
-                if kind not in (Kind.CLIENT, Kind.OPAQUE) and value not in shared:
-                    content = content_of(value, kind)
-                    self._copies.append((value, kind, content))
-                    pending += node.children(content)
+        self._is_state = is_state
+        self._room = 0 if is_state else FEW_VALUES
+        self.layers = Layers(roots, self._admit)
+
+    def _admit(self, objects: list[Any], kind: Kind, depth: int) -> list[Any]:
+        if kind in (Kind.OPAQUE, Kind.SECRET):
+            return []
+        if kind is Kind.CLIENT and (depth or not is_state_with_clients(type(objects[0]))):
+            return []
+        is_collection = kind in COLLECTIONS
+        self._room -= sum(map(len, objects)) if is_collection else len(objects)
+        if self._room <= 0 or kind in (Kind.TABLE, Kind.FOREIGN):
+            objects = self._shared.not_held(objects)
+        if kind is Kind.FOREIGN and (depth or not self._is_state):
+            objects = holding_only_data(objects)
+        return objects if is_collection or len(objects) > FEW_OBJECTS else list(filter(self._shared.claim, objects))
 
     def changes(self) -> list[Change]:
-        """Those since the copy. A client that a call has opened is none: the next call opens its own."""
-        found = (one for value, kind, old in self._copies for one in _compare(value, kind, old))
-        return [one for one in found if one.target not in self._shared and not self._is_new_client(one.value)]
+        """Those since the copy, but for what a rerun leaves alone."""
+        return [
+            change
+            for layer in self.layers.all
+            for value, old, new in layer.changed()
+            if not self.is_shared(value)
+            for change in _compare(value, layer.kind, old, new)
+            if not self._is_set_up(change)
+        ]
+
+    def is_shared(self, value: object) -> bool:
+        """Whether one of its objects outlives the run, or is reached through one that does."""
+        return any(self._outlives_run(node.value) for node in self.layers.node(value).way())
+
+    def _outlives_run(self, value: object) -> bool:
+        return value in self._shared or not self._shared.claim(value)
+
+    def _is_set_up(self, change: Change) -> bool:
+        """Whether it opens a client, fetches a secret or fills a cache. The next call that needs it does that again."""
+        target, action, key, value, old = change
+        kind = kind_of(value)
+        if (
+            action != "set"
+            or kind is Kind.VALUE
+            or id(value) in self.layers.seen
+            or id(value) in self._shared.held.seen
+        ):
+            return False
+        is_first = old is None or old is ABSENT
+        if kind is Kind.CLIENT or (kind is Kind.SECRET and is_first):
+            return True
+        is_cache = is_first and _is_internal(self.layers.node(target), key)
+        return (is_cache or can_be_closed(value)) and not self._can_store(value)
+
+    def _can_store(self, value: object) -> bool:
+        try:
+            Encoder(self._refer).encode(value)
+        except Exception:
+            return False
+        return True
+
+    def holds(self, value: object) -> bool:
+        """Whether this is one of the objects that were copied."""
+        return any(id(value) in layer.indexes for layer in self.layers.all)
 
     def may_be_reached_from(self, value: object) -> bool:
         """Whether this is one of the objects, or holds one in an attribute, as a framework's context does."""
-        held = attributes_of(value).values() if kind_of(value) is Kind.OBJECT else ()
-        return not {id(one) for one in (value, *held)}.isdisjoint(id(one) for one, _, _ in self._copies)
+        held = attributes_of(value).values() if kind_of(value) in OBJECTS else ()
+        return any(map(self.holds, (value, *held)))
 
-    def _is_new_client(self, value: object) -> bool:
-        return kind_of(value) is Kind.CLIENT and id(value) not in self._nodes and id(value) not in self._shared.nodes
+    def dump(self, changes: list[Change], mark: Callable[[Any], Any] | None = None) -> str:
+        """The text for `load`. Raises `Unstorable`.
 
-    def dump(self, changes: list[Change]) -> str:
-        """The text for `load`. Raises `Unstorable`."""
+        Args:
+            mark: gives the JSON data that is stored in place of `Change.old`.
+        """
         encoder = Encoder(self._refer)
         encoded = []
-        for target, action, key, value in changes:
-            node = self._nodes[id(target)]
+        for target, action, key, value, old in changes:
+            node = self.layers.node(target)
             try:
-                encoded.append([node.path(), action, encoder.encode(key), encoder.encode(value)])
+                marks = [] if mark is None else [mark(old)]
+                encoded.append([node.path(), action, encoder.encode(key), encoder.encode(value), *marks])
             except Exception as error:
                 what = error if isinstance(error, Unstorable) else f"a {type(value).__name__}"
                 where = Node(None, node, key) if action == "set" else node
@@ -122,44 +188,35 @@ class Snapshot:
         """An entry of a global dict or list comes with a copy, since the cache of another process may lack it."""
         if isinstance(value, tuple | frozenset):
             return None
-        if id(value) in self._nodes:
-            return {"path": self._nodes[id(value)].path()}
-        node = self._shared.nodes.get(id(value))
-        if node is None:
+        if id(value) in self.layers.seen:
+            return {"path": self.layers.node(value).path()}
+        if id(value) not in self._shared.held.seen:
             return None
+        node = self._shared.held.node(value)
         reference = {"global": node.path()}
         if "[" in node.describe():
             with suppress(Unstorable):
                 reference["copy"] = Encoder().encode(value)
         return reference
 
+    def follow(self, path: list[Any]) -> list[Any]:
+        """The objects that were on a `Node.path` when the copy was made. Raises `LookupError`."""
+        return [*follow(self.layers.roots, path, self._shared.home, self.layers.content)]
 
-def _compare(value: Any, kind: Kind, old: Any) -> Iterator[Change]:
-    new = content_of(value, kind)
-    if kind is Kind.TABLE:
-        if new != old:
-            yield Change(value, "table", value=value.copy())
-    elif kind is Kind.SEQUENCE:
-        start = [*map(is_, old, new), False].index(False)
-        if start < max(len(old), len(new)):
-            yield Change(value, "append" if start == len(old) else "replace", start, new[start:])
-    else:
-        kept = [key for key in old if key in new]
-        if kind is Kind.MAPPING:  # a key that has moved is deleted and set again
-            del kept[[*map(eq, kept, new), False].index(False) :]
-        stays = set(kept)
-        yield from (Change(value, "delete", key) for key in old if key not in stays)
-        yield from (
-            Change(value, "set", key, one) for key, one in new.items() if key not in stays or old[key] is not one
-        )
+    def load(self, text: str) -> list[Change]:
+        """Dumped changes, for these objects. Raises `LookupError` or `ValueError` if they do not fit."""
+        decoder = Decoder(self._shared.home, self._find)
+        changes = []
+        for path, action, key, value, *mark in json.loads(text):
+            way = follow(self.layers.roots, path, self._shared.home, self.layers.content)
+            if not any(map(self._outlives_run, way)):  # the rest of the way may be gone
+                changes.append(Change(self.follow(path)[-1], action, decoder.decode(key), decoder.decode(value), *mark))
+        return changes
 
-
-def load(text: str, roots: dict[str, Any], shared: Shared) -> list[Change]:
-    """The dumped changes, for these objects. Raises `LookupError` or `ValueError` if they do not fit."""
-
-    def find(reference: dict[str, Any]) -> object:
+    def _find(self, reference: dict[str, Any]) -> object:
+        shared = self._shared
         if "path" in reference:
-            return [*follow(roots, reference["path"], shared.home)][-1]
+            return self.follow(reference["path"])[-1]
         try:
             return [*follow(shared.variables, reference["global"], shared.home)][-1]
         except LookupError:
@@ -167,9 +224,26 @@ def load(text: str, roots: dict[str, Any], shared: Shared) -> list[Change]:
                 raise
             return Decoder(shared.home).decode(reference["copy"])
 
-    decoder = Decoder(shared.home, find)
-    changes = []
-    for path, action, key, value in json.loads(text):
-        if not any(one in shared for one in follow(roots, path, shared.home)):
-            changes.append(Change(find({"path": path}), action, decoder.decode(key), decoder.decode(value)))
-    return changes
+
+def _is_internal(holder: Node, key: Any) -> bool:
+    """Whether this is a private attribute, or one that a method sets on its own object."""
+    if kind_of(holder.value) is Kind.MAPPING:
+        return bool(holder.key == "__pydantic_private__")
+    return str(key).startswith("_") or [one.key for one in holder.way()] == [SELF]
+
+
+def _compare(value: Any, kind: Kind, old: Any, new: Any) -> Iterator[Change]:
+    if kind is Kind.TABLE:
+        yield Change(value, "table", value=value.copy())
+    elif kind is Kind.SEQUENCE:
+        start = [*map(is_, old, new), False].index(False)
+        yield Change(value, "append" if start == len(old) else "replace", start, new[start:], old)
+    else:
+        kept = [key for key in old if key in new]
+        if kind is Kind.MAPPING:  # a key that has moved is deleted and set again
+            del kept[[*map(eq, kept, new), False].index(False) :]
+        stays = set(kept)
+        yield from (Change(value, "delete", key, old=old[key]) for key in old if key not in stays)
+        for key, one in new.items():
+            if key not in stays or old[key] is not one:
+                yield Change(value, "set", key, one, old.get(key, ABSENT))

@@ -8,16 +8,15 @@ the call runs again, and another change to one of them stops the task.
 from __future__ import annotations
 
 import json
-import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, NoReturn, TypedDict
 
 from actonce.core.errors import ConfigError
 from actonce.features.changes.encoding import Unstorable
+from actonce.features.changes.layers import Layers
+from actonce.features.changes.objects import COLLECTIONS, Kind
 from actonce.features.changes.sharing import Shared
-from actonce.features.changes.snapshots import Change, Place, Snapshot, load
-
-log = logging.getLogger("actonce.handlers")
+from actonce.features.changes.snapshots import Change, Place, Snapshot
 
 NOTE_BYTES_MAX = 90 * 1024
 """What fits into the note of a step's or an effect's changed arguments."""
@@ -39,7 +38,7 @@ class Batch(TypedDict):
 class Watch:
     """The state of a run in one attempt. Used on the handler loop."""
 
-    def __init__(self, name: str, state: object, shared: Shared, *, task: str, cure: str) -> None:
+    def __init__(self, name: str, state: object, shared: Shared, *, warn: Callable[[str], None], cure: str) -> None:
         self.roots = {name: state}
         self.shared = shared
         self.running: set[str] = set()
@@ -49,7 +48,7 @@ class Watch:
         self.clock = 0
         """Orders the records of all attempts."""
         self._name = name
-        self._task = task
+        self._warn = warn
         self._cure = cure
         self._failure = ""
         self._restored: set[str] = set()
@@ -66,6 +65,11 @@ class Watch:
     def snapshot(self, roots: dict[str, Any] | None = None) -> Snapshot:
         """Of the state as it is now, or of these other named objects."""
         return Snapshot(roots or self.roots, self.shared)
+
+    @staticmethod
+    def copy(value: object) -> Layers:
+        """Tells whether any data has changed in place, for a framework that stores it whole."""
+        return Layers({"": value}, lambda objects, kind, _: objects if kind in (*COLLECTIONS, Kind.OBJECT) else [])
 
     # Calls that run
 
@@ -109,8 +113,8 @@ class Watch:
             return self.warn({"lost": str(error)})
 
     def warn(self, dumped: Dumped) -> Dumped:
-        """Log that these changes are lost."""
-        log.warning("task %s will fail if it is replayed: %s", self._task, self._explain(dumped["lost"]))
+        """Tell the operator that these changes are lost."""
+        self._warn(self._explain(dumped["lost"]))
         return dumped
 
     # Calls that are skipped
@@ -135,7 +139,7 @@ class Watch:
         if "lost" in dumped:
             self._stop(self._explain(dumped["lost"]))
         try:
-            return load(dumped["changes"], roots, self.shared)
+            return self.snapshot(roots).load(dumped["changes"])
         except (LookupError, ValueError, AttributeError, TypeError) as error:
             self._stop(f"the recorded changes to {self._name} no longer fit: {error}")
 
@@ -205,9 +209,9 @@ class EffectChanges:
             dumped = watch.warn(TOO_LARGE)
         return json.dumps([watch.clock, overlaps, dumped]).encode()
 
-    def restore(self, packed: bytes, *, has_moved: bool) -> bool:
+    def restore(self, packed: bytes, *, has_moved: bool) -> str:
         """As in `Changes`."""
         watch = self._watch
         clock, overlapped, dumped = json.loads(packed)
         watch.apply(watch.load(dumped, self._roots), clock=clock, is_in_doubt=overlapped or len(watch.running) > 1)
-        return True
+        return ""

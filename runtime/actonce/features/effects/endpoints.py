@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
 import anyio
 
+from actonce.core.blocks import contextmanager
 from actonce.core.breaker import FAILURES_MAX, Breaker
 from actonce.core.errors import ConfigError, GateClosed, SinkRefused, SinkUnknown, told
 from actonce.core.sink import (

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
 
 import anyio
 
+from actonce.core.blocks import contextmanager
 from actonce.core.errors import ConfigError, GateClosed, PayloadInvalid, PayloadTooLarge, SinkError, SinkUnknown, told
 from actonce.core.sink import Gate
 from actonce.core.thread_bridge import ThreadBridge

@@ -18,6 +18,7 @@ from typing import Any
 from actonce.core.errors import ConfigError, EffectFailed, EffectInDoubt, KeyReused, SinkError, SinkRefused
 from actonce.core.values.payloads import PACKED_NONE
 from actonce.core.values.typed import has_model, unpack_typed
+from actonce.features.changes.arguments import Changes, effect_changes
 from actonce.features.effects import api
 from actonce.features.effects.api import EffectServices
 from actonce.features.effects.endpoints import EndpointPool, endpoint_pool
@@ -25,7 +26,6 @@ from actonce.features.effects.function_sink import SINK_PREFIX, Failure, Functio
 from actonce.features.effects.options import Effect
 from actonce.features.effects.outbox import Plan, Settle
 from actonce.features.steps.api import StepRunner
-from actonce.features.steps.arguments import Changes, effect_changes
 from actonce.features.steps.calls import Call, current_task, origin
 from actonce.features.steps.errors import pack_error, rebuild_error
 from actonce.features.steps.functions import call, inside, result_type, within

@@ -6,18 +6,18 @@ import asyncio
 import logging
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
 import anyio
 
+from actonce.core.blocks import contextmanager
 from actonce.core.errors import ConfigError, GateClosed, StepTimeout, told
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import has_model, unpack_typed
 from actonce.core.world import RunAsync, nothing
-from actonce.features.steps.arguments import Arguments
+from actonce.features.changes.arguments import CURE, Arguments, Recorder, cannot_repeat
 from actonce.features.steps.calls import Call, OpenCalls, current_task, is_on_loop, origin
 from actonce.features.steps.caught import CaughtErrors
 from actonce.features.steps.diagnostics import UNOBSERVED, Began, CallLog, Observation
@@ -64,6 +64,7 @@ from actonce_crdt import Json, Note
 log = logging.getLogger("actonce.handlers")
 
 BACKOFF_S_MAX = 60.0
+RERUN_WOULD_STOP = "rerun would stop"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,7 +79,8 @@ class StepServices(ThreadBridge):
     threads: StepThreads = field(default_factory=StepThreads)
     watch: Callable[[str, Run, str], None] = nothing
     """Called on the handler loop with "step begun", "step rerun" (after a recorded error), "step ran" or "step
-    finished", the run and the step's label; and with "effect called" or "effect may repeat" and an effect's key."""
+    finished", the run and the step's label; and with "effect called" or "effect may repeat" and an effect's key. On any
+    thread, with `RERUN_WOULD_STOP` and the reason."""
     on_call: Callable[[Run, Call], None] = nothing
     """Called on the handler loop with a step that has no recorded outcome, just before it runs."""
     before_new: Callable[[Run], Coroutine[Any, Any, None]] | None = None
@@ -108,6 +110,7 @@ class StepRunner:
         self._draws: dict[str, int] = {}
         self._calls = OpenCalls()
         self._is_open = False
+        self._recorder = Recorder(run, mesh_version=lambda: services.values.blobs.mesh_version, warn=self.warn)
         self._restored: list[tuple[Moment, object]] = []
         self.replay = Replay(
             bridge=services,
@@ -255,7 +258,8 @@ class StepRunner:
         if (wait := recorded.results.get(start_of_wait(step.label))) is not None:
             await self.resumed.resume(wait.stamp, services.world.wall())
         await self._await_gate()
-        self._check_not_restored(step)
+        if step.arguments:
+            self._check_arguments(step, step.arguments)
         lazily = services.world.runner.engine_lazily
         if step.is_identified and not is_upgraded:
             lazily(partial(services.steps.bind, self.run, step.label, step.before, step.binding()))
@@ -466,7 +470,10 @@ class StepRunner:
         if not self.replay.history.is_empty:  # a first run records the call first, since it may be cancelled meanwhile
             await self.open()
         await self._match(step)
-        step.arguments = Arguments(step.fn, step.args, step.kwargs, self.run.spec.handler)
+        history = self.replay.history
+        is_skipped_unchanged = step.label in history.recorded.results and step.label not in history.argument_changes
+        if not (is_skipped_unchanged or step.name.startswith(BUILT_IN)):
+            step.arguments = self._recorder.watch(step.options.name, step.fn, step.args, step.kwargs)
         try:
             await self.errors.replay(step.operation, step.label)
         except (Exception, asyncio.CancelledError):
@@ -550,25 +557,29 @@ class StepRunner:
         changes = self.recorded_changes(step.operation)
         if changes and step.arguments:
             moment = moment_of(self.replay.history.argument_changes[step.label])
-            self._restored += [(moment, one) for one in step.arguments.changed_by(changes)]
-            if not step.arguments.restore(changes, has_moved=step.operation.has_moved()):
-                self.changes_lost(step.label)
+            if reason := step.arguments.restore(changes, has_moved=step.operation.has_moved()):
+                self.changes_lost(step.label, reason)
+            self._restored += [(moment, one) for one in step.arguments.restored]
 
-    def _check_not_restored(self, step: Call) -> None:
+    def _check_arguments(self, step: Call, given: Arguments) -> None:
         """What was recorded beside an unfinished step may hold that step's own changes, which it would make again."""
         record = step.operation.record
-        if record is not None and step.arguments and not (step.is_effect and record.has_acted):
-            beside = (one for moment, one in self._restored if moment > record.ran)
-            if step.arguments.holds_any(beside):
-                self.changes_lost(step.label)
+        if step.is_effect and record is not None and record.has_acted:
+            return
+        if obstacle := given.obstacle():
+            self.changes_lost(step.label, obstacle)
+        if record is not None and any(given.before.holds(one) for moment, one in self._restored if moment > record.ran):
+            self.changes_lost(step.label, f"it had not finished when a parallel step changed them too: {CURE}")
 
-    def changes_lost(self, label: str) -> None:
-        """Raise `StepsChanged` for changes that `Arguments.restore` could not make."""
+    def changes_lost(self, label: str, reason: str) -> None:
+        """Raise `StepsChanged` for arguments that are not as the skipped calls have left them."""
         with self.replay.checking():
-            raise Divergence(
-                f"step {label!r} has an argument that was changed in a way that a rerun cannot repeat: "
-                "return the value from the step, and add it after"
-            )
+            raise Divergence(cannot_repeat(label, reason))
+
+    def warn(self, text: str) -> None:
+        """Tell the operator what would stop a rerun. Any thread."""
+        self.services.watch(RERUN_WOULD_STOP, self.run, text)
+        self.services.tell(partial(self.services.steps.warn, self.run, text))
 
     # Errors
 

@@ -11,8 +11,8 @@ from functools import cached_property
 from typing import Any
 
 from actonce.core.errors import ActonceError, KeyReused
+from actonce.features.changes.arguments import Arguments
 from actonce.features.steps import identity
-from actonce.features.steps.arguments import Arguments
 from actonce.features.steps.identity import Branch, Identity
 from actonce.features.steps.legacy import pack_binding
 from actonce.features.steps.operations import Operation

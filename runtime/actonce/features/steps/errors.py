@@ -1,16 +1,17 @@
 """Records an exception as plain data, and rebuilds it for a replay.
 
-Rebuilding imports nothing, unpickles nothing and does not call the class's `__init__`. It looks for the class among
-those that this process has loaded, makes an empty instance, and sets the recorded attributes.
+Rebuilding unpickles nothing and does not call the class's `__init__`. It looks for the class among those that this
+process has loaded, makes an empty instance, and sets the recorded attributes.
 """
 
 from __future__ import annotations
 
 import math
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from enum import Enum
 from types import MemberDescriptorType
 from typing import Any
 
@@ -28,7 +29,11 @@ from actonce.core.errors import (
     ValueUnavailable,
     storable,
 )
-from actonce.core.url_keys import mask_url_keys
+from actonce.core.values.annotations import is_named_tuple
+from actonce.features.changes import http
+from actonce.features.changes.encoding import Decoder, Encoder, Unstorable, module_name
+from actonce.features.changes.objects import OBJECTS, attributes_of, kind_of
+from actonce.features.steps.inputs import SECRET_NAME
 from actonce_crdt import ValueInvalid, pack_value, unpack_value
 
 ERROR_BYTES_MAX = 96 * 1024
@@ -58,8 +63,6 @@ RECORD = "_actonce_record"
 _STAND_IN = "_actonce_stand_in"
 _VALIDATION_ERROR = ("pydantic_core._pydantic_core", "ValidationError")
 """It exists only through a factory. Tools raise it often, and an effect cannot be run again to get it."""
-_HTTP_PACKAGES = ("httpx", "httpx2")
-_DROPPED_HEADERS = ("set-cookie", "content-encoding", "content-length", "transfer-encoding")
 
 
 def related(error: BaseException, *, implicit: bool) -> Iterator[BaseException]:
@@ -89,10 +92,6 @@ def is_non_retryable(error: BaseException) -> bool:
 # Recording
 
 
-class _Unstorable(Exception):
-    pass
-
-
 def pack_error(error: Exception) -> bytes:
     """The record of an error. Attributes that are not data, or are too large, are left out. Never raises."""
     if isinstance(original := vars(error).get(RECORD), bytes):
@@ -102,11 +101,12 @@ def pack_error(error: Exception) -> bytes:
         attributes = record["attributes"]
         by_size = sorted(attributes, key=lambda name: len(pack_value(attributes[name])))
         while len(packed := pack_value(record)) > ERROR_BYTES_MAX and by_size:
-            del attributes[by_size.pop()]
+            del attributes[by_size[-1]]
+            record.get("exact", {}).pop(by_size.pop(), None)
             record["complete"] = False
         if len(packed) <= ERROR_BYTES_MAX:
             return packed
-    except (_Unstorable, ValueInvalid, RecursionError):
+    except (Unstorable, ValueInvalid, RecursionError):
         pass
     return pack_value(_outline(error))
 
@@ -118,7 +118,7 @@ def _outline(error: Exception) -> dict[str, Any]:
     except Exception:
         text = ""
     classes = [cls for cls in type(error).__mro__ if issubclass(cls, Exception) and _STAND_IN not in vars(cls)]
-    names = [[_module_name(cls.__module__), cls.__qualname__] for cls in classes]
+    names = [[module_name(cls.__module__), cls.__qualname__] for cls in classes]
     return {"classes": names, "text": text, "attributes": {}, "complete": False}
 
 
@@ -126,7 +126,7 @@ def _describe(error: Exception, depth: int) -> dict[str, Any]:
     record = _outline(error)
     record["complete"] = True
     if isinstance(error, ExceptionGroup):
-        record["group"] = [storable(error.message), [_encode(one, depth + 1) for one in error.exceptions]]
+        record["group"] = [storable(error.message), [_ErrorEncoder(depth + 1).encode(one) for one in error.exceptions]]
     if tuple(record["classes"][0]) == _VALIDATION_ERROR:
         record["validation"] = _describe_validation(error, depth)
     found = {name: value for name, value in _slots(error) if value is not None} | vars(error)
@@ -134,14 +134,25 @@ def _describe(error: Exception, depth: int) -> dict[str, Any]:
     if not isinstance(error, ExceptionGroup):
         found["args"] = error.args
     if isinstance(error.__cause__, Exception):
-        with suppress(_Unstorable):
-            record["cause"] = _encode(error.__cause__, depth + 2)
+        with suppress(Unstorable):
+            record["cause"] = _ErrorEncoder(depth + 2).encode(error.__cause__)
     for name, value in found.items():
         try:
-            record["attributes"][name] = _encode(value, depth + 1)
+            _add_attribute(record, name, value, depth + 1)
         except Exception:  # not data, or an object that cannot be read
             record["complete"] = False
     return record
+
+
+def _add_attribute(record: dict[str, Any], name: str, value: Any, depth: int) -> None:
+    """An earlier release goes without an attribute whose tags it does not know. It keeps what it could store itself."""
+    forms = []
+    for is_exact in (False, True):
+        with suppress(Unstorable):
+            forms.append(_ErrorEncoder(depth, is_exact=is_exact).encode(value))
+    record["attributes"][name] = forms[0]
+    if forms[-1] != forms[0]:
+        record.setdefault("exact", {})[name] = forms[-1]
 
 
 def _describe_validation(error: Any, depth: int) -> list[Any]:
@@ -149,8 +160,8 @@ def _describe_validation(error: Any, depth: int) -> list[Any]:
     for detail in error.errors():
         kept = {"input": None}
         for name, value in detail.items():
-            with suppress(_Unstorable):
-                kept[name] = _encode(value, depth + 2)
+            with suppress(Unstorable):
+                kept[name] = _ErrorEncoder(depth + 2, is_exact=False).encode(value)
         details.append(["dict", kept])
     return [error.title, details]
 
@@ -167,59 +178,51 @@ def _slots(error: Exception) -> Iterator[tuple[str, object]]:
             yield name, descriptor.__get__(error)
 
 
-def _encode(value: Any, depth: int) -> Any:
-    """A scalar as it is, and anything else as [tag, content]."""
-    if isinstance(value, str):
-        return storable(value)
-    if isinstance(value, bytes):
-        return _masked_bytes(value)
-    if value is None or (isinstance(value, int) and abs(value) < 2**63):
-        return value
-    if isinstance(value, float) and math.isfinite(value):
-        return value
-    if depth >= DEPTH_MAX:
-        raise _Unstorable
-    if isinstance(value, list | tuple):
-        return ["list" if isinstance(value, list) else "tuple", [_encode(item, depth + 1) for item in value]]
-    if isinstance(value, dict) and all(isinstance(key, str) for key in value):
-        return ["dict", {storable(key): _encode(item, depth + 1) for key, item in value.items()}]
-    if isinstance(value, Exception):
-        return ["error", _describe(value, depth + 1)]
-    for package in _HTTP_PACKAGES:
-        module = sys.modules.get(package)
-        if module is not None and isinstance(value, module.Request):
-            return ["request", _encode_request(package, value)]
-        if module is not None and isinstance(value, module.Response):
-            return ["response", _encode_response(package, value)]
-    raise _Unstorable
+class _ErrorEncoder(Encoder):
+    """Leaves out credentials, and spells lists, tuples and dicts in the way that every release reads.
 
+    Args:
+        is_exact: False keeps to what release 0.4.0 reads, which takes an enum for its text or number.
+    """
 
-def _encode_request(package: str, request: Any) -> list[str]:
-    """Without its headers, query and body, which hold credentials."""
-    return [package, request.method, storable(str(request.url.copy_with(userinfo=b"", query=None)))]
+    def __init__(self, depth: int, *, is_exact: bool = True) -> None:
+        super().__init__()
+        self._depth = depth
+        self._is_exact = is_exact
 
+    def encode(self, value: Any) -> Any:
+        """Raises `Unstorable`."""
+        if self._is_exact and (isinstance(value, Enum) or is_named_tuple(type(value))):
+            return self._deeper(2, super().encode, value)
+        match value:
+            case str():
+                return storable(value)
+            case bytes():
+                return http.masked_bytes(value)
+            case int() | float() if not abs(value) < (2**63 if isinstance(value, int) else math.inf):
+                raise Unstorable
+            case None | int() | float():
+                return value
+            case list() | tuple():
+                return ["list" if isinstance(value, list) else "tuple", self._deeper(1, list, map(self.encode, value))]
+            case dict() if all(isinstance(key, str) for key in value):
+                return ["dict", self._deeper(1, dict, ((storable(key), self.encode(value[key])) for key in value))]
+            case Exception():
+                return ["error", self._deeper(1, lambda error: _describe(error, self._depth), value)]
+        if (found := http.encode(value)) is not None:
+            return found
+        names = attributes_of(value) if kind_of(value) in OBJECTS else ()
+        if not self._is_exact or "headers" in names or any(map(SECRET_NAME.search, names)):
+            raise Unstorable
+        return self._deeper(2, super().encode, value)
 
-def _masked_bytes(content: bytes) -> bytes:
-    """Error pages quote the URL."""
-    return mask_url_keys(content.decode("latin-1")).encode("latin-1")
-
-
-def _encode_response(package: str, response: Any) -> list[Any]:
-    headers = [
-        [name, storable(value)] for name, value in response.headers.multi_items() if name not in _DROPPED_HEADERS
-    ]
-    content = b""
-    request = None
-    with suppress(RuntimeError):  # a stream that was not read
-        content = _masked_bytes(response.content[: ERROR_BYTES_MAX // 3])
-    with suppress(RuntimeError):  # made by hand
-        request = _encode_request(package, response.request)
-    return [package, response.status_code, headers, content, request]
-
-
-def _module_name(name: object) -> str:
-    """The simulator imports an agent's file once for each process, as `name@process`."""
-    return str(name).partition("@")[0]
+    def _deeper(self, levels: int, encode: Callable[[Any], Any], value: Any) -> Any:
+        if self._depth >= DEPTH_MAX:
+            raise Unstorable
+        self._depth += levels
+        encoded = encode(value)
+        self._depth -= levels
+        return encoded
 
 
 # Rebuilding
@@ -253,9 +256,9 @@ def summary(packed: bytes) -> str:
     return f"{record['classes'][0][1]}: {record['text'][:SUMMARY_CHARS_MAX]}"
 
 
-class _Builder:
+class _Builder(Decoder):
     def __init__(self, home: str) -> None:
-        self._home = home
+        super().__init__(home)
         self.is_catchable = True
         self.is_complete = True
 
@@ -282,7 +285,7 @@ class _Builder:
         return Exception(record["text"])
 
     def _build_validation(self, cls: Any, title: str, encoded: list[Any]) -> Exception:
-        details = [self._decode(detail) for detail in encoded]
+        details = [self.decode(detail) for detail in encoded]
         error: Exception
         try:
             error = cls.from_exception_data(title, details)
@@ -295,72 +298,63 @@ class _Builder:
     def _instantiate(self, cls: Any, record: dict[str, Any]) -> Exception:
         if "group" in record:
             message, members = record["group"]
-            error: Exception = BaseExceptionGroup.__new__(cls, message, [self._decode(one) for one in members])
+            error: Exception = BaseExceptionGroup.__new__(cls, message, [self.decode(one) for one in members])
         else:
             native = next(base for base in cls.__mro__ if not _has_own_new(base))
             error = native.__new__(cls)
             BaseException.__setattr__(error, "args", (record["text"],))  # a frozen dataclass refuses assignments
         slots = _slot_descriptors(cls)
-        for name, encoded in record["attributes"].items():
+        for name, encoded in (record["attributes"] | record.get("exact", {})).items():
             try:
-                value = self._decode(encoded)
+                value = self._decode_part(encoded)
                 if name == "args":
                     BaseException.__setattr__(error, "args", value)
                 elif name in slots:
                     slots[name].__set__(error, value)
                 else:
                     vars(error)[name] = value
-            except (_Unstorable, AttributeError, TypeError):
+            except (LookupError, ValueError, AttributeError, TypeError):
                 self.is_complete = False
         if "cause" in record:
             cause = _Builder(self._home).build(record["cause"][1])  # nothing catches it, so it need not be exact
             BaseException.__setattr__(error, "__cause__", cause)
         return error
 
-    def _decode(self, encoded: Any) -> Any:
-        match encoded:
-            case ["list", items]:
-                return [self._decode(item) for item in items]
-            case ["tuple", items]:
-                return tuple(self._decode(item) for item in items)
+    def _decode_part(self, encoded: Any) -> Any:
+        """Each attribute numbers its objects anew."""
+        outer, self._made = self._made, {}
+        try:
+            return self.decode(encoded)
+        finally:
+            self._made = outer
+
+    def decode(self, data: Any) -> Any:
+        """The inverse of `_ErrorEncoder.encode`."""
+        match data:
+            case ["list" | "tuple" as name, items]:
+                return (list if name == "list" else tuple)(map(self.decode, items))
             case ["dict", items]:
-                return {key: self._decode(item) for key, item in items.items()}
+                return {key: self.decode(item) for key, item in items.items()}
             case ["error", record]:
                 return self.build(record)
-            case ["request", [package, method, url]]:
-                return _http_package(package).Request(method, url)
-            case ["response", [package, status, headers, content, request]]:
-                return _http_package(package).Response(
-                    status,
-                    headers=[(name.encode(), value.encode()) for name, value in headers],
-                    content=content,
-                    request=request and self._decode(["request", request]),
-                )
-            case list():
-                raise _Unstorable
-            case _:
-                return encoded
+            case ["request" | "response" as tag, parts]:
+                return http.decode(tag, parts)
+        return super().decode(data)
 
     def _find(self, module: str, qualname: str) -> list[type[Exception]]:
         """The loaded classes of this name. A class that a function defines exists once for each call."""
-        found: Any = sys.modules.get(self._home if module == _module_name(self._home) else module)
+        found: Any = sys.modules.get(self._home if module == module_name(self._home) else module)
         for part in qualname.split("."):
             found = getattr(found, "__dict__", {}).get(part)
         if isinstance(found, type) and issubclass(found, Exception):
             return [found]
-        alike = [cls for cls in _subclasses() if (_module_name(cls.__module__), cls.__qualname__) == (module, qualname)]
+        alike = [cls for cls in _subclasses() if (module_name(cls.__module__), cls.__qualname__) == (module, qualname)]
         return alike[-LOCAL_CLASSES_MAX:]
 
 
 def _has_own_new(cls: type) -> bool:
     """Whether its `__new__` is written in Python, and so may need arguments or do anything."""
     return hasattr(cls.__new__, "__code__")
-
-
-def _http_package(name: str) -> Any:
-    if name not in _HTTP_PACKAGES or name not in sys.modules:
-        raise _Unstorable
-    return sys.modules[name]
 
 
 def _subclasses() -> list[type[Exception]]:

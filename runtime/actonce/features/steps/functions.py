@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from types import FunctionType, MethodType
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from actonce.core.blocks import contextmanager
 from actonce.core.errors import ConfigError, GateClosed
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import return_type

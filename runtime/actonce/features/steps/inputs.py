@@ -36,7 +36,7 @@ _CHARS_PER_VALUE = 100
 _NAME_BYTES_MAX = 100
 _ROOM_MIN = 64
 """Enough for any number, or for a container that holds only `LEFT_OUT`."""
-_SECRET_NAME = re.compile(
+SECRET_NAME = re.compile(
     r"(password|passwd|secret|token|authorization|cookie|credentials?|(api|access|private|secret)[-_]?key)$", re.I
 )
 
@@ -101,7 +101,7 @@ class _Copier:
         copied = {}
         for key, value in list(islice(fields.items(), _ITEMS_MAX)):
             name = cut_text(str(self.copy(key, depth=depth)), _NAME_BYTES_MAX)
-            copied[name] = HIDDEN if _SECRET_NAME.search(name) else self.copy(value, depth=depth)
+            copied[name] = HIDDEN if SECRET_NAME.search(name) else self.copy(value, depth=depth)
         return copied | {LEFT_OUT: None} if len(fields) > _ITEMS_MAX else copied
 
     def _list(self, items: list[Any], depth: int) -> list[Any]:

@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import count
 
+from actonce.core.blocks import contextmanager
 from actonce.features.steps.recorded import NOW, Moment
 
 SETTLE_TURNS = 12

@@ -7,11 +7,11 @@ import logging
 import math
 import sys
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
 from functools import partial
 from itertools import takewhile
 from typing import Any
 
+from actonce.core.blocks import contextmanager
 from actonce.core.errors import StepsChanged
 from actonce.core.handler_source import STATEMENT_BYTES
 from actonce.core.thread_bridge import ThreadBridge

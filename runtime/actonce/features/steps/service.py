@@ -17,6 +17,7 @@ Not promised: that a step's function runs only once. It runs again if its replic
 
 from __future__ import annotations
 
+import logging
 from base64 import b64encode
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -41,6 +42,11 @@ from actonce.model.run import Run
 from actonce.storage.step_log import StepLog
 from actonce.tasks.barrier import Barrier
 from actonce_crdt import LOOSE_EPOCH, NO_BASE, ClaimId, Note, Step, lineage, note_fields, step_key
+
+log = logging.getLogger("actonce.handlers")
+
+WARNINGS_MAX = 1_000
+"""The names of steps may hold data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +94,7 @@ class Steps:
         self._membership = membership
         self._barrier = barrier
         self._memories: dict[str, _Memory] = {}
+        self._warned: set[tuple[str, str]] = set()
         self._loose_numbers: dict[Run, int] = {}
         self._deferred: dict[Run, tuple[str, bytes]] = {}
         """The label and the record of a running step, after which the run has written nothing."""
@@ -283,6 +290,14 @@ class Steps:
         """Keep a line for the operator."""
         self.write_note(run, Note.DIFFERENCE, text, b"")
         self._tell_operator(f"task {run.task}: {text}")
+
+    def warn(self, run: Run, text: str) -> None:
+        """Log what would stop a rerun, and keep it for `status`. Once, since each task of the kind comes to it."""
+        if (run.spec.kind, text) not in self._warned and len(self._warned) < WARNINGS_MAX:
+            self._warned.add((run.spec.kind, text))
+            line = f"task {run.task} will fail if it is replayed, as after a long wait, and so will others: {text}"
+            log.warning("%s", line)
+            self._tell_operator(line)
 
     def forget(self, run: Run) -> None:
         """The run has ended."""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
 from contextvars import ContextVar
 
 import anyio
+
+from actonce.core.blocks import contextmanager
 
 _limit: ContextVar[anyio.CancelScope | None] = ContextVar("actonce_step_limit", default=None)
 

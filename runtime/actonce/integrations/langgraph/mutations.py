@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from actonce import NonRetryable
+from actonce import Context, NonRetryable
 from actonce.integrations.langgraph.journal import Journal, left
 from actonce.integrations.langgraph.notes import Notes
 from actonce.integrations.langgraph.watched import GivenObject, StateValues
@@ -47,7 +47,8 @@ class _Group:
 class Mutations:
     """Hold the session's lock. A *work* is a task of LangGraph, a tool call or an effect, named by its id or key."""
 
-    def __init__(self, journal: Journal, notes: Notes) -> None:
+    def __init__(self, context: Context, journal: Journal, notes: Notes) -> None:
+        self._context = context
         self._journal = journal
         self._notes = notes
         self._objects: dict[str, GivenObject] = {}
@@ -145,7 +146,7 @@ class Mutations:
         self._paths[work] = {work}.union(*(self._paths.get(one, {one}) for one in enclosing))
         self._running[work] = graph
         if graph in self._checkpoints and graph not in self._states:
-            self._states[graph] = StateValues(self._checkpoints[graph])
+            self._states[graph] = StateValues(self._context, self._checkpoints[graph])
 
     def end(self, work: str) -> None:
         """Its code has returned or raised."""

@@ -124,7 +124,7 @@ class Run:
         self.journal = Journal(name=name, values=session.values, stored=self.thread.stored, lock=session.lock)
         self.journal.is_advancing = True
         self.notes = Notes(self.journal, session.values, serde)
-        self.mutations = Mutations(self.journal, self.notes)
+        self.mutations = Mutations(context, self.journal, self.notes)
         session.journals[self.thread.id] = self.journal
 
     # Recovery

@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-from collections import deque
-from dataclasses import is_dataclass
-from operator import is_
 from typing import Any
-
-from langchain_core.messages import BaseMessage
 
 from actonce import Context
 
 _CURE = "return the value in the graph's state"
 _ATOMS = frozenset((str, int, float, bool, bytes, type(None)))
-_END = object()
 
 
 class GivenObject:
@@ -57,48 +51,18 @@ def _is_of_app(name: str) -> bool:
 class StateValues:
     """The values of a checkpoint, which its nodes share. LangGraph stores one again only if a node returns it."""
 
-    def __init__(self, checkpoint: Any) -> None:
+    def __init__(self, context: Context, checkpoint: Any) -> None:
+        self._copy = context.run_state(None, name="state", cure=_CURE).watch.copy
         values = checkpoint["channel_values"]
         self._values = {name: one for name, one in values.items() if _is_of_app(name) and type(one) not in _ATOMS}
         self._versions = dict(checkpoint["channel_versions"])
-        self._parts = {name: _parts_of(one) for name, one in self._values.items()}
+        self._copies = {name: self._copy(one) for name, one in self._values.items()}
 
     def take_changes(self) -> Any:
         """The version and the value of each channel that has changed since the last call; None if none has."""
         changed = {}
         for name, value in self._values.items():
-            parts = _parts_of(value)
-            if len(parts) != len(self._parts[name]) or not all(map(is_, parts, self._parts[name])):
-                self._parts[name] = parts
+            if self._copies[name].has_changed():
+                self._copies[name] = self._copy(value)
                 changed[name] = (self._versions.get(name), value)
         return changed or None
-
-
-def _parts_of(value: Any) -> list[Any]:
-    """All that it holds, but for a message's metadata, since a history is long and is compared for each node."""
-    parts: list[Any] = []
-    seen = set()
-    pending = [value]
-    while pending:
-        one = pending.pop()
-        if type(one) in _ATOMS or id(one) in seen:
-            continue
-        seen.add(id(one))
-        if BaseMessage in type(one).__mro__:
-            parts += vars(one).values()
-            pending += filter(None, map(vars(one).get, ("content", "additional_kwargs", "tool_calls")))
-        else:
-            inner = _items_of(one)
-            parts += (*inner, _END)
-            pending += inner
-    return parts
-
-
-def _items_of(value: Any) -> list[Any]:
-    if isinstance(value, dict):
-        return [*value, *value.values()]
-    if isinstance(value, list | tuple | set | deque):
-        return list(value)
-    if is_dataclass(value):
-        return [getattr(value, name, None) for name in value.__dataclass_fields__]
-    return list(vars(value).values()) if hasattr(value, "model_dump") else []

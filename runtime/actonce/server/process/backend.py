@@ -8,25 +8,26 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import nullcontext
 from copy import copy
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from actonce.core.blocks import contextmanager
 from actonce.core.errors import ConfigError, PayloadInvalid, PayloadTooLarge, StepTimeout
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import Packed, has_model, unpack_typed
 from actonce.core.world import RunAsync
 from actonce.engine.backend import Pending
 from actonce.engine.context import Context
+from actonce.features.changes.arguments import Arguments, Changes, Recorder, effect_changes
 from actonce.features.conversations.api import message_kind
 from actonce.features.effects.function_sink import describe_call
 from actonce.features.effects.options import Effect
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending
 from actonce.features.steps import identity
-from actonce.features.steps.arguments import Arguments, Changes, effect_changes
 from actonce.features.steps.calls import current_task, is_on_loop
 from actonce.features.steps.errors import is_control
 from actonce.features.steps.functions import inside, result_type
@@ -60,14 +61,18 @@ def _unchanged(value: Any) -> Any:
 class _ArgumentChanges:
     """Sends what a function has changed in its arguments, or makes those changes if the function is not called."""
 
-    def __init__(self, link: Link, arguments: Changes) -> None:
+    def __init__(self, link: Link, arguments: Changes | None) -> None:
         self._link = link
         self._arguments = arguments
         self._was_called = False
 
+    def check(self) -> None:
+        if isinstance(self._arguments, Arguments) and (obstacle := self._arguments.obstacle()):
+            self._link.call("changes_lost", inside.get(), obstacle)
+
     def send(self) -> None:
         self._was_called = True
-        if changes := self._arguments.changes():
+        if self._arguments and (changes := self._arguments.changes()):
             self._link.notify("arguments_changed", changes, inside.get())
 
     @contextmanager
@@ -83,8 +88,8 @@ class _ArgumentChanges:
     def _restore(self, request: int) -> None:
         if self._arguments and not self._was_called:
             label, changes, has_moved = self._link.call("recorded_changes", request)
-            if changes and not self._arguments.restore(changes, has_moved=has_moved):
-                self._link.call("changes_lost", label)
+            if changes and (reason := self._arguments.restore(changes, has_moved=has_moved)):
+                self._link.call("changes_lost", label, reason)
 
 
 class _Declared:
@@ -152,6 +157,9 @@ class WorkerBackend:
         self._link = link
         self.run = run
         self.memory: MemoryView = WorkerMemory(link, run)
+        self._recorder = Recorder(
+            run, mesh_version=partial(link.call, "mesh_version"), warn=partial(link.notify, "rerun_would_stop")
+        )
 
     # Where the handler runs
 
@@ -198,7 +206,7 @@ class WorkerBackend:
         options = name if isinstance(name, Step) else Step(name)
         returns = result_type(fn) if options.returns is None else options.returns
         what = f"the result of step {keyed_name(options)!r}"
-        changes = _ArgumentChanges(self._link, Arguments(fn, args, kwargs, self.run.spec.handler))
+        changes = _ArgumentChanges(self._link, self._recorder.watch(options.name, fn, args, kwargs))
         callback = Callback(
             fn=fn,
             args=args,
@@ -206,6 +214,7 @@ class WorkerBackend:
             pack=partial(pack_payload, what, fits=returns),
             wants_retry=partial(_wants_retry, options),
             sends_traceback=self.run.records_inputs,
+            on_begin=changes.check,
             on_end=changes.send,
         )
         number = self._link.declare(
@@ -235,9 +244,10 @@ class WorkerBackend:
         returns = result_type(fn) if options.returns is None else options.returns
         pack = partial(_pack_receipt, options.name, returns)
         watch = effect_changes.get()
-        watched = watch([*args, *kwargs.values()]) if watch else Arguments(fn, args, kwargs, self.run.spec.handler)
+        watched = watch([*args, *kwargs.values()]) if watch else self._recorder.watch(options.name, fn, args, kwargs)
         changes = _ArgumentChanges(self._link, watched)
-        callbacks = {Function.MAIN: Callback(fn=fn, args=args, kwargs=kwargs, pack=pack, on_end=changes.send)}
+        main = Callback(fn=fn, args=args, kwargs=kwargs, pack=pack, on_begin=changes.check, on_end=changes.send)
+        callbacks = {Function.MAIN: main}
         if options.lookup is not None:
             callbacks[Function.LOOKUP] = Callback(fn=options.lookup, pack=partial(_pack_found, options.name, returns))
         sent = copy(options)

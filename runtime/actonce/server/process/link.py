@@ -8,7 +8,7 @@ import math
 import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from itertools import count
@@ -19,6 +19,7 @@ from weakref import WeakKeyDictionary
 import anyio
 import anyio.to_thread
 
+from actonce.core.blocks import contextmanager
 from actonce.core.errors import ConfigError, GateClosed, SinkRefused
 from actonce.core.handler_source import HandlerSource
 from actonce.core.world import nothing
@@ -52,6 +53,8 @@ class Callback:
     kwargs: Mapping[str, Any] | None = None
     wants_retry: Callable[[Exception], bool] = lambda error: False
     sends_traceback: bool = False
+    on_begin: Callable[[], None] = nothing
+    """Called before `fn`. Its error takes the place of the call."""
     on_end: Callable[[], None] = nothing
     """Called before the result or the error of `fn` is sent."""
 
@@ -59,6 +62,7 @@ class Callback:
         """Raises `SinkRefused` instead if the gate has closed since the replica passed it."""
         if steady_now() >= invoke.until:
             raise SinkRefused("the worker process was too late to call the function")
+        self.on_begin()
         return self.fn(*self.args, *invoke.args, **(self.kwargs or {}))
 
 

@@ -103,8 +103,8 @@ class Operations:
             return "", b"", False
         return operation.id, self._calls.steps.recorded_changes(operation), operation.has_moved()
 
-    def changes_lost(self, label: str) -> None:
-        self._calls.steps.changes_lost(label)
+    def changes_lost(self, label: str, reason: str) -> None:
+        self._calls.steps.changes_lost(label, reason)
 
     # Typed waits
 

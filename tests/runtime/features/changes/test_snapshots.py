@@ -17,7 +17,7 @@ from tests.marks import require
 
 from actonce.features.changes.encoding import BYTES_MAX, Unstorable
 from actonce.features.changes.sharing import Shared
-from actonce.features.changes.snapshots import Snapshot, load
+from actonce.features.changes.snapshots import Snapshot
 
 Pair = namedtuple("Pair", "left right")
 Size = enum.StrEnum("Size", "small large")
@@ -50,7 +50,7 @@ def dumped(state, change):
 
 
 def restored(state, text):
-    for change in load(text, {"deps": state}, Shared(Cart, dumped, state)):
+    for change in Snapshot({"deps": state}, Shared(Cart, dumped, state)).load(text):
         change.apply()
     return state
 

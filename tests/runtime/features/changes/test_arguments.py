@@ -1,0 +1,333 @@
+"""What a step or an effect changes in its arguments is there again after a wait, or the first run says why not."""
+
+import asyncio
+import io
+import re
+import sys
+import threading
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from decimal import Decimal
+from enum import Enum
+from functools import cache
+from random import Random
+
+import pytest
+from pydantic import SecretStr
+from tests.simulation.replay.deploying import release
+
+from actonce import Step, TaskFailed
+from actonce.engine.status import reporting
+from actonce.testing import Harness
+
+
+class Status(Enum):
+    NEW = "new"
+    PRICED = "priced"
+
+
+@dataclass
+class Order:
+    status: Status = Status.NEW
+    total: Decimal = Decimal(0)
+    updated: datetime = field(default_factory=lambda: datetime.now(UTC))
+    lines: list = field(default_factory=list)
+    other: object = None
+    _private: object = None
+
+
+class Quote:
+    __slots__ = ("cents", "code")
+
+    def __init__(self, cents):
+        self.cents = cents
+
+    def close(self):
+        self.code = "closed"
+
+
+class Plain:
+    def __init__(self, **attributes):
+        vars(self).update(attributes)
+
+
+class Connection:
+    def __init__(self):
+        self.socket = io.BytesIO()
+
+    def close(self):
+        pass
+
+
+def after_a_wait(make, change, look, *, call="step", strict=False):
+    """What the handler sees in the first run, and in the rerun."""
+    seen = []
+
+    async def job(ctx, payload):
+        value = make()
+        await getattr(ctx, call)("change", apply, value)
+        seen.append(repr(look(value)))
+        await ctx.sleep("1h")
+
+    async def apply(value):
+        change(value)
+
+    with Harness(release(job), strict=strict) as bot:
+        bot.submit("job").result(within="2h")
+    return seen
+
+
+def price(order):
+    order.status = Status.PRICED
+    order.total = Decimal("12.50")
+    order.updated = datetime(2030, 1, 7, tzinfo=UTC)
+    order.lines.append(Order(updated=order.updated))
+    order._private = {1: (2,)}
+
+
+@pytest.mark.parametrize("call", ["step", "effect"])
+@pytest.mark.parametrize(
+    ("make", "change", "look"),
+    [
+        (Order, price, lambda order: order),
+        (lambda: Quote(100), lambda quote: setattr(quote, "cents", 75), lambda quote: quote.cents),
+        (lambda: [Quote(100)], lambda quotes: quotes[0].close(), lambda made: hasattr(made[0], "code")),
+        (lambda: Plain(cents=1, _state="new"), lambda one: delattr(one, "cents"), vars),
+        (lambda: {"paid": 1}, lambda one: one.update(paid=True), dict),
+        (lambda: {"a": 1, "b": 1}, lambda one: one.update(a=one.pop("a")), dict),
+        (lambda: [{"n": n} for n in range(2000)], lambda rows: rows[7].update(n="é" * 40_000), lambda rows: rows[7]),
+    ],
+    ids=["typed values", "slots", "closed", "deleted", "equal value", "order of keys", "long text"],
+)
+def test_a_change_is_made_again(make, change, look, call):
+    first, second = after_a_wait(make, change, look, call=call, strict=True)
+    assert first == second != repr(look(make()))
+
+
+@pytest.mark.parametrize(
+    ("name", "make"),
+    [
+        ("other", threading.Lock),
+        ("other", Connection),
+        ("other", lambda: SecretStr("hush")),
+        ("_private", lambda: re.compile("a")),
+    ],
+    ids=["client", "closable", "secret", "cache"],
+)
+def test_what_a_step_sets_up_is_left_alone(name, make):
+    def change(order):
+        setattr(order, name, make())
+        order.total += 1
+
+    seen = after_a_wait(Order, change, lambda order: (getattr(order, name) is None, int(order.total)), strict=True)
+    assert seen == ["(False, 1)", "(True, 1)"]
+
+
+def test_a_row_is_left_alone():
+    def make():
+        return [Plain(_sa_instance_state=object(), cents=500), Plain(cents=500)]
+
+    def commit(rows):
+        for row in rows:
+            del row.cents
+
+    assert after_a_wait(make, commit, lambda rows: [hasattr(row, "cents") for row in rows])[1] == "[True, False]"
+
+
+@pytest.mark.parametrize(
+    ("old", "make", "says"),
+    [
+        (None, io.BytesIO, "value.other holds a BytesIO"),
+        (SecretStr("old"), lambda: SecretStr("new"), "value.other holds a SecretStr"),
+        (None, lambda: Plain(_sa_instance_state=None), "value.other holds a Plain"),
+        (None, lambda: Random(1).randbytes(200_000), "over 96 KiB"),
+    ],
+    ids=["buffer", "another secret", "row", "large"],
+)
+def test_any_other_change_stops_the_rerun_and_a_strict_first_run(old, make, says):
+    parts = (lambda: Order(other=old), lambda order: setattr(order, "other", make()), type)
+    with pytest.raises(TaskFailed, match=f"step 'change'.*{says}.*return the value from the step"):
+        after_a_wait(*parts)
+    with pytest.raises(AssertionError, match=f"would fail after a long wait.*{says}"):
+        after_a_wait(*parts, strict=True)
+
+
+def test_the_first_run_warns_once_for_each_place_and_status_shows_it(caplog):
+    async def attach(files):
+        files.append(io.BytesIO())
+
+    async def job(ctx, payload):
+        for name in ("draft", "draft", "sign"):
+            await ctx.step(name, attach, [])
+
+    with Harness(release(job)) as bot:
+        assert [bot.submit("job").state for _ in range(3)] == ["done"] * 3
+        shown = str(reporting.status(bot._replica.engine))
+    for text in (caplog.text, shown):
+        assert (text.count("files holds a BytesIO"), text.count("return the value from the step")) == (2, 2)
+
+
+def test_an_object_that_other_tasks_use_too_is_left_alone():
+    service = cache(lambda: Plain(calls=[]))
+
+    async def call(one):
+        one.calls.append(object())
+
+    async def job(ctx, payload):
+        await ctx.step("call", call, service())
+        await ctx.sleep("1h")
+        return len(service().calls)
+
+    with Harness(release(job)) as bot:
+        tasks = [bot.submit("job") for _ in range(2)]
+        assert [task.result(within="2h") for task in tasks] == [2, 2]
+
+
+def test_parallel_steps_change_a_list_and_one_of_its_items():
+    async def add(rows, turn):
+        await turn.wait()
+        rows.append({"n": 2})
+
+    async def edit(rows, turn):
+        turn.set()
+        while len(rows) == 1:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        rows[0]["n"] = 1
+
+    async def job(ctx, payload):
+        rows = [{"n": 0}]
+        turn = asyncio.Event()
+        await asyncio.gather(ctx.step("add", add, rows, turn), ctx.step("edit", edit, rows, turn))
+        await ctx.sleep("1h")
+        return rows
+
+    with Harness(release(job)) as bot:
+        assert bot.submit("job").result(within="2h") == [{"n": 1}, {"n": 2}]
+
+
+# Generators
+
+
+def paging(*, sleeps):
+    def customers():
+        yield from ("ann", "bob")
+
+    async def next_of(source):
+        return next(source["pages"], None)
+
+    async def job(ctx, payload):
+        source = {"pages": customers()}
+        while name := await ctx.step("page", next_of, source):
+            await ctx.post("out", name)
+            if sleeps:
+                await ctx.sleep("1h")
+        await ctx.sleep("1h")
+
+    return release(job)
+
+
+def test_a_generator_that_a_skipped_step_has_had_stops_a_new_step():
+    with Harness(paging(sleeps=True)) as bot:
+        with pytest.raises(TaskFailed, match=r"generator.*pass a cursor"):
+            bot.submit("job").result(within="1d")
+        assert bot.posts() == ["ann"]
+
+
+def test_a_generator_that_is_used_up_before_the_wait_only_warns(caplog):
+    with Harness(paging(sleeps=False)) as bot:
+        bot.submit("job").result(within="1d")
+        assert (bot.posts(), caplog.text.count("pass a cursor")) == (["ann", "bob"], 1)
+
+
+def test_a_file_is_left_alone():
+    async def job(ctx, payload):
+        log = io.StringIO()
+        await ctx.step("first", print, "a", file=log)
+        await ctx.sleep("1h")
+        await ctx.step("second", print, "b", file=log)
+        return log.getvalue()
+
+    with Harness(release(job), strict=True) as bot:
+        assert bot.submit("job").result(within="2h") == "b\n"
+
+
+# Errors
+
+
+@dataclass(frozen=True)
+class SoldOut(Exception):
+    status: Status
+    order: Order
+
+
+def reserve():
+    raise SoldOut(Status.NEW, Order(total=Decimal("1.50")))
+
+
+async def reserve_async():
+    reserve()
+
+
+@pytest.mark.parametrize("function", [reserve, reserve_async])
+@pytest.mark.parametrize(
+    ("call", "name"),
+    [("step", "a"), ("step", Step("a", timeout=5, retries=1)), ("effect", "a")],
+    ids=["step", "timed", "effect"],
+)
+def test_a_frozen_error_reaches_the_handler_with_its_attributes(function, call, name):
+    async def job(ctx, payload):
+        try:
+            await getattr(ctx, call)(name, function)
+        except SoldOut as error:
+            await ctx.step("fallback", str)
+            await ctx.sleep("1h")
+            return [error.status is Status.NEW, str(error.order.total)]
+
+    with Harness(release(job)) as bot:
+        assert bot.submit("job").result(within="2h") == [True, "1.50"]
+
+
+def test_a_frozen_error_that_nobody_catches_fails_the_task_by_its_name():
+    def job(ctx, payload):
+        ctx.step("a", reserve)
+
+    with Harness(release(job)) as bot, pytest.raises(TaskFailed, match="SoldOut"):
+        bot.submit("job").result(within="2h")
+
+
+# Cost
+
+
+def calls_in_recorder(make_message, length):
+    """Of a step that appends to a history, and changes its first message."""
+    count = 0
+
+    def count_call(frame, event, argument):
+        nonlocal count
+        count += event == "call" and "/features/changes/" in frame.f_code.co_filename
+
+    async def answer(messages):
+        messages[0]["content"] = "summary"
+        messages.append(make_message())
+
+    async def job(ctx, payload):
+        await ctx.step("first", answer, [{}, make_message()])
+        messages = [{}, *(make_message() for _ in range(length))]
+        sys.setprofile(count_call)
+        try:
+            await ctx.step("answer", answer, messages)
+        finally:
+            sys.setprofile(None)
+
+    with Harness(release(job)) as bot:
+        bot.submit("job").result()
+    return count
+
+
+@pytest.mark.parametrize(
+    "make_message",
+    [lambda: {"role": "user", "parts": [{"text": "hi"}]}, Order, lambda: Quote([1])],
+    ids=["dict", "dataclass", "slots"],
+)
+def test_old_messages_cost_no_python_calls(make_message):
+    assert 0 < calls_in_recorder(make_message, 6000) <= calls_in_recorder(make_message, 600) + 20

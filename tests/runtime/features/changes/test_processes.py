@@ -1,0 +1,62 @@
+"""Changed arguments and caught errors on real processes that are killed, with release 0.4.0 before and beside them."""
+
+from pathlib import Path
+
+import pytest
+from tests.release.old_release import old_release
+from tests.release.program import CURRENT
+from tests.release.rig import Rig
+
+pytestmark = pytest.mark.slow
+
+PROGRAM = Path(__file__).with_name("program")
+PLAIN = (
+    "Basket(rows=[{'n': 1}, {'n': 2}, {'n': 3}], notes={'a/b': {'new': 1}}, tags={2}, recent=deque([2], maxlen=1), "
+    "total=3)"
+)
+ERROR = "[('no', {'codes': [1]}), %s]"
+
+
+def taken_over(folder, tasks, *, first, second, is_mixed=False):
+    """The outcomes of tasks that one program began, and the other finished."""
+    with Rig(fixtures=PROGRAM, folder=folder) as rig:
+        if is_mixed:
+            rig.start("b", "--new", program=second)
+        rig.start(
+            "a", "--priority=9", *([] if is_mixed else ["--new"]), join=["b"] * is_mixed, program=first, STOPS="1"
+        )
+        rig.wait_for_route("/readyz")
+        rig.wait_for_equal_digests()
+        for task in tasks:
+            rig.submit(task, task.partition("/")[2])
+        rig.until("all tasks to stop", lambda: rig.trace().count("stopped") == len(tasks))
+        victim = rig.processes.pop("a")
+        victim.kill()
+        victim.wait()
+        if not is_mixed:
+            rig.start("a", program=second)
+        return [str(rig.outcome(task).get("result") or rig.outcome(task)) for task in tasks]
+
+
+def test_a_restart_restores_them_in_the_replica_and_in_a_worker(tmp_path):
+    tasks = ["change/plain", "change/typed", "isolated/slots", "catch/1", "pages/1"]
+    plain, typed, slots, error, pages = taken_over(tmp_path, tasks, first=CURRENT, second=CURRENT)
+    assert (plain, slots, error) == (PLAIN, "Quote([1])", ERROR % "<HTTPStatus.PAYMENT_REQUIRED: 402>, Decimal('2')")
+    assert "total=Decimal('1.50')" in typed
+    assert "pass a cursor" in pages
+
+
+def test_what_the_old_release_stored_is_restored(tmp_path):
+    tasks = ["change/plain", "isolated/plain", "catch/1"]
+    assert taken_over(tmp_path, tasks, first=old_release("0.4.0"), second=CURRENT) == [
+        PLAIN,
+        PLAIN,
+        ERROR % "402, None",
+    ]
+
+
+def test_the_old_release_restores_what_it_can_and_stops_for_the_rest(tmp_path):
+    tasks = ["change/plain", "isolated/plain", "catch/1", "change/typed", "change/slots"]
+    *done, typed, slots = taken_over(tmp_path, tasks, first=CURRENT, second=old_release("0.4.0"), is_mixed=True)
+    assert done == [PLAIN, PLAIN, ERROR % "402, None"]
+    assert all("a rerun cannot repeat" in one for one in (typed, slots))
