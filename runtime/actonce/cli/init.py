@@ -31,7 +31,7 @@ async def ask_model(ctx: Context, messages: list[dict]) -> str:
     return answer
 
 
-@agent.task("reply", conversation=lambda message: message["chat"])  # each chat runs in order
+@agent.task("reply", conversation=lambda message: message["chat"], on_changed="adapt")  # each chat runs in order
 async def reply(ctx: Context, message: dict) -> str:
     messages = message.get("messages") or [{"role": "user", "content": message["text"]}]  # the chat so far
     return await ctx.step("model", ask_model, ctx, messages)  # once finished, never repeated
@@ -46,7 +46,7 @@ from bot import agent  # noqa: E402
 
 
 def test_a_turn_survives_a_crash(run_agent):
-    bot = run_agent(agent)
+    bot = run_agent(agent, strict=True)  # also fails on what would stop a task after a long wait
     bot.crash(at="during step model")
     turn = bot.submit("reply", {"chat": "ada", "text": "hello"})
     assert turn.result().endswith("You said: hello")
