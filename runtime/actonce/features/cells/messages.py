@@ -6,7 +6,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from actonce.core.cells import Layout
+from actonce.core.cells import CELLS_VERSION, Layout
 
 MESH_ROW = "s"
 """The tokens, and the floors under which late tasks stay late. It goes last, or pinned tasks could expire."""
@@ -50,6 +50,8 @@ class Report(Struct, frozen=True, kw_only=True):
     """The tasks of frozen slots that have not stopped yet."""
     obstacle: str
     """Why the mesh cannot be split now, or ""."""
+    mesh_version: int = CELLS_VERSION
+    """Release 0.4.0 does not state it."""
 
 
 class Copying(Struct, frozen=True, kw_only=True, tag=True):

@@ -192,6 +192,7 @@ class Split:
         sources = await self._source.all(layout)
         targets = await self._target.in_sync(layout)
         check_obstacles([*sources, *targets])
+        _check_versions(sources, targets)
         source = self._source.address_of(sources[0]), sources[0].incarnation
         target = self._target.address_of(targets[0]), targets[0].incarnation
         if self._copy is None or (self._copy.source, self._copy.target) != (source, target):
@@ -215,7 +216,9 @@ class Split:
         targets = await self._target.in_sync(layout)
         if (self._target.address_of(targets[0]), targets[0].incarnation) != copy.target:
             raise NotSettled("a replica was restarted")
-        check_obstacles(await self._source.all(layout))
+        sources = await self._source.all(layout)
+        check_obstacles(sources)
+        _check_versions(sources, targets)
 
 
 def _busy(reports: list[Report]) -> str:
@@ -255,3 +258,11 @@ def _check_sides(sources: list[Report], targets: list[Report]) -> None:
         raise ConfigError(f"the new cell must run agent {sources[0].agent!r} with all its kinds: deploy the same code")
     if not all(one.is_empty for one in targets):
         raise WrongState(f"cell {targets[0].cell!r} holds data: start the new cell on empty folders")
+    _check_versions(sources, targets)
+
+
+def _check_versions(sources: list[Report], targets: list[Report]) -> None:
+    """An earlier release would not know which blobs the rows need."""
+    needed = max(one.mesh_version for one in sources)
+    if any(one.mesh_version < needed for one in targets):
+        raise WrongState(f"cell {targets[0].cell!r} is below mesh version {needed}: run the same release in both cells")

@@ -128,6 +128,7 @@ class Transfer:
             is_purged=FOREIGN not in ledger.eraser.dirty,
             busy=self._cell.busy_tasks(),
             obstacle=self._obstacle(),
+            mesh_version=ledger.mesh_version,
         )
 
     def _obstacle(self) -> str:
