@@ -3,14 +3,21 @@
 A reference stands in the bytes field that would hold the packed value, so entries keep their shape. It is the byte
 0xC1, the 32 bytes of the digest and the size in 4 bytes. Msgpack never uses 0xC1, so no packed value is a reference.
 If the value differs from its `sorted_form`, the digest of that follows, so that values compare without the disk.
+
+From mesh version 5 on, values can share blobs. The reference to such a value always has both digests, and neither names
+a blob. Msgpack of its *pieces* follows, each a slice of a blob as `[digest, start, end]`.
 """
 
 from collections.abc import Iterable
 from hashlib import sha256
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
+
+from msgspec import Meta, MsgspecError
+from msgspec.msgpack import Decoder, Encoder
 
 from .entries import Done, Intent, Receipt, Record, Step, Task
+from .facts import Count
 from .memory.entries import Cell
 from .values import has_notes, sorted_form
 from .waits.entries import Signal
@@ -20,6 +27,7 @@ BLOB_DIGEST_BYTES: Final = 32
 _MARKER: Final = b"\xc1"
 _SIZE_BYTES: Final = 4
 _REFERENCE_BYTES: Final = len(_MARKER) + BLOB_DIGEST_BYTES + _SIZE_BYTES
+_PIECES_AT: Final = _REFERENCE_BYTES + BLOB_DIGEST_BYTES
 VALUE_FIELDS: Final = {
     Task: attrgetter("payload"),
     Done: attrgetter("result"),
@@ -32,13 +40,27 @@ VALUE_FIELDS: Final = {
 """The entry types that may refer to a blob, and how to get the field that does."""
 
 
+class Slice(NamedTuple):
+    """The bytes of a blob from `start` up to `end`."""
+
+    digest: Annotated[bytes, Meta(min_length=BLOB_DIGEST_BYTES, max_length=BLOB_DIGEST_BYTES)]
+    start: Count
+    end: Count
+
+
+_pack_pieces = Encoder().encode
+_unpack_pieces = Decoder(Annotated[tuple[Slice, ...], Meta(min_length=1)]).decode
+
+
 class BlobRef(NamedTuple):
-    """The name of a blob, and its size in bytes."""
+    """The SHA-256 of a packed value, which names its blob unless it has pieces, and its size in bytes."""
 
     digest: bytes
     size: int
     sorted_digest: bytes = b""
     """The SHA-256 of the value's `sorted_form`, if that differs."""
+    pieces: tuple[Slice, ...] = ()
+    """If there are any, the value is their concatenation."""
 
     @classmethod
     def of(cls, packed: bytes) -> "BlobRef":
@@ -46,17 +68,36 @@ class BlobRef(NamedTuple):
         in_order = sorted_form(packed)
         return cls(sha256(packed).digest(), len(packed), b"" if in_order == packed else sha256(in_order).digest())
 
+    @property
+    def blobs(self) -> dict[bytes, int]:
+        """The digests of the blobs that hold the value, each with the offset up to which it is read."""
+        if not self.pieces:
+            return {self.digest: self.size}
+        return {piece.digest: piece.end for piece in self.pieces}
+
     def encode(self) -> bytes:
         """The bytes that an entry holds in place of the value."""
-        return _MARKER + self.digest + self.size.to_bytes(_SIZE_BYTES) + self.sorted_digest
+        start = _MARKER + self.digest + self.size.to_bytes(_SIZE_BYTES)
+        if not self.pieces:
+            return start + self.sorted_digest
+        return start + (self.sorted_digest or self.digest) + _pack_pieces(self.pieces)
 
 
 def parse_ref(stored: bytes) -> BlobRef | None:
     """The reference in an entry's value field, or None if the field holds the value itself."""
-    if not stored.startswith(_MARKER) or len(stored) - _REFERENCE_BYTES not in (0, BLOB_DIGEST_BYTES):
+    if not stored.startswith(_MARKER):
         return None
     size_at = _REFERENCE_BYTES - _SIZE_BYTES
-    return BlobRef(stored[1:size_at], int.from_bytes(stored[size_at:_REFERENCE_BYTES]), stored[_REFERENCE_BYTES:])
+    digest = stored[1:size_at]
+    size = int.from_bytes(stored[size_at:_REFERENCE_BYTES])
+    sorted_digest = stored[_REFERENCE_BYTES:_PIECES_AT]
+    if len(stored) in (_REFERENCE_BYTES, _PIECES_AT):
+        return BlobRef(digest, size, sorted_digest)
+    try:
+        pieces = _unpack_pieces(stored[_PIECES_AT:])
+    except MsgspecError:
+        return None
+    return BlobRef(digest, size, b"" if sorted_digest == digest else sorted_digest, pieces)
 
 
 def value_size(stored: bytes) -> int:
@@ -71,13 +112,14 @@ def blob_refs(record: Record) -> tuple[bytes, ...]:
     if value_of is None or value_of(record)[:1] != _MARKER:
         return ()
     ref = parse_ref(value_of(record))
-    return (ref.digest,) if ref is not None else ()
+    return tuple(ref.blobs) if ref is not None else ()
 
 
 def all_blob_refs(records: Iterable[Record]) -> set[bytes]:
     """The digests of the blobs that any of these records refers to."""
     values = [value_of(record) for record in records if (value_of := VALUE_FIELDS.get(type(record))) is not None]
-    return {ref.digest for value in values if value[:1] == _MARKER and (ref := parse_ref(value)) is not None}
+    refs = [parse_ref(value) for value in values if value[:1] == _MARKER]
+    return {digest for ref in refs if ref is not None for digest in ref.blobs}
 
 
 def same_value(one: bytes, other: bytes) -> bool:

@@ -24,6 +24,7 @@ from actonce.features.streams.readers import Position, Push, Reading
 from actonce.features.tokens.grants import check_chat
 from actonce.features.tokens.service import NewToken
 from actonce.guards.recovery import recover
+from actonce.mesh.blobs.pieces import CutValue
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.mesh.bootstrap import SeedList
 from actonce.mesh.followers.link_router import LinkRouter
@@ -55,7 +56,7 @@ class Commands:
         reply: Callable[[Submitted | ActonceError], None],
         *,
         kind: str,
-        payload: bytes,
+        payload: bytes | CutValue,
         key: str | None,
         terms: Terms | None = None,
         first_counts: bool = False,

@@ -12,6 +12,7 @@ from functools import partial
 from actonce.core.errors import ActonceError, raise_if_error
 from actonce.core.values.refused_payloads import refusal_in
 from actonce.core.world import World
+from actonce.mesh.blobs.pieces import CutValue
 from actonce.mesh.blobs.service import Blobs
 from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.mesh.condition import STORAGE_STALLED
@@ -55,7 +56,7 @@ class Intake:
     def submit(
         self,
         kind: str,
-        payload: bytes,
+        payload: bytes | CutValue,
         key: str | None,
         reply: Reply,
         terms: Terms | None = None,
@@ -83,7 +84,7 @@ class Intake:
             else:
                 write(reply)
 
-        if refusal_in(payload) is not None or self._blobs.is_inline(payload):
+        if isinstance(payload, bytes) and (refusal_in(payload) is not None or self._blobs.is_inline(payload)):
             accept(payload)
             return
 
@@ -92,6 +93,13 @@ class Intake:
                 accept(raise_if_error(stored))
             except ActonceError as error:
                 reply(error)
+
+        if isinstance(payload, CutValue):
+            if is_repeat():
+                submit(payload.ref.encode())
+            else:
+                self._blobs.store_cut(payload, _SUBMISSION, submit)
+            return
 
         def compare(ref: BlobRef) -> None:
             try:

@@ -13,6 +13,7 @@ from actonce.core.settings import INLINE_BYTES_LIMIT, PAYLOAD_BYTES_MAX, Setting
 from actonce.core.values.payloads import before_upgrade, suits_version_1
 from actonce.core.world import World
 from actonce.mesh.blobs.downloads import Download, Downloads
+from actonce.mesh.blobs.pieces import CutValue, load_pieces, store_pieces
 from actonce.mesh.blobs.repair import BlobRepair
 from actonce.mesh.blobs.uploads import Uploads, UploadTerms
 from actonce.mesh.membership import Membership
@@ -157,6 +158,10 @@ class Blobs:
         """As `save`, for a value that becomes a blob at any size."""
         self._world.blobs.identify(packed, lambda ref: self._upload(ref, packed, terms, reply))
 
+    def store_cut(self, value: CutValue, terms: UploadTerms, reply: Callable[[bytes | ActonceError], None]) -> None:
+        """As `store`, for a value in pieces."""
+        store_pieces(self._upload, value, terms, reply)
+
     @property
     def deferred_count(self) -> int:
         """The number of values that wait until the mesh version is known."""
@@ -193,6 +198,8 @@ class Blobs:
             patience_s: reply with `ValueUnavailable` after this long without progress. With 0 no peer is waited for,
                 and with None the wait has no end.
         """
+        if ref.pieces:
+            return load_pieces(partial(self.load, task=task, patience_s=patience_s), ref, reply)
         load = Load(ref=ref, reply=reply, task=task, patience_s=patience_s)
         self.loads[load] = None
         self.collector.pin(ref.digest)

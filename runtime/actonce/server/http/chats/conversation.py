@@ -19,10 +19,12 @@ from actonce.engine.status.selection import Cursor
 from actonce.engine.status.steps import paced
 from actonce.features.chats.events import as_text
 from actonce.features.chats.questions import Question, digest
+from actonce.mesh.blobs.pieces import PIECES_VERSION, CutValue
 from actonce.model.chats import ChatSpec
 from actonce.model.conversations import call_payload_function, conversation_id, split_conversation
 from actonce.server.http.allowances import URGENT_FACTOR
 from actonce.server.http.call import Call
+from actonce.server.http.chats.chunks import cut_payload
 from actonce.server.http.chats.messages import File, Said, for_model
 from actonce.server.http.responses import Refused
 from actonce.server.large_values import REPORT_BYTES_MAX
@@ -75,6 +77,8 @@ class Message:
     text: str
     payload: bytes
     terms: Terms
+    cut: CutValue | None = None
+    """How the payload is stored, if it shares a long history with other turns."""
 
 
 def visible_chats(call: Call) -> dict[str, ChatSpec]:
@@ -202,8 +206,13 @@ class Conversation:
             return digest(self.id, self.call.visit.identity().id, size=13).upper()  # in the form of a new id
         return self.call.queries.new_id() if key is None else digest(self.id, key_text(key))
 
-    async def prepare(self, text: str, *, files: Sequence[File] = (), history: Sequence[Said] | None = None) -> Message:
+    async def prepare(
+        self, text: str, *, files: Sequence[File] = (), history: Sequence[Said] | None = None, sender: object = None
+    ) -> Message:
         """For a route without a `history`, the transcript stands in.
+
+        Args:
+            sender: with whose turns it may share its history on disk, if not with those of this conversation.
 
         Raises:
             PayloadInvalid, Refused: the message is empty, or the agent's functions or types refuse it.
@@ -214,6 +223,7 @@ class Conversation:
             raise PayloadInvalid("this chat takes only text, and no images, audio or files")
         if history is None:
             history = await self._history_in_transcript() if self.chat.history == "client" else ()
+        messages: list[dict[str, Any]] = []
         spec = self._spec
         terms = Terms(trace=read_trace_headers(self.call.request.headers))
 
@@ -222,15 +232,26 @@ class Conversation:
             if files:
                 payload["files"] = [file._asdict() for file in files]
             if self.chat.history == "client":
-                payload["messages"] = for_model([*history, Said("user", text, tuple(files))])
+                messages.extend(for_model([*history, Said("user", text, tuple(files))]))
+                payload["messages"] = messages
             if self.chat.payload is not None:
                 payload = call_payload_function("payload", spec.kind, partial(self.chat.payload, self.key), text)
             packed = pack_payload("the payload", payload, fits=spec.payload_type)
             return Message(text, packed, self.call.queries.with_conversation(terms, spec.kind, packed, self.key))
 
         if any(one is not None for one in (self.chat.payload, spec.payload_type, spec.interrupt, spec.concurrency)):
-            return await self.run_user_code(build, status=400)
-        return await self.call.work_on_body(build)
+            message = await self.run_user_code(build, status=400)
+        else:
+            message = await self.call.work_on_body(build)
+        return await self._with_cut(message, messages, sender or self.id) if messages else message
+
+    async def _with_cut(self, message: Message, messages: list[dict[str, Any]], owner: object) -> Message:
+        queries = self.call.queries
+        size = len(message.payload)
+        if size <= queries.settings().inline_bytes_max or queries.mesh_version() < PIECES_VERSION:
+            return message
+        cut = partial(cut_payload, message.payload, messages, salt=digest(owner).encode())
+        return replace(message, cut=await self.call.values.run(size, cut))
 
     async def _history_in_transcript(self) -> list[Said]:
         await self.catch_up()
@@ -259,7 +280,8 @@ class Conversation:
             queued_max = self.call.queries.settings().queued_turns_max * (URGENT_FACTOR if is_urgent else 1)
             terms = replace(terms, queued_max=queued_max)
         send = partial(self.call.commands.submit, kind=self.chat.kind, key=task_key, first_counts=first_counts)
-        submitted: Submitted = await self.call.command(partial(send, payload=message.payload, terms=terms))
+        payload = message.cut or message.payload
+        submitted: Submitted = await self.call.command(partial(send, payload=payload, terms=terms))
         return submitted
 
     def _awaits_message(self) -> bool:

@@ -29,7 +29,7 @@ async def receive(chat: Conversation, said: Utterance) -> TurnFollower | str:
     Raises:
         Refused: 409 if it is unclear whether the message is a repeat, or its question is no longer open.
     """
-    message = await chat.prepare(said.message.text, files=said.message.files, history=said.history)
+    message = await chat.prepare(said.message.text, files=said.message.files, history=said.history, sender=said.sender)
     await chat.catch_up()
     verdict = said.message.verdict
     recent: list[ChatTurn] = []

@@ -83,6 +83,8 @@ class Utterance:
     """The client is known to send all that it has, so an empty history means the start of the chat."""
     is_anonymous: bool = False
     """Nothing names its conversation, so an equal request may be another person's."""
+    sender: object = None
+    """What is known of the person behind an anonymous request."""
     by_user: bool = False
     """Its conversation is named after a person, who may have several chats."""
 

@@ -49,7 +49,8 @@ async def answer_if_rewritten(chat: Conversation, said: Utterance, message: Mess
         twins = await _turns_by_fingerprint(chat, said.fingerprint)
     else:
         recent = [] if said.has_id else await chat.recent_turns()
-        twins = [turn for turn in recent if turn.payload is not None and same_value(turn.payload, message.payload)]
+        stored = message.payload if message.cut is None else message.cut.ref.encode()  # which has its digest
+        twins = [turn for turn in recent if turn.payload is not None and same_value(turn.payload, stored)]
     answer = await answer_of_twins(chat, twins)
     if answer is None:
         await _stop_withdrawn_turn(chat, said)

@@ -150,12 +150,13 @@ async def _read(call: Call, body: CompletionRequest, key: str | None) -> tuple[C
         key=chat.task_key(key),
         is_whole=is_ui,
         is_anonymous=not conversation,
+        sender=None if conversation else [call.caller.token.key if call.caller.token is not None else "", body.user],
         by_user=_is_named_by_user(call, body),
     )
-    return chat, said if key is not None else await _with_fingerprint(chat, said, body.user)
+    return chat, said if key is not None else await _with_fingerprint(chat, said)
 
 
-async def _with_fingerprint(chat: Conversation, said: Utterance, user: str | None) -> Utterance:
+async def _with_fingerprint(chat: Conversation, said: Utterance) -> Utterance:
     """The keys of equal requests begin alike, and sort with the latest first."""
     call = chat.call
     scope: object = chat.id
@@ -163,7 +164,7 @@ async def _with_fingerprint(chat: Conversation, said: Utterance, user: str | Non
     if chat.chat.history == "client":
         messages = [one for one in messages if one.role in ("user", "assistant")]  # a system prompt may hold the time
         if said.is_anonymous:
-            scope = [call.caller.token.key if call.caller.token is not None else "", user]
+            scope = said.sender
     fingerprint = await call.work_on_body(partial(fingerprint_of, scope, messages))
     wall_s = call.visit.identity().wall_s if call.visit.slots.cell else call.queries.wall()
     countdown = _END_OF_TIME_MS - int(wall_s * 1000)
