@@ -175,6 +175,10 @@ class ArchiveReader(Protocol):
         """Rows in the state `LIVE` whose key lies strictly between the bounds, ordered by key."""
         ...
 
+    def live_keys(self, above: str, below: str) -> list[str]:
+        """The keys of all such rows, in any order. It reads only an index."""
+        ...
+
     def rows_between(self, above: str, below: str, limit: int) -> list[ArchiveRow]:
         """Rows in any state whose key lies strictly between the bounds, ordered by key."""
         ...

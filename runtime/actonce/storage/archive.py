@@ -231,6 +231,13 @@ class Archive:
             reverse=reverse,
         )
 
+    def live_keys(self, above: str, below: str) -> set[str]:
+        """The keys of those rows, none of which is read."""
+        uncommitted = self._uncommitted.copy()  # before the disk is read, as in `_scan`
+        stored = self._read(self._world.archive.live_keys, above, below) if self._on_disk else []
+        rows = [pending.row for key, pending in uncommitted.items() if above < key < below]
+        return set(stored).difference(uncommitted).union(row.key for row in rows if row and row.state == LIVE)
+
     def rows_between(self, above: str, below: str) -> Iterator[ArchiveRow]:
         """The rows whose key lies strictly between the bounds, tombstones included, in the order of their keys."""
         return self._scan(

@@ -253,7 +253,7 @@ class MemoryMap:
 class MemoryList:
     """A replicated list. An item follows all that its writer had seen; concurrent ones are ordered by the clocks.
 
-    Access costs the distance from the end where it starts: `items[-1]` is as cheap as `items[0]`, and `len` reads all.
+    Access costs the distance from the end where it starts: `items[-1]` is as cheap as `items[0]`, and `len` reads none.
     """
 
     _transaction: Transaction
@@ -316,7 +316,7 @@ class MemoryList:
         return (self._transaction.unpack(packed, self._returns) for _, packed in items)
 
     def __len__(self) -> int:
-        return sum(1 for _ in self._transaction.items(self.name))
+        return self._transaction.length(self.name)
 
     def __bool__(self) -> bool:
         return any(True for _ in self._transaction.items(self.name, reverse=True))

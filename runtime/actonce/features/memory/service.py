@@ -175,6 +175,11 @@ class Memory:
         """Whether the mesh version lets memory leave the document. Else `MEMORY_BYTES_MAX` and `PLACES_MAX` apply."""
         return self._ledger.mesh_version >= ARCHIVE_VERSION
 
+    @property
+    def mesh_version(self) -> int:
+        """For code on the handler's side."""
+        return self._ledger.mesh_version
+
     def load(self, stored: bytes, run: Run) -> bytes:
         """The packed value of a cell or of a pending write. It may read a blob, so never call it on the engine thread.
 

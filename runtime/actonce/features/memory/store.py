@@ -131,10 +131,8 @@ class MemoryStore:
         above, below = row_range(shape, name)
         if after:
             above, below = (above, memory_key(prefix + after)) if reverse else (memory_key(prefix + after), below)
-        with self._integration_lock:
-            keys = sorted(self.state.places(shape, name), reverse=reverse)
-            snapshot = dict(zip(keys, map(self.state.cells.get, keys), strict=True))
-        recent = ((key, None) for key in keys if above < memory_key(key) < below)
+        snapshot = self._recent(shape, name)
+        recent = ((key, None) for key in sorted(snapshot, reverse=reverse) if above < memory_key(key) < below)
         rows = self._archive.live_rows(above, below, reverse=reverse) if self._archive is not None else ()
         erasure = self._erasing(prefix)
         archived = ((subject(row.key), _without_erased(row, erasure)) for row in rows)
@@ -147,6 +145,39 @@ class MemoryStore:
             state = _join_row(snapshot.get(key) or _NO_CELLS, row)
             clears = clears or self.clears(shape, name)
             yield key[len(prefix) :], without(state, clears)
+
+    def list_members(self, name: str, unwritten: ClearState) -> set[str]:
+        """The members of the items that a list has after these further deletions. Items never expire.
+
+        The archive's index settles every item that nothing else can change, so those are not read.
+        """
+        prefix = place("l", name)
+        snapshot = self._recent("l", name)
+        is_erasing = self._erasing(prefix) is not None
+        clears = lift_clears((*self.clears("l", name).clears, *unwritten.clears))
+        archive = self._archive
+        start = len(memory_key(prefix))
+        members = {key[start:] for key in archive.live_keys(*row_range("l", name))} if archive is not None else set()
+        unsure = {key[len(prefix) :] for key in snapshot}
+        if archive is not None:
+            unsure.update(key[start:] for key in archive.incomplete.copy() if key[:start] == memory_key(prefix))
+        if is_erasing:
+            unsure |= members
+        for clear in clears.clears:
+            unsure |= _maybe_covered(members, clear)
+        for member in unsure:
+            state = _join_row(snapshot.get(prefix + member) or _NO_CELLS, self._row(prefix + member))
+            if without(state, clears).values(0):
+                members.add(member)
+            else:
+                members.discard(member)
+        return members
+
+    def _recent(self, shape: str, name: str) -> dict[str, CellState | None]:
+        """The places under a name in the document, at one moment."""
+        with self._integration_lock:
+            keys = self.state.places(shape, name)
+            return dict(zip(keys, map(self.state.cells.get, keys), strict=True))
 
     def holds(self, shape: str, name: str, now_ms: int, *, unsure: bool = False) -> bool:
         """Whether a register, counter or collection has a value. `unsure` is the answer if the probe finds only dead
@@ -210,6 +241,14 @@ def without(state: CellState, clears: ClearState) -> CellState:
     """The state of a place after these deletions. The deleted writes count as replaced."""
     covered = [cell for cell in state.live if clears.covers(cell)] if clears.clears else []
     return join_cells(state, CellState(seen=CellState(live=tuple(covered)).context())) if covered else state
+
+
+def _maybe_covered(members: set[str], clear: Clear) -> set[str]:
+    """Few, once the sweep has passed. A list member begins or ends with a stamp that is at most that of its write."""
+    if clear.upto:
+        return {member for member in members if member <= clear.upto}
+    until = f"{max([clear.others, *(stamp for _, stamp in clear.seen)]):016x}"
+    return {member for member in members if member[:16] <= until or (member[-17] == "." and member[-16:] <= until)}
 
 
 def _without_erased(row: ArchiveRow, erasure: Erase | None) -> ArchiveRow:

@@ -32,6 +32,10 @@ from actonce_crdt import Cell, CellState, Clear, ClearState, Version, clear_key,
 from actonce_crdt.drafts import Draft
 from actonce_crdt.memory.clears import includes, reaches
 
+LENGTHS_VERSION = 5
+"""The mesh version from which a list's length is recorded as one read."""
+
+_LENGTH = "l length"
 _Read = TypeVar("_Read")
 Item = tuple[str | int, bytes]
 """A list item and its packed value: a stored one by its member, a pending one by its number."""
@@ -236,13 +240,35 @@ class Transaction:
     def items(self, name: str, *, reverse: bool = False) -> Iterator[Item]:
         """The items of a list: the stored ones, then those that this handler has appended so far."""
         self._use(name, as_list=True)
-        pending: list[Item] = [
+        pending = self._pending_items(name)
+        stored = self._replayed_each(name, "-l" if reverse else "l", self._stored_items(name, reverse=reverse))
+        return chain(reversed(pending), stored) if reverse else chain(stored, pending)
+
+    def length(self, name: str) -> int:
+        """The number of `items`."""
+        if name in self._run.footprint.ends or self._counts_by_reading(name):
+            return sum(1 for _ in self.items(name))
+        self._use(name, as_list=True)
+        members = self._store.list_members(name, self._cleared(name))
+        members.difference_update(
+            write.member for write in self._writes.values() if isinstance(write, Put) and write.name == name
+        )
+        self._last_members[name] = max([self._last_members.get(name, ""), *members])
+        return self._replayed(name, _LENGTH, len(members)) + len(self._pending_items(name))
+
+    def _counts_by_reading(self, name: str) -> bool:
+        """Earlier releases record, and look for, the items in place of their number."""
+        reads = self._reads_of(name)
+        if reads is None or reads.is_recorded(name, _LENGTH):
+            return False
+        return reads.is_recorded(name, "l 0") or self.memory.mesh_version < LENGTHS_VERSION
+
+    def _pending_items(self, name: str) -> list[Item]:
+        return [
             (number, write.value)
             for number, write in self._writes.items()
             if isinstance(number, int) and isinstance(write, Put) and write.name == name
         ]
-        stored = self._replayed_each(name, "-l" if reverse else "l", self._stored_items(name, reverse=reverse))
-        return chain(reversed(pending), stored) if reverse else chain(stored, pending)
 
     def _stored_items(self, name: str, *, reverse: bool) -> Iterator[Item]:
         states = self._scan("l", name, reverse=reverse)

@@ -63,6 +63,10 @@ class Reads:
                 return
             yield item
 
+    def is_recorded(self, name: str, what: str) -> bool:
+        """Whether an earlier run made this read before a wait that is still ahead."""
+        return any((name, what) in one for one in list(self._recorded.values()))
+
     def is_stale(self, name: str, what: str) -> bool:
         """Whether the latest such read has got another value than the current one."""
         return (name, what) in self._stale

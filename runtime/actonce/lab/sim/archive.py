@@ -100,8 +100,10 @@ class SimArchive:
         return (row.open_task for row in self.rows() if row.open_task is not None)
 
     def live_rows(self, above: str, below: str, limit: int, *, reverse: bool) -> list[ArchiveRow]:
-        matching = (row for row in self.rows() if row.state == LIVE and above < row.key < below)
-        return sorted(matching, key=lambda row: row.key, reverse=reverse)[:limit]
+        return [self.stored[key].row for key in sorted(self.live_keys(above, below), reverse=reverse)[:limit]]
+
+    def live_keys(self, above: str, below: str) -> list[str]:
+        return [key for key, write in self.stored.items() if write.row.state == LIVE and above < key < below]
 
     def rows_between(self, above: str, below: str, limit: int) -> list[ArchiveRow]:
         return sorted((row for row in self.rows() if above < row.key < below), key=lambda row: row.key)[:limit]

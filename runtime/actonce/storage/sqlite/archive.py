@@ -238,6 +238,11 @@ class SqliteArchive:
         sql = f"SELECT {COLUMNS} FROM {source} ORDER BY key {'DESC' if reverse else 'ASC'} LIMIT ?"
         return [to_row(values) for values in self._query(sql, [above.encode(), below.encode(), limit])]
 
+    def live_keys(self, above: str, below: str) -> list[str]:
+        source = f"archive INDEXED BY archive_live WHERE state = '{LIVE}' AND key > ? AND key < ?"
+        found = self._query(f"SELECT CAST(key AS BLOB) FROM {source}", [above.encode(), below.encode()])
+        return [key.decode(errors="replace") for (key,) in found]
+
     def rows_between(self, above: str, below: str, limit: int) -> list[ArchiveRow]:
         sql = f"SELECT {COLUMNS} FROM archive WHERE key > ? AND key < ? ORDER BY key LIMIT ?"
         return [to_row(values) for values in self._query(sql, [above.encode(), below.encode(), limit])]
