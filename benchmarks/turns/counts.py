@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import cProfile
+import random
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -121,8 +122,9 @@ async def formed(replicas: int) -> Cluster:
 
 async def count(*, turns: int, in_flight: int, replicas: int, rate: float, functions: bool = False) -> dict[str, float]:
     """The figures for one turn. With `functions`, also the calls of each function."""
+    random.seed(0)  # of the texts, whose words a post digests
     cluster = await formed(replicas)
-    counts: Counter[str] = Counter()
+    counts = Counter({"bytes of archive rows": 0})
 
     def sent(process: Process, frame: bytes) -> None:
         frames.append(frame)

@@ -1,0 +1,33 @@
+"""The budgets: what a turn may cost, and by how much ten times the work may multiply a cost."""
+
+import pytest
+
+BUDGETS = {
+    # An agent turn, summed over three replicas. Python 3.12 and later count fewer calls: comprehensions make none.
+    "turn: Python calls": 4_100,
+    "turn: bytes of journal rows": 34_000,
+    "turn: bytes of archive rows": 21_000,
+    "turn: bytes of messages": 22_500,
+    # The cost at ten times the size, over that at the size. Linear growth gives 10, and quadratic growth up to 100.
+    "wake-up of a sleeping loop: Python calls": 11,
+    "PydanticAI with RunContext: added Python calls": 11,
+    "LangGraph: added Python calls": 11,
+    "OpenAI Agents: added Python calls": 11,
+}
+
+ADVICE = (
+    "These are counts, so the machine and its load are not the cause. Find the work that your change added, and remove "
+    "it. If every user must pay for it, raise the number in tests/budgets/limits.py, and give the reason in the commit."
+)
+
+
+def check(found, hint=""):
+    """Fail if a figure exceeds the budget of its name. `hint` says where to look."""
+    __tracebackhide__ = True
+    over = [
+        f"{name}: {value:,.1f}, and the budget is {BUDGETS[name]:,}."
+        for name, value in found.items()
+        if value > BUDGETS[name]
+    ]
+    if over:
+        pytest.fail("\n".join([*over, ADVICE, hint]), pytrace=False)

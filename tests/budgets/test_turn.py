@@ -1,0 +1,35 @@
+"""The cost of the agent turn of the benchmarks, in three simulated replicas."""
+
+import pytest
+from benchmarks.turns.counts import IN_FLIGHT, RATE, count
+from tests.budgets.limits import BUDGETS, check
+
+from actonce.lab.sim.cluster import simulate
+from actonce.storage.ledger import Ledger
+
+TURNS = 480
+"""Enough for several passes of the archiving."""
+PREFIX = "turn: "
+HINT = f"`python -m benchmarks.turns.counts --turns {TURNS} --functions` lists the calls: compare before and after."
+
+
+def check_turn(turns=TURNS):
+    found = simulate(lambda: count(turns=turns, in_flight=IN_FLIGHT, replicas=3, rate=RATE))
+    check({name: found[name.removeprefix(PREFIX)] for name in BUDGETS if name.startswith(PREFIX)}, HINT)
+
+
+@pytest.mark.slow
+def test_a_turn_stays_within_its_budgets():
+    check_turn()
+
+
+def test_a_planted_second_copy_of_each_entry_exceeds_them(monkeypatch):
+    add = Ledger._add
+
+    def twice(self, record, data):
+        add(self, record, data)
+        add(self, record, data)
+
+    monkeypatch.setattr(Ledger, "_add", twice)
+    with pytest.raises(pytest.fail.Exception, match=r"(?s)Python calls.*journal rows.*messages.*limits\.py"):
+        check_turn(turns=4)
