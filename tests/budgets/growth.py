@@ -19,7 +19,8 @@ def calls_of(work):
         work()
     calls = Counter()
     for entry in profile.getstats():
-        calls[f"{entry.code.co_filename}: {entry.code.co_qualname}"] += entry.callcount
+        if not isinstance(entry.code, str):  # newer Pythons list a few built-in functions all the same
+            calls[f"{entry.code.co_filename}: {entry.code.co_qualname}"] += entry.callcount
     return calls
 
 
