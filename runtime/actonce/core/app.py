@@ -29,6 +29,7 @@ DIGEST_BYTES = 6
 _NOT_OF_APP = sys.stdlib_module_names | {"actonce", "actonce_crdt", "actonce_transports"}
 _IMPORT = re.compile(r"(?:^|[:;])[ \t]*(?:from[ \t]+(\w+)[\w.]*[ \t]+import\b|import[ \t]+([\w., \t]+))", re.MULTILINE)
 _LISTED_MODULE = re.compile(r"^(\w+)(?:/[^,\n]*)?\.py,[^,\n]*", re.MULTILINE)
+_PUBLISHED = re.compile(rb"^(Home-page|Project-URL|License[\w-]*): (?!UNKNOWN)", re.MULTILINE)
 _PYC_HEADER_BYTES = 16
 
 _Folder = Path | zipfile.Path
@@ -177,13 +178,16 @@ def _imports_of(code: CodeType) -> Iterator[str]:
 # Distributions
 
 
-def distribution_of(package: str) -> str:
-    """The name of the distribution that has installed a loaded top-level package or module; "" if none has."""
+def library_of(package: str) -> str:
+    """The distribution that has installed a loaded top-level package, if that names a website or a licence; else ""."""
     names = getattr(sys.modules.get(package), "__dict__", {})
     place = next(iter(names.get("__path__") or ()), names.get("__file__"))
     root = _open_folder(os.path.dirname(place)) if isinstance(place, str) else None
-    installed = None if root is None else _installed_in(root).get(package)
-    return "" if installed is None else installed.distribution
+    with suppress(OSError):
+        if root is not None and (installed := _installed_in(root).get(package)) is not None:
+            metadata = (root / installed.distribution / "METADATA").read_bytes()
+            return installed.distribution if _PUBLISHED.search(metadata) else ""
+    return ""
 
 
 def _installed_in(root: _Folder) -> Mapping[str, _Installed]:

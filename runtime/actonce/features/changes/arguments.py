@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
+from itertools import compress
+from operator import not_
 from types import AsyncGeneratorType, GeneratorType, MethodType
 from typing import Any, Protocol
 
@@ -31,14 +33,12 @@ GENERATOR = (
 )
 
 _GENERATORS = (GeneratorType, AsyncGeneratorType)
-_TIME = re.compile(r"\d:\d\d|\d{4}-\d\d-\d\d|^\d{10}")
-"""A time of day, a date or a Unix time."""
+_FRESH = re.compile(r"\d:\d\d|\d{4}-\d\d-\d\d|^\d{10}|\.\d{6}|[0-9a-f]{12}")
+"""A time of day, a date, a reading of a clock or a random id."""
 
 
 class Changes(Protocol):
     """Watches the objects that one call may change. See `Arguments`."""
-
-    def __bool__(self) -> bool: ...
 
     def changes(self) -> bytes: ...
 
@@ -75,7 +75,7 @@ class Recorder:
         owner = getattr(fn, "__self__", None)
         given = {SELF: owner} if isinstance(fn, MethodType) or isinstance(owner, _GENERATORS) else {}
         given.update(zip(map(str, range(len(args))), args, strict=True), **kwargs)
-        roots = {root: one for root, one in given.items() if not is_inert(type(one))}  # type: ignore[arg-type]
+        roots = dict(compress(given.items(), map(not_, map(is_inert, map(type, given.values())))))
         if not roots:
             return None
         names = getattr(fn, "__globals__", None)
@@ -98,9 +98,6 @@ class Arguments:
         if not before.layers.classes.isdisjoint(_GENERATORS):
             found = (one for one in before.layers.seen.values() if type(one) in _GENERATORS)
             self._generators = [one for one in found if not before.is_shared(one)]
-
-    def __bool__(self) -> bool:
-        return True
 
     # A call that runs
 
@@ -209,7 +206,7 @@ def cannot_repeat(step: str, reason: str) -> str:
 
 
 def _mark(value: Any) -> int | None:
-    """Tells a value from another one. None for a time, which differs in every run, and for an object."""
+    """Tells a value from another one. None for an object, and for what differs in every run."""
     kind = kind_of(value)
     if kind in COLLECTIONS:
         return len(value)
@@ -218,7 +215,7 @@ def _mark(value: Any) -> int | None:
     if kind is not Kind.VALUE:
         return None
     text = hex(value) if type(value) is int and value.bit_length() > 64 else str(value)
-    return None if _TIME.search(text) else zlib.crc32(text.encode(errors="replace"))
+    return None if _FRESH.search(text) else zlib.crc32(text.encode(errors="replace"))
 
 
 def _value_at(target: Any, key: Any) -> Any:

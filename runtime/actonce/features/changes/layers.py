@@ -7,9 +7,8 @@ calls depends on the shape of a history of messages, and not on its length. Text
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
 from functools import cached_property
-from itertools import chain, compress, repeat
+from itertools import accumulate, chain, compress, count, filterfalse, pairwise, repeat, starmap
 from operator import is_, ne, not_, or_
 from typing import Any
 
@@ -31,58 +30,67 @@ Admit = Callable[[list[Any], Kind, int], list[Any]]
 """Chooses those to look into, of some objects of one class and kind at one depth. The roots have depth 0."""
 
 _flat = chain.from_iterable
+_OWN_CONTENT = (list, tuple, dict)
 
 
 class Layer:
-    """Some objects of one class, and a shallow copy of each."""
+    """Some objects of one class, and what they held, as flat lists."""
 
     def __init__(self, objects: list[Any], kind: Kind) -> None:
         self.objects = objects
         self.kind = kind
-        self.copies = self._copy()
-        self.values = list(_flat(self._values_of(self.copies)))
+        self.sizes, self.keys, self.values = self._read()
 
-    def _copy(self) -> list[Any]:
-        return list(map(list if self.kind is Kind.SEQUENCE else dict, contents_of(self.objects, self.kind)))
+    def _read(self) -> tuple[list[int], list[Any], list[Any]]:
+        """In one call of C, so that no other thread comes between the parts. A sequence has no keys."""
+        objects = self.objects
+        contents = objects if type(objects[0]) in _OWN_CONTENT else list(contents_of(objects, self.kind))
+        parts: tuple[Iterable[Any], ...]
+        if self.kind is Kind.SEQUENCE:
+            parts = (map(len, contents), (), _flat(contents))
+        else:
+            parts = (map(len, contents), _flat(contents), _flat(map(dict.values, contents)))
+        sizes, keys, values = map(list, parts)
+        return sizes, keys, values
 
-    def _values_of(self, contents: list[Any]) -> Iterable[Iterable[Any]]:
-        return contents if self.kind is Kind.SEQUENCE else map(dict.values, contents)
-
-    def content(self, index: int, copies: list[Any] | None = None) -> Any:
-        """The list or dict of one object, as it was."""
-        copy = (copies or self.copies)[index]
-        return attributes_of(self.objects[index], copy) if self.kind in OBJECTS else copy
+    def has_changed(self) -> bool:
+        """Whether any object holds other things than it did. An equal value is another thing, as `True` is to 1."""
+        sizes, keys, values = self._read()
+        return sizes != self.sizes or keys != self.keys or not all(map(is_, values, self.values))
 
     def changed(self) -> Iterator[tuple[Any, Any, Any]]:
-        """Each object that holds other things than before, with its old and its new content."""
-        old = self.copies
-        if self._is_unchanged():
-            return
-        new = self._copy()
-        are_same = map(all, map(map, repeat(is_), self._values_of(old), self._values_of(new)))
-        shape: Any = len if self.kind is Kind.SEQUENCE else list
-        differs = map(or_, map(not_, are_same), map(ne, map(shape, old), map(shape, new)))
-        for index in compress(range(len(old)), differs):
-            yield self.objects[index], self.content(index), self.content(index, new)
+        """Each such object, with its old and its new content."""
+        new = Layer(self.objects, self.kind)
+        are_same = map(all, map(map, repeat(is_), self._split(self.values), new._split(new.values)))
+        shapes = (zip(one.sizes, one._split(one.keys), strict=True) for one in (self, new))
+        for index in compress(count(), map(or_, map(not_, are_same), map(ne, *shapes))):
+            yield self.objects[index], self.content(index), new.content(index)
 
-    def _is_unchanged(self) -> bool:
-        now = list(contents_of(self.objects, self.kind))
-        if list(map(len, now)) != list(map(len, self.copies)):
-            return False
-        has_same_keys = self.kind is Kind.SEQUENCE or list(_flat(now)) == list(_flat(self.copies))
-        return has_same_keys and all(map(is_, self.values, _flat(self._values_of(now))))
+    @cached_property
+    def _slices(self) -> list[slice]:
+        return list(starmap(slice, pairwise(accumulate(self.sizes, initial=0))))
+
+    def _split(self, items: list[Any]) -> Iterable[list[Any]]:
+        return map(items.__getitem__, self._slices)
+
+    def content(self, index: int) -> Any:
+        """The list or dict of one object, as it was."""
+        values = self.values[self._slices[index]]
+        if self.kind is Kind.SEQUENCE:
+            return values
+        content = dict(zip(self.keys[self._slices[index]], values, strict=True))
+        return attributes_of(self.objects[index], content) if self.kind in OBJECTS else content
 
     @cached_property
     def indexes(self) -> dict[int, int]:
         """By the id of an object."""
-        return dict(zip(map(id, self.objects), range(len(self.objects)), strict=True))
+        return dict(zip(map(id, self.objects), count()))
 
     @cached_property
     def places(self) -> dict[int, tuple[int, Any]]:
         """The id of a value -> the index of an object that held it, and its key there."""
-        sizes = list(map(len, self.copies))
-        holders = _flat(map(repeat, range(len(sizes)), sizes))
-        keys = _flat(map(range, sizes) if self.kind is Kind.SEQUENCE else self.copies)
+        holders = _flat(map(repeat, count(), self.sizes))
+        keys = _flat(map(range, self.sizes)) if self.kind is Kind.SEQUENCE else self.keys
         return dict(zip(map(id, self.values), zip(holders, keys, strict=True), strict=True))
 
 
@@ -99,39 +107,37 @@ class Layers:
         values = list(roots.values())
         depth = 0
         while values:
-            known = len(self.all)
-            for objects, kind in self._unseen(values):
-                with suppress(Exception):  # a proxy that refuses to be read is like any object that is not looked into
-                    self._add(admit(objects, kind, depth), kind)
-            values = list(_flat([layer.values for layer in self.all[known:]]))
+            classes = list(map(type, values))
+            inner: list[Any] = []
+            for cls in filterfalse(ATOMS.__contains__, dict.fromkeys(classes)):
+                if (kind := kind_of_class(cls)) is not Kind.VALUE:
+                    inner += self._add(list(compress(values, map(is_, classes, repeat(cls)))), kind, depth, admit)
+            values = inner
             depth += 1
 
-    def _unseen(self, values: list[Any]) -> Iterator[tuple[list[Any], Kind]]:
-        classes = list(map(type, values))
-        for cls in dict.fromkeys(classes):
-            if cls in ATOMS or (kind := kind_of_class(cls)) is Kind.VALUE:
-                continue
-            objects = list(compress(values, map(is_, classes, repeat(cls))))
-            fresh = dict(zip(map(id, objects), objects, strict=True))
-            for known in (*(fresh.keys() & self.seen.keys()), id(ABSENT)):
-                fresh.pop(known, None)
-            if fresh:
-                self.seen |= fresh
-                self.classes.add(cls)
-                yield list(fresh.values()), kind
-
-    def _add(self, objects: list[Any], kind: Kind) -> None:
-        if not objects:
-            return
-        layer = Layer(objects, Kind.OBJECT if kind is Kind.CLIENT else kind)
-        if kind not in OBJECTS or ROW_STATES.isdisjoint(_flat(layer.copies)):
-            self.all.append(layer)
-        elif others := [one for one in objects if not is_row(one)]:
-            self.all.append(Layer(others, kind))
+    def _add(self, objects: list[Any], kind: Kind, depth: int, admit: Admit) -> list[Any]:
+        """Returns the values in those that were not seen before."""
+        fresh = dict(zip(map(id, objects), objects, strict=True))
+        for known in (*(fresh.keys() & self.seen.keys()), id(ABSENT)):
+            fresh.pop(known, None)
+        self.seen |= fresh
+        self.classes.add(type(objects[0]))
+        try:
+            objects = admit(list(fresh.values()), kind, depth) if fresh else []
+            layer = Layer(objects, Kind.OBJECT if kind is Kind.CLIENT else kind) if objects else None
+            if layer is not None and kind in OBJECTS and not ROW_STATES.isdisjoint(layer.keys):
+                objects = list(filterfalse(is_row, objects))
+                layer = Layer(objects, kind) if objects else None
+        except Exception:  # a proxy that refuses to be read is like any object that is not looked into
+            return []
+        if layer is None:
+            return []
+        self.all.append(layer)
+        return layer.values
 
     def has_changed(self) -> bool:
         """Whether any object holds other things than it did."""
-        return any(any(layer.changed()) for layer in self.all)
+        return any(map(Layer.has_changed, self.all))
 
     def node(self, value: object) -> Node:
         """One of those that were `seen`, with the way to it."""
@@ -140,7 +146,7 @@ class Layers:
                 return Node(value, Node(self.roots), name)
         layer = next(layer for layer in self.all if id(value) in layer.places)
         index, key = layer.places[id(value)]
-        length = len(layer.copies[index]) if layer.kind is Kind.SEQUENCE else None
+        length = layer.sizes[index] if layer.kind is Kind.SEQUENCE else None
         return Node(value, self.node(layer.objects[index]), key, length)
 
     def content(self, value: object) -> Any:

@@ -14,7 +14,7 @@ from operator import or_
 from types import MemberDescriptorType, MethodDescriptorType, SimpleNamespace, WrapperDescriptorType
 from typing import Any
 
-from actonce.core.app import distribution_of
+from actonce.core.app import library_of
 from actonce.core.values.annotations import is_model, is_pydantic_model
 from actonce.core.values.exact.classes import model_class
 from actonce.features.changes import tables
@@ -27,12 +27,12 @@ ROW_STATES = frozenset(("_sa_instance_state", "_state"))
 _TEXT_MODULES = ("decimal", "fractions", "ipaddress", "pathlib", "uuid", "zoneinfo", "pydantic.networks")
 
 _app_distributions = {""}
-"""A package that no distribution has installed is the app's too."""
+"""All but those that have a `library_of`, and those of handlers."""
 
 
 def add_app_package(package: str) -> None:
     """That of a handler is the app's, with all that was installed together with it."""
-    if (distribution := _distribution_of(package)) not in _app_distributions and not _is_built_in(package):
+    if (distribution := _library_of(package)) not in _app_distributions and not _is_built_in(package):
         _app_distributions.add(distribution)
         is_of_app.cache_clear()
         kind_of_class.cache_clear()
@@ -42,10 +42,10 @@ def add_app_package(package: str) -> None:
 def is_of_app(module: str) -> bool:
     """Whether it is no library's."""
     package = module.partition(".")[0]
-    return not _is_built_in(package) and _distribution_of(package) in _app_distributions
+    return not _is_built_in(package) and _library_of(package) in _app_distributions
 
 
-_distribution_of = cache(distribution_of)
+_library_of = cache(library_of)
 
 
 def _is_built_in(package: str) -> bool:
@@ -63,7 +63,7 @@ class Kind(Enum):
     OBJECT = auto()
     """A model, or an instance of the app's own class."""
     FOREIGN = auto()
-    """An instance of any other class of an installed distribution. It is looked into if it holds only data."""
+    """An instance of any other class of a library. It is looked into if it holds only data."""
     TABLE = auto()
     CLIENT = auto()
     """A connection, pool or lock. Its inside is no state of the run, and may hold credentials."""
@@ -174,8 +174,6 @@ def is_state_with_clients(cls: type) -> bool:
 def contents_of(objects: Sequence[Any], kind: Kind) -> Iterable[Any]:
     """A list or a dict for each of some objects of one class, without a call in Python. It may be the object's own."""
     cls: type = type(objects[0])
-    if cls in (list, tuple, dict):
-        return objects
     match kind:
         case Kind.SEQUENCE:
             return map(list, objects)

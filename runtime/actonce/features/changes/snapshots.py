@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from actonce.features.changes import tables
 from actonce.features.changes.encoding import BYTES_MAX, Decoder, Encoder, Unstorable
-from actonce.features.changes.layers import Layers, holding_only_data
+from actonce.features.changes.layers import Layer, Layers, holding_only_data
 from actonce.features.changes.objects import (
     ABSENT,
     COLLECTIONS,
@@ -115,7 +115,7 @@ class Snapshot:
         """Those since the copy, but for what a rerun leaves alone."""
         return [
             change
-            for layer in self.layers.all
+            for layer in filter(Layer.has_changed, self.layers.all)
             for value, old, new in layer.changed()
             if not self.is_shared(value)
             for change in _compare(value, layer.kind, old, new)

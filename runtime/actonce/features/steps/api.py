@@ -472,7 +472,7 @@ class StepRunner:
         await self._match(step)
         history = self.replay.history
         is_skipped_unchanged = step.label in history.recorded.results and step.label not in history.argument_changes
-        if not (is_skipped_unchanged or step.name.startswith(BUILT_IN)):
+        if not (is_skipped_unchanged or step.relayed or step.name.startswith(BUILT_IN)):  # a worker watches its own
             step.arguments = self._recorder.watch(step.options.name, step.fn, step.args, step.kwargs)
         try:
             await self.errors.replay(step.operation, step.label)

@@ -123,7 +123,8 @@ async def _run_watched(
     targets = {id(change.target) for change in changes}
     has_other_changes = is_rebound or any(id(change.target) not in targets for change in held.changes())
     is_beside_tools = others != (len(watch.started), False)
-    if has_other_changes or (is_beside_tools and targets != {id(outcome)}):
+    has_outcome = id(outcome) in targets  # a client or a secret is left out
+    if has_other_changes or not has_outcome or (is_beside_tools and targets != {id(outcome)}):
         return None
     try:
         return before.dump(changes)

@@ -10,6 +10,8 @@ from tests.release.program import CURRENT
 pytestmark = pytest.mark.slow
 
 MODELS = """
+import threading
+
 class Line:
     __slots__ = ("cents",)
 
@@ -66,29 +68,35 @@ def main():
 FILES = {"shop/__init__.py": SHOP, "models/__init__.py": MODELS}
 
 
-def listed(distribution, *files):
-    return {f"{distribution}-1.0.dist-info/RECORD": "".join(f"{file},sha256=0,1\n" for file in files)}
+PUBLISHED = "License: MIT\n"
+WITH_LOCK = {"models/__init__.py": MODELS.replace("self.file = None", "self.file = threading.Lock()")}
+
+
+def listed(distribution, *files, metadata=""):
+    folder = f"{distribution}-1.0.dist-info"
+    return {f"{folder}/RECORD": "".join(f"{file},sha256=0,1\n" for file in files), f"{folder}/METADATA": metadata}
 
 
 @pytest.mark.parametrize(
-    ("place", "metadata"),
+    ("place", "others"),
     [
-        ("src", {}),
-        ("app.zip", {}),
-        ("site-packages", {}),
-        ("site-packages", listed("shop", *FILES)),
-        ("site-packages", listed("shop", "shop/__init__.py") | listed("models", "models/__init__.py")),
+        ("src", WITH_LOCK),
+        ("app.zip", WITH_LOCK),
+        ("site-packages", WITH_LOCK),
+        ("site-packages", WITH_LOCK | listed("shop", *FILES, metadata=PUBLISHED)),
+        ("site-packages", WITH_LOCK | listed("shop", "shop/__init__.py") | listed("models", "models/__init__.py")),
+        ("site-packages", listed("models", "models/__init__.py", metadata=PUBLISHED)),
     ],
-    ids=["folder", "zip", "copied", "one distribution", "two distributions"],
+    ids=["folder", "zip", "copied", "one distribution", "two distributions", "a library that holds only data"],
 )
-def test_the_outcome_is_the_same(place, metadata, tmp_path):
+def test_the_outcome_is_the_same(place, others, tmp_path):
     root = tmp_path / place
-    for name, text in (FILES | metadata).items():
+    for name, text in (FILES | others).items():
         if place.endswith(".zip"):
             with zipfile.ZipFile(root, "a") as archive:
                 archive.writestr(name, text)
         else:
-            (root / name).parent.mkdir(parents=True)
+            (root / name).parent.mkdir(parents=True, exist_ok=True)
             (root / name).write_text(text)
     command = [sys.executable, "-c", f"import sys; sys.path.append({str(root)!r}); import shop; shop.main()"]
     printed = subprocess.check_output(command, cwd=tmp_path, env=CURRENT.environment(), text=True)

@@ -5,6 +5,9 @@ import errno
 import gc
 import json
 import sys
+from datetime import date
+from decimal import Decimal
+from http import HTTPStatus
 from typing import Annotated
 
 import httpx
@@ -186,3 +189,18 @@ def test_a_class_with_the_name_of_its_base_keeps_its_other_bases():
     assert isinstance(rebuilt.error, HttpFailure)
     assert isinstance(rebuilt.error, Busy)
     assert rebuilt.is_catchable
+
+
+@dataclasses.dataclass
+class Account:
+    name: str
+    api_key: str = "secret"
+
+
+def test_an_object_with_credentials_is_left_out_and_one_without_keeps_its_type():
+    error = ValueError("no", Frozen(1))
+    error.account = Account("ada")
+    error.limits = {"left": [Decimal("1.50"), HTTPStatus.OK, {date(2030, 1, 7)}]}
+    assert b"secret" not in pack_error(error)
+    rebuilt = replayed(error)
+    assert (repr(vars(rebuilt.error)), rebuilt.is_complete) == (repr({"limits": error.limits}), False)
