@@ -79,7 +79,8 @@ class FunctionEffects:
         if made.enclosing:
             operation = self._steps.replay.declare(EFFECT, options.name, has_key=options.key is not None)
             relayed = origin.get()
-            operation.describe(relayed.identity if relayed and relayed.identity else of_call(fn, args, kwargs))
+            given = relayed.identity if relayed else None
+            operation.describe(given or of_call(fn, args, kwargs, packs=operation.is_packed))
             return self._perform_in_step(made, operation)
         if options.key is None and current_task() is None and not self._steps.is_main_flow():
             raise ConfigError(f"effect {options.name!r} needs a key in a thread that the handler started")

@@ -70,7 +70,7 @@ class Call:
         """Of its function and arguments, as they were when this was first read."""
         if self.relayed is not None and self.relayed.identity is not None:
             return self.relayed.identity
-        return identity.of_call(self.fn, self.args, self.kwargs)
+        return identity.of_call(self.fn, self.args, self.kwargs, packs=self.operation.is_packed)
 
     @property
     def label(self) -> str:

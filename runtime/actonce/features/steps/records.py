@@ -69,6 +69,8 @@ class Record:
     has_key: bool = False
     input: bytes = b""
     """The digest of its data; empty if it has none."""
+    is_packed: bool = False
+    """Its run has made packed digests of calls: see `identity.py`."""
     words: bytes = b""
     """See `contents.word_digests`."""
     version: bytes = b""
@@ -160,6 +162,7 @@ _STORED = (
     "version",
     "app",
     "event",
+    "is_packed",
 )
 """In the order of the stored format, which may only be extended."""
 _stored_values = attrgetter(*_STORED)

@@ -19,7 +19,7 @@ from actonce.features.steps.branches import GRACE_S, Branches
 from actonce.features.steps.calls import current_task, origin
 from actonce.features.steps.functions import inside, latest, note_call, skippable
 from actonce.features.steps.history import History
-from actonce.features.steps.identity import MAIN_BRANCH, THREAD_BRANCH, of_items
+from actonce.features.steps.identity import MAIN_BRANCH, PACKED_VERSION, THREAD_BRANCH, of_items
 from actonce.features.steps.labels import Labels
 from actonce.features.steps.matching import CANCEL, Matcher
 from actonce.features.steps.operations import Divergence, Operation
@@ -93,6 +93,9 @@ class Replay:
             adapts=run.spec.on_changed == "adapt",
             is_running=self._branches.is_running,
         )
+        calls = (one for one in self.history.records.values() if one.group.type in (STEP, EFFECT))
+        self.packs_digests = mesh_version >= PACKED_VERSION and all(one.is_packed for one in calls)
+        """A task keeps the kind of digest with which it has begun."""
         self.labels = Labels(self.history, waived_epoch=self.waived_epoch, keeps_results=keeps_results)
         may_ask_again = run.spec.on_changed != "hold" and mesh_version >= VOID_VERSION
         self.questions = Questions(self.history, self.matcher, may_ask_again=may_ask_again)
@@ -153,6 +156,7 @@ class Replay:
             group=Group(its_type, target, scope or ""),
             position=position,
             has_key=has_key,
+            is_packed=self.packs_digests,
             version=source.version,
             verbatim_version=source.verbatim_version,
             app=self._app,

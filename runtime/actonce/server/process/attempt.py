@@ -133,6 +133,7 @@ class ProcessAttempt:
                 fence=run.fence,
                 turn=run.turn,
                 records_inputs=run.records_inputs,
+                packs_digests=self._calls.steps.replay.packs_digests,
                 may_leave_home=run.may_leave_home,
                 log_levels=_log_levels(),
                 log_scope=log_scope.get(),

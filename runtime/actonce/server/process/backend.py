@@ -153,8 +153,9 @@ class _Wait:
 class WorkerBackend:
     """The `Backend` of a handler in a worker process. Its `run` is a copy."""
 
-    def __init__(self, link: Link, run: Run) -> None:
+    def __init__(self, link: Link, run: Run, *, packs_digests: bool) -> None:
         self._link = link
+        self._packs_digests = packs_digests
         self.run = run
         self.memory: MemoryView = WorkerMemory(link, run)
         self._recorder = Recorder(
@@ -221,7 +222,7 @@ class WorkerBackend:
             "step",
             self._link.scope(is_step=True, arguments=(args, kwargs)),
             _without_code(options),
-            _identify(fn, args, kwargs),
+            self._identify(fn, args, kwargs),
             retries_timeout=_retries_timeout(options),
             input=capture(partial(arguments, fn, args, kwargs)) if self.run.records_inputs else None,
             uses_thread=self.run.spec.is_async and uses_thread(fn),
@@ -257,7 +258,7 @@ class WorkerBackend:
             "effect",
             self._link.scope(is_step=True, arguments=(args, kwargs)),
             sent,
-            _identify(fn, args, kwargs),
+            self._identify(fn, args, kwargs),
             describe_call(args, kwargs),
             has_lookup=options.lookup is not None,
         )
@@ -266,6 +267,10 @@ class WorkerBackend:
             return None if result is None else _restore(result, returns, what=f"the result of effect {options.name!r}")
 
         return _Declared(self._link, number, callbacks=callbacks, convert=convert, changes=changes).perform()
+
+    def _identify(self, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> identity.Identity:
+        found = identity.of_call(fn, args, kwargs, packs=self._packs_digests)
+        return replace(found, opaque=tuple(map(id, found.opaque)))
 
     def wait_for(self, name: str, timeout: Until | None, returns: Any) -> Pending:
         link = self._link
@@ -297,11 +302,6 @@ def _without_code(options: Step) -> Step:
     sent.retry_on = Exception
     sent.returns = Packed
     return sent
-
-
-def _identify(fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> identity.Identity:
-    found = identity.of_call(fn, args, kwargs)
-    return replace(found, opaque=tuple(map(id, found.opaque)))
 
 
 def _wants_retry(options: Step, error: Exception) -> bool:

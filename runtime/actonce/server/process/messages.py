@@ -87,6 +87,7 @@ class Begin:
     fence: int
     turn: Turn | None
     records_inputs: bool
+    packs_digests: bool
     may_leave_home: bool
     log_levels: Mapping[str, int]
     log_scope: LogScope | None

@@ -141,7 +141,7 @@ async def _call_handler(link: Link, begin: Begin, spec: TaskSpec) -> Any:
         may_leave_home=begin.may_leave_home,
     )
     payload = unpack_typed(begin.payload, spec.payload_type, what="the payload")
-    backend = WorkerBackend(link, run)
+    backend = WorkerBackend(link, run, packs_digests=begin.packs_digests)
     context = Context(backend)
     inside.set("")
     if is_hook(spec.kind):
