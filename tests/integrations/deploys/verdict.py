@@ -10,9 +10,11 @@ from tests.integrations.deploys.stage import Ending
 
 UNHARMED, ASKED_AGAIN, STOPPED, WRONG = OUTCOMES = ("unharmed", "asked again", "stopped", "WRONG")
 """From the best to the worst."""
-PREDICTIONS = {"fits": UNHARMED, "differs": UNHARMED, "asks": ASKED_AGAIN} | dict.fromkeys(
-    ("diverges", "misfits", "raises", "unhandled", "hangs"), STOPPED
-)
+PREDICTIONS = {
+    **dict.fromkeys(("fits", "differs", "adapts"), UNHARMED),
+    "asks": ASKED_AGAIN,
+    **dict.fromkeys(("diverges", "misfits", "raises", "unhandled", "hangs"), STOPPED),
+}
 """What each verdict of `actonce check` promises. `unsure` promises nothing."""
 DIALOGUE = ("submitted", "question", "yes")
 NUMBER = re.compile(r"\d[\d,]*(?:\.\d+)?")
