@@ -18,6 +18,7 @@ from tests.release.program import CURRENT
 
 from actonce import Agent, Replica
 from actonce.lab.demo.feed import Feed
+from actonce.testing import Harness
 
 GUIDES = DOCS / "howto"
 WAIT_S = 60
@@ -116,6 +117,27 @@ async def test_the_signal_approves_the_refund() -> None:
         handle = await replica.submit(kind, json.loads(payload), key=key)
         await replica.handle(task).signal(name, json.loads(value))
         assert await handle.result(WAIT_S) == "refunded"
+
+
+@pytest.mark.slow
+def test_the_successor_goes_on_with_the_loop_once() -> None:
+    example = load("waiting", index=2)
+    fetch_news = example["fetch_news"]
+    fetched = []
+
+    async def fetch(cursor: int) -> Any:
+        fetched.append(cursor)
+        return await fetch_news(cursor)
+
+    fetch_news.__globals__["fetch_news"] = fetch
+    with Harness(example["agent"], timeout=None) as bot:
+        first = bot.submit("watch", {"cursor": 0})
+        bot.skip("50.5h")
+        bot.crash()
+        bot.skip("51h")
+        second = bot.task(first.result())
+        assert {task.id for task in bot.tasks("watch")} == {first.id, second.id, second.result()}
+    assert fetched == list(range(102))
 
 
 def test_the_custom_sink_finds_only_what_it_published() -> None:

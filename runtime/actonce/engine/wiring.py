@@ -69,6 +69,7 @@ from actonce.features.tokens.service import Tokens
 from actonce.features.waits.api import WaitServices
 from actonce.features.waits.deadlocks import Deadlocks
 from actonce.features.waits.holds import Holds
+from actonce.features.waits.long_loops import warn_of_long_history
 from actonce.features.waits.service import Waits
 from actonce.features.waits.signals import SIGNAL, Signals
 from actonce.guards.autopilot import Autopilot
@@ -979,6 +980,9 @@ class Parts:
         self.steps.recorded.subscribe(self.passing.step_recorded)
         self.executor.starting.subscribe(self.passing.run_starting)
         self.waits.unloading.subscribe(self.passing.unloading)
+        self.waits.unloading.subscribe(
+            partial(warn_of_long_history, world=self.world, ledger=self.ledger, steps=self.steps)
+        )
         self.ledger.version_raised.subscribe(lambda version: self.world.call_soon(self._rescan_reminders))
         self.executor.ended.subscribe(self.taking.task_ended)
         self.executor.ended.subscribe(self.endings.task_ended)
