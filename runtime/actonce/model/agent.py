@@ -473,6 +473,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         key_header: str = "Idempotency-Key",
         history: Literal["agent", "client"] = "agent",
         stop_on_close: bool | None = None,
+        show_errors: bool = False,
     ) -> None:
         """Serve `kind` as a chat on every replica: to OpenAI's, AG-UI's and Vercel's clients, and with a transcript.
 
@@ -490,6 +491,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 can edit and regenerate, and a request need not name its conversation.
             stop_on_close: whether closing a stream cancels its turn. By default it does for an OpenAI request that has
                 the header `X-Chat-Task`, or that has no key in a chat with `history="client"`.
+            show_errors: whether backends get the error of a failed turn in place of a fixed text. A conversation token
+                and the scope `chat` never do.
         """
         check_name("a kind of task", kind)
         if kind in self.chats:
@@ -505,6 +508,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             key_header=key_header,
             history=history,
             stop_on_close=stop_on_close,
+            show_errors=show_errors,
         )
 
     def sink(self, name: str, sink: Sink) -> Sink:

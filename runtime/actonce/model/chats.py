@@ -28,6 +28,7 @@ class ChatSpec:
     key_header: str
     history: Literal["agent", "client"] = "agent"
     stop_on_close: bool | None = None
+    show_errors: bool = False
 
     def __post_init__(self) -> None:
         _check_function("payload", self.payload, "conversation", "text")
@@ -42,6 +43,8 @@ class ChatSpec:
             raise ConfigError("history='client' needs the default payload, for its 'messages': drop payload= and text=")
         if not isinstance(self.stop_on_close, bool | None):
             raise ConfigError(f"stop_on_close={self.stop_on_close!r}: use True, False or None")
+        if not isinstance(self.show_errors, bool):
+            raise ConfigError(f"show_errors={self.show_errors!r}: use True or False")
 
 
 def _check_header(header: object) -> None:

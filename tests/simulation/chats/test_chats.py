@@ -194,6 +194,48 @@ def test_end_users_do_not_see_the_rest_of_a_payload():
     run(scenario)
 
 
+@pytest.mark.parametrize("caller", ["secret", "submit", "chat", "conversation"])
+@pytest.mark.parametrize("options", [{}, {"show_errors": True}], ids=str)
+def test_only_a_backend_reads_errors_and_only_if_the_chat_shows_them(options, caller):
+    async def pay(ctx, message):
+        raise ValueError("card declined")
+
+    def refuse(conversation, text):
+        raise ValueError("card declined")
+
+    async def started(**more):
+        user = await start(pay, **options, **more)
+        if caller == "conversation":
+            await user.become_end_user()
+        elif caller != "secret":
+            scopes = [caller, "read"] if caller == "submit" else [caller]
+            user.token = (await user.ask("POST /tokens", {"scopes": scopes}))["token"]
+        return user
+
+    async def scenario():
+        user = await started()
+        message = {"id": "1", "role": "user", "content": "pay", "parts": [{"type": "text", "text": "pay"}]}
+        completion = {"model": "reply", "user": "ada", "messages": [message]}
+        answers = [
+            (await user.request("POST /v1/chat/completions", completion)).body,
+            await user.follow(await user.send("pay")),
+            await user.turns("error"),
+        ]
+        for line, body in (
+            ("POST /v1/chat/completions", completion | {"stream": True}),
+            ("POST /ag-ui/reply", {"threadId": "ada", "runId": "1", "messages": [message]}),
+            ("POST /ai-sdk/reply", {"id": "ada", "messages": [message]}),
+        ):
+            answers.append([part async for part in (await user.request(line, body)).stream])
+        user = await started(payload=refuse)
+        answers.append((await user.request("POST /chat/reply/ada", {"text": "pay"})).body)
+        is_shown = bool(options) and caller in ("secret", "submit")
+        for answer in map(str, answers):
+            assert ("card declined" in answer, UNDISCLOSED in answer) == (is_shown, not is_shown), answer
+
+    run(scenario)
+
+
 def test_functions_that_raise(caplog):
     def broken(*values):
         raise SystemExit("oops")

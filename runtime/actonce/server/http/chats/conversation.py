@@ -33,7 +33,7 @@ from actonce.tasks.readiness import Terms
 from actonce_crdt import unpack_value
 
 UNDISCLOSED = "the agent could not answer this message"
-"""Stands for every error in the agent's code, whatever the token: a backend passes what it gets on to its users."""
+"""Stands for an error in the agent's code, by default also for a backend, which may pass it on to its users."""
 RECENT_TURNS = 100
 """How far back a request looks in its conversation."""
 
@@ -109,10 +109,6 @@ def header_text(call: Call, name: str) -> str:
 
 def row_size(row: TurnRow) -> int:
     return len(row["text"] or "") + len(row["answer"] or "")
-
-
-def error_of(turn: ChatTurn) -> str | None:
-    return UNDISCLOSED if turn.done is not None and turn.state == "failed" else None
 
 
 def approval_row(question: Question) -> Approval:
@@ -324,7 +320,7 @@ class Conversation:
             row["text"] = await self.text_of(turn)
             if turn.merged_into is None:
                 row["answer"] = await self.answer(turn)
-                row["error"] = error_of(turn)
+                row["error"] = await self.error(turn)
         except Refused as error:
             if error.status == 503:
                 raise
@@ -363,6 +359,16 @@ class Conversation:
             return await self._read_text("answer", turn.done.result, self._spec.result_type)
         return next((question.said for question in turn.pending if question.said), None)
 
+    @property
+    def _shows_errors(self) -> bool:
+        return self.chat.show_errors and not self.call.is_end_user
+
+    async def error(self, turn: ChatTurn) -> str | None:
+        """Why a turn has failed, as far as the caller may know."""
+        if turn.done is None or turn.state != "failed":
+            return None
+        return as_text(await self.call.values.read(turn.done.result)) if self._shows_errors else UNDISCLOSED
+
     async def _read_text(self, option: str, stored: bytes, annotation: Any) -> str | None:
         function = getattr(self.chat, option)
         if function is None:
@@ -392,7 +398,7 @@ class Conversation:
         except TimeoutError:
             status, reason = 503, f"a function of the chat {self.chat.kind!r} did not return in time"
         log.warning("%s", reason)
-        raise Refused(status, UNDISCLOSED)
+        raise Refused(status, reason if self._shows_errors else UNDISCLOSED)
 
 
 def _user_texts_in(packed: bytes) -> list[str]:

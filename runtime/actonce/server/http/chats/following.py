@@ -22,7 +22,7 @@ from actonce.features.chats.events import PARAGRAPH, ChatEvent, Draft, read_even
 from actonce.features.chats.questions import digest
 from actonce.features.chats.usage import Usage
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
-from actonce.server.http.chats.conversation import UNDISCLOSED, Conversation, approval_row, error_of
+from actonce.server.http.chats.conversation import UNDISCLOSED, Conversation, approval_row
 from actonce.server.http.responses import Refused
 from actonce_crdt import unpack_value
 
@@ -260,7 +260,7 @@ class TurnFollower:
         if turn.done is None and turn.said is None:
             return []  # an operator has retried it
         if turn.state != "done":
-            return [self._end(turn.state, error=error_of(turn))]
+            return [self._end(turn.state, error=await self._conversation.error(turn))]
         answer = await self._conversation.answer(turn)
         text = self._draft.text if self._is_complete else ""
         if self.shown and not self._is_complete and not answer:

@@ -28,7 +28,7 @@ TWIN_WAIT_S = 50.0
 """Below the minute after which proxies commonly give up."""
 CANNOT_FORGET = (
     "this request leaves out or changes earlier messages, which the agent keeps and cannot forget: "
-    "send the change as a new message, or start a new chat"
+    "send only the new message, without the history, or start a new chat"
 )
 _UNSUCCESSFUL = ("failed", "stopped")
 _CHAT_KEY = re.compile(r"[0-9a-f]{24}(-\d+)?|(?P<fingerprint>[0-9a-f]{16})-.+")
