@@ -56,6 +56,11 @@ def test_an_added_step_runs_and_by_default_stops_the_task(deploy):
     assert deploy(LOAD, added, "fail") == ("failed", [], [])
 
 
+def test_a_step_may_be_added_after_one_whose_input_has_changed(deploy):
+    edited = LOAD.replace('"load")', '"load all")') + '    await ctx.step("moderate", note, "moderate")\n'
+    assert deploy(LOAD, edited) == ("done", ["moderate", "send DRAFT"], [])
+
+
 def test_a_removed_step_is_left_out(deploy):
     assert deploy(LOAD, "") == ("done", ["send DRAFT"], [])
 

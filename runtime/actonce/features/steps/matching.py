@@ -487,6 +487,10 @@ class Matcher:
         """Whether it is a step that the policy lets the run do without, and the run has got past it."""
         return self.adapts and _only_computes(record) and self._is_passed(record)
 
+    def may_confirm_after(self, operation: Operation) -> bool:
+        """Whether the policy lets this step run before the later records that may confirm the matches so far."""
+        return self.adapts and _only_computes(operation) and not self._contradicted and any(self.unexplained())
+
     def check_adapted(self, action: Operation) -> None:
         """
         Raises:

@@ -322,7 +322,8 @@ class Replay:
             return
         await self.await_earlier_records(operation)
         with self.checking():
-            self.matcher.check_confirmed()
+            if not self.matcher.may_confirm_after(operation):
+                self.matcher.check_confirmed()
             if operation.group.type in ACTIONS:
                 self.matcher.check_adapted(operation)
                 self.questions.check_action(operation)
