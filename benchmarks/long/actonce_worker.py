@@ -17,7 +17,7 @@ def declare(agent: Agent, workload: Workload) -> None:
     @agent.task("reply", conversation=lambda turn: turn["chat"])
     async def reply(ctx: Context, turn: dict[str, Any]) -> str:
         answer = await ctx.step("model", model, turn["messages"])
-        return answer["content"]
+        return str(answer["content"])
 
     @agent.task("loop")
     async def loop(ctx: Context, request: dict[str, Any]) -> str:

@@ -9,6 +9,9 @@ BUDGETS = {
     "turn: bytes of archive rows": 21_000,
     "turn: bytes of messages": 22_500,
     # The cost at ten times the size, over that at the size. Linear growth gives 10, and quadratic growth up to 100.
+    "client history: stored bytes": 12,
+    "client history: gossiped bytes": 12,
+    "tool loop: Python calls": 11,
     "wake-up of a sleeping loop: Python calls": 11,
     "PydanticAI with RunContext: added Python calls": 11,
     "LangGraph: added Python calls": 11,

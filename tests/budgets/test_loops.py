@@ -1,15 +1,38 @@
-"""The growth of one wake-up of a sleeping loop."""
+"""The growth of a plain tool loop, and of one wake-up of a sleeping loop."""
 
-from tests.budgets.growth import START, calls_of, check_growth
+import copy
+from functools import partial
 
-from actonce import Agent
+import pytest
+from tests.budgets.growth import START, calls_of, calls_of_task, check_growth
+
+from actonce import Agent, Context
 from actonce.testing import Harness
 
+TOOL_LOOP = "tool loop: Python calls"
 agent = Agent("worker")
+
+
+async def model(messages):
+    call = {"id": f"call_{len(messages)}", "type": "function", "function": {"name": "look", "arguments": "{}"}}
+    return {"role": "assistant", "content": None, "tool_calls": [call]}
+
+
+async def look(call):
+    return {"role": "tool", "tool_call_id": call["id"], "content": call["id"] * 100}
 
 
 async def poll(number):
     return f"nothing new in round {number}"
+
+
+@agent.task("run")
+async def run(ctx, rounds: int) -> int:
+    messages = [{"role": "user", "content": "go"}]
+    for _ in range(rounds):
+        answer = await ctx.step("model", model, messages)
+        messages += [answer, await ctx.step("tool", look, answer["tool_calls"][0])]
+    return len(messages) // 2
 
 
 @agent.task("watch")
@@ -31,5 +54,21 @@ def calls_of_wake_up(rounds):
     return calls
 
 
+def test_a_round_of_a_tool_loop_does_not_pay_for_earlier_rounds():
+    check_growth(TOOL_LOOP, partial(calls_of_task, agent))
+
+
 def test_a_wake_up_pays_once_for_each_earlier_round():
     check_growth("wake-up of a sleeping loop: Python calls", calls_of_wake_up)
+
+
+def test_a_planted_copy_of_every_argument_exceeds_the_budget(monkeypatch):
+    step = Context.step
+
+    def copying(self, name, function, *arguments):
+        copy.deepcopy(arguments)
+        return step(self, name, function, *arguments)
+
+    monkeypatch.setattr(Context, "step", copying)
+    with pytest.raises(pytest.fail.Exception, match=rf"(?s){TOOL_LOOP}.*limits\.py.*copy\.py: deepcopy"):
+        check_growth(TOOL_LOOP, partial(calls_of_task, agent))
