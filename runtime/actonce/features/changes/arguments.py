@@ -11,12 +11,12 @@ from contextvars import ContextVar
 from functools import partial
 from itertools import compress
 from operator import not_
-from types import AsyncGeneratorType, GeneratorType, MethodType
+from types import MethodType
 from typing import Any, Protocol
 
 from actonce.features.changes import version_4
 from actonce.features.changes.encoding import Unstorable
-from actonce.features.changes.objects import ABSENT, COLLECTIONS, Kind, attributes_of, is_inert, kind_of
+from actonce.features.changes.objects import ABSENT, COLLECTIONS, GENERATORS, Kind, attributes_of, is_inert, kind_of
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.snapshots import SELF, Change, Snapshot
 from actonce.model.run import Run
@@ -32,7 +32,6 @@ GENERATOR = (
     "pass a cursor or a page number instead"
 )
 
-_GENERATORS = (GeneratorType, AsyncGeneratorType)
 _FRESH = re.compile(r"\d:\d\d|\d{4}-\d\d-\d\d|^\d{10}|\.\d{6}|[0-9a-f]{12}")
 """A time of day, a date, a reading of a clock or a random id."""
 
@@ -73,7 +72,7 @@ class Recorder:
             kwargs = {**fn.keywords, **kwargs}
             fn = fn.func
         owner = getattr(fn, "__self__", None)
-        given = {SELF: owner} if isinstance(fn, MethodType) or isinstance(owner, _GENERATORS) else {}
+        given = {SELF: owner} if isinstance(fn, MethodType) or isinstance(owner, GENERATORS) else {}
         given.update(zip(map(str, range(len(args))), args, strict=True), **kwargs)
         roots = dict(compress(given.items(), map(not_, map(is_inert, map(type, given.values())))))
         if not roots:
@@ -95,8 +94,8 @@ class Arguments:
         self._name = name
         self._fn = fn
         self._generators: list[object] = []
-        if not before.layers.classes.isdisjoint(_GENERATORS):
-            found = (one for one in before.layers.seen.values() if type(one) in _GENERATORS)
+        if not before.layers.classes.isdisjoint(GENERATORS):
+            found = (one for one in before.layers.seen.values() if type(one) in GENERATORS)
             self._generators = [one for one in found if not before.is_shared(one)]
 
     # A call that runs

@@ -6,6 +6,7 @@ calls depends on the shape of a history of messages, and not on its length. Text
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 from itertools import accumulate, chain, compress, count, filterfalse, pairwise, repeat, starmap
@@ -156,20 +157,20 @@ class Layers:
         return next((one.content(one.indexes[id(value)]) for one in self.all if id(value) in one.indexes), None)
 
 
-def holding_only_data(objects: list[Any]) -> list[Any]:
-    """Those that hold no client, function or other machinery, at any depth."""
-    if _hold_only_data(objects):
+def holding_only_data(objects: list[Any], *, depth_max: float = math.inf) -> list[Any]:
+    """Those that hold no client, function or other machinery. Their own attributes have depth 1."""
+    if _hold_only_data(objects, depth_max):
         return objects
-    return [one for one in objects if len(objects) > 1 and _hold_only_data([one])]
+    return [one for one in objects if len(objects) > 1 and _hold_only_data([one], depth_max)]
 
 
-def _hold_only_data(objects: list[Any]) -> bool:
+def _hold_only_data(objects: list[Any], depth_max: float) -> bool:
     is_data = True
 
     def admit(found: list[Any], kind: Kind, depth: int) -> list[Any]:
         nonlocal is_data
         is_data &= kind in (*COLLECTIONS, *OBJECTS, Kind.TABLE)
-        return found if is_data and kind is not Kind.TABLE else []
+        return found if is_data and depth <= depth_max and kind is not Kind.TABLE else []
 
     Layers({"objects": objects}, admit)
     return is_data

@@ -11,7 +11,14 @@ from enum import Enum, auto
 from functools import cache, cached_property, lru_cache
 from itertools import repeat
 from operator import or_
-from types import MemberDescriptorType, MethodDescriptorType, SimpleNamespace, WrapperDescriptorType
+from types import (
+    AsyncGeneratorType,
+    GeneratorType,
+    MemberDescriptorType,
+    MethodDescriptorType,
+    SimpleNamespace,
+    WrapperDescriptorType,
+)
 from typing import Any
 
 from actonce.core.app import library_of
@@ -22,6 +29,7 @@ from actonce.features.changes import tables
 ATOMS = frozenset((str, int, float, bool, bytes, type(None)))
 ABSENT: Any = object()
 """The value of a key or an attribute that is not set."""
+GENERATORS = (GeneratorType, AsyncGeneratorType)
 ROW_STATES = frozenset(("_sa_instance_state", "_state"))
 
 _TEXT_MODULES = ("decimal", "fractions", "ipaddress", "pathlib", "uuid", "zoneinfo", "pydantic.networks")

@@ -17,6 +17,7 @@ from actonce.features.changes.layers import Layer, Layers, holding_only_data
 from actonce.features.changes.objects import (
     ABSENT,
     COLLECTIONS,
+    GENERATORS,
     OBJECTS,
     Kind,
     attributes_of,
@@ -105,10 +106,11 @@ class Snapshot:
             return []
         is_collection = kind in COLLECTIONS
         self._room -= sum(map(len, objects)) if is_collection else len(objects)
-        if self._room <= 0 or kind in (Kind.TABLE, Kind.FOREIGN):
-            objects = self._shared.not_held(objects)
         if kind is Kind.FOREIGN and (depth or not self._is_state):
-            objects = holding_only_data(objects)
+            likely = holding_only_data(objects, depth_max=1)  # most are a part of a client, which this shows at once
+            objects = likely and holding_only_data(self._shared.not_held(likely))
+        elif self._room <= 0 or kind is Kind.TABLE:
+            objects = self._shared.not_held(objects)
         return objects if is_collection or len(objects) > FEW_OBJECTS else list(filter(self._shared.claim, objects))
 
     def changes(self) -> list[Change]:
@@ -143,7 +145,7 @@ class Snapshot:
         is_first = old is None or old is ABSENT
         if kind is Kind.CLIENT or (kind is Kind.SECRET and is_first):
             return True
-        is_cache = is_first and _is_internal(self.layers.node(target), key)
+        is_cache = is_first and not isinstance(value, GENERATORS) and _is_internal(self.layers.node(target), key)
         return (is_cache or can_be_closed(value)) and not self._can_store(value)
 
     def _can_store(self, value: object) -> bool:

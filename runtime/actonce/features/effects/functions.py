@@ -46,6 +46,8 @@ OTHER_ARGUMENTS = (
     "where both calls are meant, give each its own key"
 )
 
+_Watch = Callable[[Iterable[object]], Changes | None]
+
 
 class FunctionEffects:
     """The calls of `ctx.effect` in one attempt of a handler."""
@@ -74,7 +76,7 @@ class FunctionEffects:
             args=args,
             kwargs=kwargs,
             returns=result_type(fn) if options.returns is None else options.returns,
-            watch=effect_changes.get(),
+            watch=effect_changes.get() or self._watch_of_arguments(options.name, fn, args, kwargs),
         )
         if made.enclosing:
             operation = self._steps.replay.declare(EFFECT, options.name, has_key=options.key is not None)
@@ -85,6 +87,14 @@ class FunctionEffects:
         if options.key is None and current_task() is None and not self._steps.is_main_flow():
             raise ConfigError(f"effect {options.name!r} needs a key in a thread that the handler started")
         return self._perform_as_step(made, self._steps.declare(step, fn, args, kwargs, is_effect=True))
+
+    def _watch_of_arguments(
+        self, name: str, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> _Watch | None:
+        """For an effect in a step. Any other is a step itself, and a worker process watches its own."""
+        if not inside.get() or origin.get() is not None:
+            return None
+        return lambda _: self._steps.recorder.watch(name, fn, args, kwargs)
 
     def restart(self, step: str) -> None:
         """The step's function is called again, and will ask for the same effects."""
@@ -142,8 +152,8 @@ class FunctionEffects:
     def _restore_changes(self, made: _Made, operation: Operation) -> None:
         """Those of an effect in a step whose function an earlier run has called."""
         changes = b"" if operation.id in self._called else self._steps.recorded_changes(operation)
-        if changes and (watched := made.watched()):
-            watched.restore(changes, has_moved=False)
+        if changes and (watched := made.watched()) and (reason := watched.restore(changes, has_moved=False)):
+            self._steps.changes_lost(operation.id, reason)
 
     def _key(self, label: str) -> str:
         """Position 0 of its own step, where no post can be."""
@@ -224,7 +234,7 @@ class _Made:
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
     returns: Any
-    watch: Callable[[Iterable[object]], Changes] | None
+    watch: _Watch | None
 
     def watched(self) -> Changes | None:
         """See `effect_changes`."""

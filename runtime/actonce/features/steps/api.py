@@ -110,7 +110,7 @@ class StepRunner:
         self._draws: dict[str, int] = {}
         self._calls = OpenCalls()
         self._is_open = False
-        self._recorder = Recorder(run, mesh_version=lambda: services.values.blobs.mesh_version, warn=self.warn)
+        self.recorder = Recorder(run, mesh_version=lambda: services.values.blobs.mesh_version, warn=self.warn)
         self._restored: list[tuple[Moment, object]] = []
         self.replay = Replay(
             bridge=services,
@@ -473,7 +473,7 @@ class StepRunner:
         history = self.replay.history
         is_skipped_unchanged = step.label in history.recorded.results and step.label not in history.argument_changes
         if not (is_skipped_unchanged or step.relayed or step.name.startswith(BUILT_IN)):  # a worker watches its own
-            step.arguments = self._recorder.watch(step.options.name, step.fn, step.args, step.kwargs)
+            step.arguments = self.recorder.watch(step.options.name, step.fn, step.args, step.kwargs)
         try:
             await self.errors.replay(step.operation, step.label)
         except (Exception, asyncio.CancelledError):

@@ -205,6 +205,23 @@ def test_parallel_steps_change_a_list_and_one_of_its_items():
         assert bot.submit("job").result(within="2h") == [{"n": 1}, {"n": 2}]
 
 
+def test_a_step_that_runs_again_gets_the_change_of_its_finished_effect():
+    async def pay(order):
+        order.total += 5
+
+    async def check_out(ctx):
+        order = Order()
+        await ctx.effect("pay", pay, order)
+        return int(order.total)
+
+    async def job(ctx, payload):
+        return await ctx.step("check out", check_out, ctx)
+
+    with Harness(release(job)) as bot:
+        bot.crash(at="during step check out")
+        assert bot.submit("job").result() == 5
+
+
 # Generators
 
 
@@ -237,6 +254,11 @@ def test_a_generator_that_is_used_up_before_the_wait_only_warns(caplog):
     with Harness(paging(sleeps=False)) as bot:
         bot.submit("job").result(within="1d")
         assert (bot.posts(), caplog.text.count("pass a cursor")) == (["ann", "bob"], 1)
+
+
+def test_a_generator_that_a_step_keeps_in_a_private_attribute_is_no_cache():
+    with pytest.raises(TaskFailed, match="_private holds a generator"):
+        after_a_wait(Order, lambda order: setattr(order, "_private", (page for page in "ab")), type)
 
 
 def test_a_file_is_left_alone():
