@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from actonce import Context
+from actonce.core.values.images import image_of
 
 _CURE = "return the value in the graph's state"
 _ATOMS = frozenset((str, int, float, bool, bytes, type(None)))
@@ -56,13 +58,20 @@ class StateValues:
         values = checkpoint["channel_values"]
         self._values = {name: one for name, one in values.items() if _is_of_app(name) and type(one) not in _ATOMS}
         self._versions = dict(checkpoint["channel_versions"])
-        self._copies = {name: self._copy(one) for name, one in self._values.items()}
+        self._has_changed = {name: self._watch(one) for name, one in self._values.items()}
+
+    def _watch(self, value: object) -> Callable[[], bool]:
+        """An image takes a tenth of the time of a copy, and a history is compared for each node."""
+        image = image_of(value)
+        if image is None:
+            return self._copy(value).has_changed
+        return lambda: image_of(value) != image
 
     def take_changes(self) -> Any:
         """The version and the value of each channel that has changed since the last call; None if none has."""
         changed = {}
         for name, value in self._values.items():
-            if self._copies[name].has_changed():
-                self._copies[name] = self._copy(value)
+            if self._has_changed[name]():
+                self._has_changed[name] = self._watch(value)
                 changed[name] = (self._versions.get(name), value)
         return changed or None
