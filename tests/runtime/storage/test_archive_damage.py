@@ -1,6 +1,8 @@
 """Damage in the archive of a real journal: how it is found, and what a repair keeps."""
 
+import cProfile
 import os
+from contextlib import closing
 from queue import SimpleQueue
 
 import pytest
@@ -26,7 +28,8 @@ from actonce.core.journal import UPDATE, Row
 from actonce.storage.archive_head import ArchiveHead
 from actonce.storage.archive_rows import Contents, make_row
 from actonce.storage.recovery import make_document
-from actonce.storage.sqlite import maintenance, scrubber
+from actonce.storage.sqlite import archive_check, maintenance, scrubber
+from actonce.storage.sqlite.connection import open_read_only
 from actonce.storage.sqlite.scrubber import Findings, Scrubber
 from actonce_crdt import VERSION_KEY, Document, MeshVersion, encode
 
@@ -167,6 +170,18 @@ def test_the_scrubber_reports_bad_rows_and_wrong_totals(tmp_path):
     later.correct(stated, counted)
     counted.count(task_row(999), 1)
     assert later.totals == counted.totals
+
+
+def test_the_recount_makes_no_python_call_for_a_row(tmp_path):
+    calls = []
+    for rows in (200, 20, 200):  # the first fills Python's caches
+        folder = tmp_path / str(len(calls))
+        archived(folder, rows)
+        with closing(open_read_only(folder / "journal.db")) as db, cProfile.Profile(builtins=False) as profile:
+            counted = archive_check.recount(db)
+        assert sum(counted.rows.values()) == rows
+        calls.append(sum(entry.callcount for entry in profile.getstats()))
+    assert calls[2] <= calls[1] + 10
 
 
 def test_the_scrubber_finds_an_index_entry_that_leads_nowhere(tmp_path):

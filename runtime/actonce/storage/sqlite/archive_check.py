@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import sqlite3
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import chain
 
 from actonce.core.archive import LIVE, ArchiveRow, OpenOrder
-from actonce.storage.archive_head import ArchiveHead
+from actonce.storage.archive_head import FINGERPRINT_MODULUS, ArchiveHead
 from actonce.storage.archive_rows import OPEN, Contents, RowInvalid, is_intact, make_row, read_contents
 from actonce.storage.sqlite.archive import COLUMNS, open_tasks_query, read_head, to_row
 
@@ -79,13 +81,19 @@ def _open_index_damage(db: sqlite3.Connection, found: ScannedRow) -> str:
 
 
 def recount(db: sqlite3.Connection) -> ArchiveHead:
-    """A head with the totals of the stored rows. It reads their columns, and not their data."""
-    head = ArchiveHead()
-    columns = COLUMNS.replace("CAST(data AS BLOB)", "NULL")
-    for size, *values in db.execute(f"SELECT length(data), {columns} FROM archive"):
-        head.count(to_row(values), 1)
-        head.size += size or 0
-    return head
+    """A head with only the `totals` of the stored rows. It cannot be paced, so no Python code runs for a row."""
+    rows: Counter[tuple[str, str]] = Counter()
+    effects: Counter[str] = Counter()
+    groups = db.execute("SELECT CAST(kind AS BLOB), CAST(state AS BLOB), CAST(effects AS BLOB) FROM archive")
+    for texts, count in Counter(groups).items():  # GROUP BY would sort all rows in RAM
+        kind, state, labels = ((text or b"").decode(errors="replace") for text in texts)
+        rows[kind, state] += count
+        for label in labels.split(",") if labels else ():
+            effects[label] += count
+    (size,) = db.execute("SELECT coalesce(sum(length(data)), 0) FROM archive").fetchone()
+    checksums = chain.from_iterable(db.execute("SELECT CAST(sum AS BLOB) FROM archive WHERE sum IS NOT NULL"))
+    fingerprint = sum(map(int.from_bytes, checksums)) % FINGERPRINT_MODULUS
+    return ArchiveHead(fingerprint=fingerprint, size=size, rows=dict(rows), effects=dict(effects))
 
 
 def missing_rows(stated: ArchiveHead, count: int) -> str:
