@@ -127,9 +127,10 @@ async def _run_watched(
     if has_other_changes or not has_outcome or (is_beside_tools and targets != {id(outcome)}):
         return None
     try:
-        return before.dump(changes)
+        dumped: str = before.dump(changes)
     except Unstorable:
         return None
+    return dumped
 
 
 def _held_by(function: Any) -> list[object]:
