@@ -18,7 +18,7 @@ from actonce_crdt import BlobRef
 from actonce_crdt.blobs import Slice
 from actonce_crdt.packing import pack_extended
 
-CHUNK_BYTES = (2 << 20, 256 << 10, 32 << 10, 4 << 10)
+CHUNK_BYTES = (1 << 20, 64 << 10, 4 << 10)
 """Largest first. Each divides the one before."""
 ANCHOR_BYTES = 32 << 10
 """The grid starts at one of the messages that begin this close to the first."""
