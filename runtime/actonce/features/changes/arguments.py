@@ -32,6 +32,7 @@ GENERATOR = (
     "pass a cursor or a page number instead"
 )
 
+_NO_NAMES: Mapping[str, Any] = {}
 _FRESH = re.compile(r"\d:\d\d|\d{4}-\d\d-\d\d|^\d{10}|\.\d{6}|[0-9a-f]{12}")
 """A time of day, a date, a reading of a clock or a random id."""
 
@@ -77,7 +78,7 @@ class Recorder:
         roots = dict(compress(given.items(), map(not_, map(is_inert, map(type, given.values())))))
         if not roots:
             return None
-        names = getattr(fn, "__globals__", None)
+        names = getattr(fn, "__globals__", _NO_NAMES)
         if id(names) not in self._shared:
             self._shared[id(names)] = Shared(self._run, self._run.spec.handler, names=names)
         return Arguments(self, name, fn, Snapshot(roots, self._shared[id(names)], is_state=False))

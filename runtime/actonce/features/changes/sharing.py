@@ -33,7 +33,8 @@ class Shared:
     Args:
         state: an object that may be new although a global holds it, as in `sessions[user] = Basket()`. So `claim`
             decides on it, unless that cannot and it is a variable's own value.
-        names: the global variables of a further module.
+        names: the global variables of a step's function. Then only these and the handler's make an object shared: one
+            that the run has made, and has handed to a registry elsewhere, is still the run's.
     """
 
     def __init__(
@@ -44,18 +45,20 @@ class Shared:
         self.home = str(getattr(handler, "__module__", ""))
         self._handler = handler
         self._state = state
-        self._names = names or {}
+        self._names = names
         self._attempt = weakref.ref(attempt)
 
     @cached_property
     def variables(self) -> dict[str, Any]:
         """By module and name."""
+        return self._with([getattr(one, "__dict__", {}) for name, one in sys.modules.copy().items() if is_of_app(name)])
+
+    def _with(self, modules: list[Mapping[str, Any]]) -> dict[str, Any]:
         handler = self._handler
         closure = captured(handler) if inspect.isfunction(handler) else []
         found: dict[str, Any] = {f"closure {number}": one for number, one in enumerate(closure)}
         found["self"] = getattr(handler, "__self__", None)
-        modules = [getattr(one, "__dict__", {}) for name, one in sys.modules.copy().items() if is_of_app(name)]
-        for names in (getattr(handler, "__globals__", {}), *modules, self._names):
+        for names in (getattr(handler, "__globals__", {}), *modules, self._names or {}):
             module = module_name(names.get("__name__"))
             for name, one in dict(names).items():
                 if not name.startswith("__"):
@@ -65,8 +68,15 @@ class Shared:
     @cached_property
     def held(self) -> Layers:
         """What those held when this was first read."""
+        return self._held_by(self.variables)
+
+    @cached_property
+    def _outliving(self) -> Mapping[int, object]:
+        return (self.held if self._names is None else self._held_by(self._with([]))).seen
+
+    def _held_by(self, variables: dict[str, Any]) -> Layers:
         state = self._state
-        may_be_new = hasattr(state, "__weakref__") or not any(one is state for one in self.variables.values())
+        may_be_new = hasattr(state, "__weakref__") or not any(one is state for one in variables.values())
         room = VALUES_MAX
 
         def admit(objects: list[Any], kind: Kind, depth: int) -> list[Any]:
@@ -79,17 +89,17 @@ class Shared:
                     admitted.append(one)
             return admitted
 
-        held = Layers(self.variables, admit)
+        held = Layers(variables, admit)
         if may_be_new:
             held.seen.pop(id(state), None)
         return held
 
     def __contains__(self, value: object) -> bool:
-        return id(value) in self.held.seen or _users.get(id(value), self._attempt) is not self._attempt
+        return id(value) in self._outliving or _users.get(id(value), self._attempt) is not self._attempt
 
     def not_held(self, objects: list[Any]) -> list[Any]:
         """Those that no variable holds."""
-        return list(compress(objects, map(not_, map(self.held.seen.__contains__, map(id, objects)))))
+        return list(compress(objects, map(not_, map(self._outliving.__contains__, map(id, objects)))))
 
     def claim(self, value: object) -> bool:
         """The attempt has this object in its state. Returns whether it is the only one that has had it."""

@@ -11,6 +11,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import cache
 from random import Random
+from types import ModuleType
 
 import pytest
 from pydantic import SecretStr
@@ -353,3 +354,20 @@ def calls_in_recorder(make_message, length):
 )
 def test_old_messages_cost_no_python_calls(make_message):
     assert 0 < calls_in_recorder(make_message, 6000) <= calls_in_recorder(make_message, 600) + 20
+
+
+def test_an_object_of_the_run_stays_its_own_when_another_module_keeps_it(monkeypatch):
+    registry = ModuleType("open_quotes")
+    monkeypatch.setitem(sys.modules, registry.__name__, registry)
+
+    async def apply_coupon(quote):
+        quote.cents -= 25
+
+    async def job(ctx, payload):
+        quote = sys.modules["open_quotes"].latest = Plain(cents=100)
+        await ctx.step("coupon", apply_coupon, quote)
+        await ctx.sleep("1h")
+        return quote.cents
+
+    with Harness(release(job)) as bot:
+        assert bot.submit("job").result(within="2h") == 75
