@@ -8,6 +8,7 @@ from dataclasses import replace
 from hashlib import sha256
 from itertools import chain
 
+import pydantic
 import pytest
 from tests.runtime.harness import run
 from tests.simulation.cells.deployment import AGENT, Deployment
@@ -204,6 +205,28 @@ def test_a_file_is_stored_once(part):
             assert model.payloads[-1]["messages"] == chat.messages[:-1]
         for file in files:
             assert sum(file[:100].encode() in blob for blob in lab.nodes["b"].disk.blobs.files.values()) == 1
+
+    run(scenario)
+
+
+class Turn(pydantic.BaseModel):
+    messages: list[dict]
+    text: str
+    chat: str
+
+
+def test_a_typed_payload_reads_whole():
+    seen = []
+
+    async def reply(ctx, turn: Turn):
+        seen.append(turn.messages)
+        return "ok"
+
+    async def scenario():
+        chat = Chat(await start(reply, history="client"), messages=earlier_messages())
+        await chat.say()
+        assert parse_ref(chat.stored().payload).pieces
+        assert seen == [chat.messages[:-1]]
 
     run(scenario)
 
