@@ -258,7 +258,7 @@ def test_a_conflict_is_reported_and_merged_wherever_its_values_are(archived: str
 @pytest.mark.parametrize("replicas", ["a", "ab"])
 def test_a_damaged_row_never_reads_as_absent(shape: str, replicas: str) -> None:
     def read(memory: MemoryView) -> Any:
-        return memory.get("x"), memory.counter("x").value, len(memory.list("x"))
+        return memory.get("x"), memory.counter("x").value, len(list(memory.list("x")))
 
     async def scenario() -> None:
         lab = MemoryLab(replicas)
@@ -268,6 +268,7 @@ def test_a_damaged_row_never_reads_as_absent(shape: str, replicas: str) -> None:
         await lab.lapse(1.0)
         whole = read(lab.view())
         lab.nodes["a"].disk.archive.flip(lab.rows()[0])
+        assert len(lab.view().list("x")) == whole[2]  # which reads no item
         with pytest.raises(ArchiveDamaged, match="'x' in memory is damaged on this replica"):
             read(lab.view())
         await lab.lapse(3.0)
