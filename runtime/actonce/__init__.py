@@ -83,6 +83,7 @@ if TYPE_CHECKING:
     from actonce.features.quotas.api import Spend
     from actonce.features.sources.jsonl import follow_jsonl
     from actonce.features.sources.listeners import SourceContext
+    from actonce.features.steps.clock import same_but_for_clock
     from actonce.features.steps.diagnostics import Observation
     from actonce.features.steps.options import Step
     from actonce.model.agent import Agent
@@ -119,6 +120,7 @@ _LAZY = {
     "actonce.features.quotas.api": ("Spend",),
     "actonce.features.sources.jsonl": ("follow_jsonl",),
     "actonce.features.sources.listeners": ("SourceContext",),
+    "actonce.features.steps.clock": ("same_but_for_clock",),
     "actonce.features.steps.diagnostics": ("Observation",),
     "actonce.features.steps.options": ("Step",),
     "actonce.model.agent": ("Agent",),
@@ -223,6 +225,7 @@ __all__ = [
     "idempotency_key",
     "mask_url_keys",
     "needs_extra",
+    "same_but_for_clock",
     "to_json",
 ]
 

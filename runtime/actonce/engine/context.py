@@ -219,7 +219,10 @@ class Context:
         if (known := _run_states.get(key)) is not None:
             return known
         version = partial(self._backend.call, Calls.mesh_version)
-        warn = partial(self._backend.notify, Calls.rerun_would_stop)
+
+        def warn(text: str) -> None:
+            self._backend.notify(Calls.rerun_would_stop, text)
+
         made = RunState(self, self._run, state, name=name, cure=cure, mesh_version=version, warn=warn)
         return _run_states.setdefault(key, made)
 

@@ -17,6 +17,7 @@ import anyio
 
 from actonce.core.blocks import contextmanager
 from actonce.features.changes.arguments import effect_changes
+from actonce.features.changes.outside_steps import WatchedCall, watch_call
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.watch import NOTE_BYTES_MAX, TOO_LARGE, Batch, EffectChanges, Watch
 from actonce.features.steps.functions import within
@@ -115,6 +116,12 @@ class RunState:
                 await self._restore(record, notes)
         self._unconfirmed = [one for one in self._unconfirmed if one not in carried]
         return result
+
+    async def watch_call(
+        self, function: Callable[..., Any], body: Callable[[], Awaitable[None]], roots: dict[str, Any]
+    ) -> WatchedCall:
+        """See `outside_steps.watch_call`."""
+        return await watch_call(self.watch, function, body, roots)
 
     @contextmanager
     def unrecorded(self, call: str) -> Iterator[None]:

@@ -55,9 +55,14 @@ class Clock:
         return found
 
 
-def same_but_for_clock(old: object, new: object, *, elapsed_s: float, now_s: float, lead_s: float = 0.0) -> bool:
-    """Whether two plain values differ only in timestamps that have followed the clock. See `Clock`."""
-    return Clock(now_s=now_s, elapsed_s=elapsed_s, lead_s=lead_s).explains_all(old, new)
+def same_but_for_clock(old: object, new: object, *, elapsed_s: float, now_s: float) -> bool:
+    """For the adapters: whether two plain values differ only in timestamps that have followed the clock.
+
+    Args:
+        elapsed_s: the time since the old value was computed.
+        now_s: the Unix time.
+    """
+    return Clock(now_s=now_s, elapsed_s=elapsed_s).explains_all(old, new)
 
 
 def _parts(scalars: Iterable[object]) -> Iterator[object]:

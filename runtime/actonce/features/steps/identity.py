@@ -238,7 +238,7 @@ class _Digest:
         return True
 
     def _add_long(self, value: Any, depth: int) -> None:
-        image = image_of(value, is_sorted=True)
+        image = image_of(value)
         if image is None:
             self._packs = False  # it may hold itself, and then each of its parts would be tried in vain
             self._add_parts(value, _Reach.ARGUMENT, depth)

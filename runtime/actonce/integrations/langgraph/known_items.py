@@ -7,7 +7,7 @@ from itertools import compress
 from operator import itemgetter, not_
 from typing import Any
 
-from actonce.core.values.images import images_of
+from actonce.integrations.langgraph.images import images_of
 from actonce.integrations.langgraph.records import Ref
 
 LENGTH_MIN = 8

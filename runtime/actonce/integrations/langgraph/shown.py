@@ -12,7 +12,7 @@ from typing import Any
 
 from langchain_core.messages import BaseMessage
 
-from actonce.features.steps.clock import same_but_for_clock
+from actonce import same_but_for_clock
 
 CLOCK_LAG_S = 60
 """How long before its `interrupt` a node may have read the clock."""

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from actonce import Context
-from actonce.core.values.images import image_of
+from actonce.integrations.langgraph.images import image_of
 
 _CURE = "return the value in the graph's state"
 _ATOMS = frozenset((str, int, float, bool, bytes, type(None)))

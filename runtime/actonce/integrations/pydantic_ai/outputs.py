@@ -8,7 +8,6 @@ No hook surrounds the function without the output validators, so PydanticAI's tw
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial, wraps
 from typing import Any
@@ -17,9 +16,6 @@ import pydantic_ai
 from pydantic_ai import ModelRetry, RunContext, _output
 
 from actonce import Step, current_context
-from actonce.features.changes.encoding import Unstorable
-from actonce.features.steps.functions import noting_calls
-from actonce.features.steps.identity import captured
 from actonce.integrations.pydantic_ai.keys import current_attempt
 from actonce.integrations.pydantic_ai.loops import on_handler_loop
 from actonce.integrations.pydantic_ai.state import deps_of
@@ -77,6 +73,16 @@ async def _call_once(run: RunContext[Any] | None, function: Callable[..., Any], 
     step = Step(NAME, key=current_attempt().next_key(run, NAME), returns=Any)
     outcome: dict[str, Any] = {}
     roots = {"outcome": outcome, **{name: getattr(run, name) for name in _RUN_FIELDS}}
+    error: ModelRetry | None = None
+
+    async def call() -> None:
+        nonlocal error
+        try:
+            outcome["result"] = await body()
+        except ModelRetry as retry:
+            outcome["retry"] = retry.message
+            error = retry
+
     if await on_handler_loop(lambda ctx: ctx.has_step(step)):
         changes = await on_handler_loop(lambda ctx: ctx.step(step, _constant, None))
         if changes is None:
@@ -84,12 +90,11 @@ async def _call_once(run: RunContext[Any] | None, function: Callable[..., Any], 
         for change in deps_of(run).watch.load({"changes": changes}, roots):
             change.apply()
     else:
-        with noting_calls() as calls:
-            changes = await _run_watched(run, function, body, roots)
-        if not calls.has_operation:
-            await on_handler_loop(lambda ctx: ctx.step(step, _constant, None if calls.has_write else changes))
+        watched = await deps_of(run).watch_call(function, call, roots)
+        if not watched.has_operation:
+            await on_handler_loop(lambda ctx: ctx.step(step, _constant, watched.changes))
     if "retry" in outcome:
-        raise outcome.get("error") or ModelRetry(outcome["retry"])
+        raise error or ModelRetry(outcome["retry"])
     return outcome["result"]
 
 
@@ -98,49 +103,6 @@ def _is_recorded(run: RunContext[Any]) -> bool:
     if context is None or context.in_step or run.partial_output or not current_attempt().has_run(run):
         return False
     return context.patched("actonce 0.5")
-
-
-async def _run_watched(
-    run: RunContext[Any], function: Callable[..., Any], body: Body, roots: dict[str, Any]
-) -> str | None:
-    """Fill the outcome. Returns the changes to the roots, or None if these would not replace the call."""
-    watch = deps_of(run).watch
-    outcome = roots["outcome"]
-    before = watch.snapshot(roots)
-    variables = _held_by(function)
-    held = watch.snapshot({"held": variables})
-    others = (len(watch.started), bool(watch.running))
-    error = None
-    try:
-        outcome["result"] = await body()
-    except ModelRetry as retry:
-        outcome["retry"] = retry.message
-        error = retry
-    changes = before.changes()
-    if error is not None:
-        outcome["error"] = error
-    is_rebound = list(map(id, variables)) != list(map(id, _held_by(function)))
-    targets = {id(change.target) for change in changes}
-    has_other_changes = is_rebound or any(id(change.target) not in targets for change in held.changes())
-    is_beside_tools = others != (len(watch.started), False)
-    has_outcome = id(outcome) in targets  # a client or a secret is left out
-    if has_other_changes or not has_outcome or (is_beside_tools and targets != {id(outcome)}):
-        return None
-    try:
-        dumped: str = before.dump(changes)
-    except Unstorable:
-        return None
-    return dumped
-
-
-def _held_by(function: Any) -> list[object]:
-    """What it can change besides its run: the variables of its closure, its object, the arguments of a `partial`."""
-    if isinstance(function, partial):
-        return [*function.args, *function.keywords.values(), *_held_by(function.func)]
-    if inspect.ismethod(function):
-        return [function.__self__, *_held_by(function.__func__)]
-    function = inspect.unwrap(function)
-    return captured(function) if inspect.isfunction(function) else [function]
 
 
 async def _constant(value: str | None) -> str | None:
