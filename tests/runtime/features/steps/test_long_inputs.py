@@ -64,7 +64,8 @@ def calls_in_identity(rounds):
         bot.crash()
         task.signal("go")
         task.result()
-    return sum(one.callcount for one in profile.getstats() if one.code.co_filename == identity.__file__)
+    in_python = (one for one in profile.getstats() if not isinstance(one.code, str))  # newer Pythons list C too
+    return sum(one.callcount for one in in_python if one.code.co_filename == identity.__file__)
 
 
 def test_ten_times_the_rounds_take_ten_times_the_calls():
