@@ -107,7 +107,7 @@ class Channel(ABC):
 
         def register(handler: Handler) -> Handler:
             declare_task(taking(handler, merge=merge, interrupt=interrupt))
-            self._declare_source(guard=options.get("guard", "available"))
+            self._declare_source(guard=self._agent.tasks[self.name].guard)
             if self._typing is not None:
                 self._declare_presence(self._typing if shows_typing else None)
             return handler

@@ -55,7 +55,7 @@ class TaskOptions(TypedDict):
     on_changed: OnChanged
     placement: str
     stand_in_after: Duration | None
-    guard: GuardName
+    guard: GuardName | None
     executor: ExecutorName
 
 
@@ -95,6 +95,10 @@ class TaskSpec:
     interrupt: Callable[[Any], object] | None = None
     """Whether a payload cancels the running turn of its conversation."""
     concurrency: Concurrency | None = None
+    is_exact: bool = field(default=False, kw_only=True)
+    """Whether its agent has `replay="exact"`."""
+    stripped_guard: GuardName | None = field(default=None, kw_only=True)
+    """The guard that it has in production, where a test runs it without one."""
     _source: HandlerSource | None = field(default=None, repr=False, compare=False, kw_only=True)
     """An argument, so that a copy does not read the file again."""
     _types: FunctionTypes = field(init=False, repr=False, compare=False)
@@ -108,6 +112,11 @@ class TaskSpec:
         """The text of the handler's file, as it was at the declaration."""
         assert self._source is not None
         return self._source
+
+    @property
+    def declared_guard(self) -> GuardName:
+        """The guard that the program gave it, also in a test."""
+        return self.stripped_guard or self.guard
 
     @property
     def payload_type(self) -> Any:
@@ -135,6 +144,11 @@ _RECLAIM_SPEC = TaskSpec(
     guard="majority",
     on_changed="keep",
 )
+
+
+def _check_guard(guard: object) -> None:
+    if guard not in GUARDS:
+        raise ConfigError(f"guard={guard!r}: use {' or '.join(map(repr, GUARDS))}")
 
 
 def _check_handler(kind: str, handler: Callable[..., Any]) -> None:
@@ -172,9 +186,16 @@ class Agent(SourceDeclarations, MergeDeclarations):
     lock_tls: Tls | None = field(default=None, repr=False, kw_only=True)
     chats: dict[str, ChatSpec] = field(default_factory=dict, kw_only=True)
     hooks: list[Hook] = field(default_factory=list, kw_only=True)
+    guard: GuardName = field(default="available", kw_only=True)
+    """The guard of every task, schedule, poll, merge and channel that names none: see `task`."""
+    replay: Literal["lenient", "exact"] = field(default="lenient", kw_only=True)
+    """With "exact", a task stops if a replay would make a post, an effect or a child differently, or leave one out."""
 
     def __post_init__(self) -> None:
         check_name("an agent", self.name)
+        _check_guard(self.guard)
+        if self.replay not in ("lenient", "exact"):
+            raise ConfigError(f"replay={self.replay!r}: use 'exact' or 'lenient'")
 
     def payload_type(self, kind: object) -> Any:
         """`TaskSpec.payload_type` of a kind that can be submitted, and otherwise None."""
@@ -200,7 +221,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         placement: str = "spread",
         stand_in_after: Duration | None = None,
         example: object = None,
-        guard: GuardName = "available",
+        guard: GuardName | None = None,
         retention: Duration | None = None,
         conversation: KeyFunction | None = None,
         conversation_idle: Duration | None = None,
@@ -239,6 +260,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             guard: what happens in a partition that outlasts the takeover grace. "available": each side acts, once.
                 "majority": only a side with a majority of the roster acts (`actonce roster`); the other waits.
                 "fenced": only the side to which the lock service gave the task acts (`Agent.lock`); the other waits.
+                By default it is the agent's guard, which is "available" unless `Agent(name, guard=...)` names another.
             retention: how long a task's outcome and key are kept, such as "1h" or "30d"; 7 days by default. Submitting
                 the key again within that time returns that outcome; later it creates a new task.
             conversation: a function from the payload to a key: text, an integer or a UUID. Tasks with the same key are
@@ -339,7 +361,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         on_changed: OnChanged,
         placement: str,
         stand_in_after: Duration | None,
-        guard: GuardName,
+        guard: GuardName | None,
         executor: ExecutorName = "inline",
         **more: Any,
     ) -> Callable[[Handler], Handler]:
@@ -352,8 +374,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
             raise ConfigError(f"on_doubt={on_doubt!r}: use 'resend', 'skip' or 'ask'")
         if on_changed not in ("fail", "hold", "restart", "keep", "adapt"):
             raise ConfigError(f"on_changed={on_changed!r}: use 'adapt', 'fail', 'hold', 'restart' or 'keep'")
-        if guard not in GUARDS:
-            raise ConfigError(f"guard={guard!r}: use {' or '.join(map(repr, GUARDS))}")
+        guard = self.guard if guard is None else guard
+        _check_guard(guard)
         if executor not in ("inline", "process"):
             raise ConfigError(f"executor={executor!r}: use 'inline' or 'process'")
         timeout_s = None if timeout is None else parse_duration_s(timeout)
@@ -377,6 +399,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 stand_in_after_s=wait_s,
                 on_changed=on_changed,
                 executor=executor,
+                is_exact=self.replay == "exact",
                 **more,
             )
             return handler
@@ -397,7 +420,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         on_changed: OnChanged = "fail",
         placement: str = "spread",
         stand_in_after: Duration | None = None,
-        guard: GuardName = "available",
+        guard: GuardName | None = None,
         executor: ExecutorName = "inline",
     ) -> Callable[[Handler], Handler]:
         """Run the decorated function once for each occurrence of a cron line, however many replicas there are.
@@ -444,7 +467,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         on_changed: OnChanged = "fail",
         placement: str = "spread",
         stand_in_after: Duration | None = None,
-        guard: GuardName = "available",
+        guard: GuardName | None = None,
         executor: ExecutorName = "inline",
     ) -> Callable[[Handler], Handler]:
         """Like `cron`, at every multiple of `period` since 1970. The period is whole seconds, such as 30 or "5m"."""

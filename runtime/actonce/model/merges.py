@@ -52,7 +52,7 @@ class MergeDeclarations:
         timeout: Duration | None = "1m",
         placement: str = "spread",
         stand_in_after: Duration | None = None,
-        guard: str = "available",
+        guard: str | None = None,
     ) -> Callable[[Function], Function]:
         """Call the decorated `merge(ctx, conflict)` once for each conflict in registers whose name fits `pattern`.
 

@@ -128,7 +128,7 @@ class SourceDeclarations:
         timeout: Duration = "1m",
         placement: str = "spread",
         stand_in_after: Duration | None = None,
-        guard: str = "available",
+        guard: str | None = None,
     ) -> Callable[[Function], Function]:
         """Call the decorated `poll(ctx, cursor)` every `period`, on one replica at a time; the others stand by.
 

@@ -99,6 +99,7 @@ class Harness:
             sources={},
             polls={},
             locks=None,
+            guard="available",
         )
         for name, sink in self._sinks.items():
             adapted.sink(name, sink)
@@ -306,4 +307,4 @@ def _on_one_replica(spec: TaskSpec) -> TaskSpec:
     if spec.kind == RECLAIM:
         return spec
     placement = spec.placement if spec.placement.way is Way.LOCAL else SPREAD
-    return replace(spec, guard="available", placement=placement, stand_in_after_s=0.0)
+    return replace(spec, guard="available", stripped_guard=spec.guard, placement=placement, stand_in_after_s=0.0)

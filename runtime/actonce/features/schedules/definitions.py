@@ -213,8 +213,8 @@ def _check_kind(agent: Agent, kind: object, conversation: str) -> None:
     home = agent.tasks.get(split_conversation(conversation)[0])
     if home is None:
         raise ConfigError(f"conversation={conversation!r}: write KIND/KEY, with one of the kinds {kinds}")
-    if (spec.guard, spec.placement) != (home.guard, home.placement):
+    if (spec.declared_guard, spec.placement) != (home.declared_guard, home.placement):
         raise ConfigError(
             f"{kind!r} cannot run in a conversation of {home.kind!r}: use a kind that is also declared with "
-            f"guard={home.guard!r} and placement={str(home.placement)!r}"
+            f"guard={home.declared_guard!r} and placement={str(home.placement)!r}"
         )

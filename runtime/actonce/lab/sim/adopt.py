@@ -45,6 +45,8 @@ class Adopted:
             merges=dict(self.agent.merges),
             locks=self.agent.locks,
             hooks=own.hooks if len(own.hooks) == len(self.agent.hooks) else self.agent.hooks,
+            guard=self.agent.guard,
+            replay=self.agent.replay,
         )
         for name, sink in self.agent.sinks.items():
             agent.sinks[name] = FeedSink(feed, world, can_lookup=sink.can_lookup, dedupe_window_s=sink.dedupe_window_s)
