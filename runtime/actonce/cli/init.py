@@ -18,7 +18,9 @@ import os
 
 from actonce import Agent, Context
 
-agent = Agent("bot")
+# If the network splits the replicas, each side answers. With three or more, guard="majority" lets only the larger side
+# go on, so nothing is done twice. With two, it would stop the bot whenever one of them is down.
+agent = Agent("bot", replay="exact")
 agent.chat("reply", history="client")  # for OpenAI's, Vercel's and AG-UI's clients
 
 
