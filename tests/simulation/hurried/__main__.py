@@ -1,0 +1,49 @@
+"""Count how 30 handlers that were written in a hurry fare in a replay: `python -m tests.simulation.hurried`.
+
+A language model wrote the handlers in `bots/` and their oracles, having read only the README, the tutorial and the
+guides to waiting and testing. They are no sample of real users' code. Many are unsafe: do not correct them.
+
+right          The task succeeded as the oracle says it should.
+stopped        The task failed or was held.
+wrong, told    It succeeded wrongly, but the developer's first strict test had failed or logged a warning.
+wrong, untold  It succeeded wrongly, and that test had passed in silence.
+"""
+
+import argparse
+from collections import Counter
+
+from tests.simulation.hurried.stories import STORIES
+from tests.simulation.hurried.verdicts import CLASSES, MODES, judge
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("names", nargs="*", metavar="HANDLER", help="run only these, and show what each run gave")
+    names = parser.parse_args().names
+    if unknown := set(names) - {story.name for story in STORIES}:
+        parser.error(f"no such handler: {', '.join(sorted(unknown))}")
+    counts = {mode: Counter[str]() for mode in MODES}
+    row("", *MODES)
+    for story in STORIES:
+        if names and story.name not in names:
+            continue
+        verdicts = {mode: judge(story, mode) for mode in MODES}
+        row(story.name, *(verdict.label for verdict in verdicts.values()))
+        for mode, verdict in verdicts.items():
+            counts[mode][verdict.kind] += 1
+            counts[mode]["told needlessly"] += verdict.told_needlessly
+            if names:
+                print(f"  {mode}, first test: {verdict.told}")
+                print(f"  {mode}, uninterrupted: {verdict.uninterrupted}")
+                print(f"  {mode}, replayed: {verdict.replayed}")
+    print()
+    for kind in (*CLASSES, "told needlessly"):
+        row(kind, *(counts[mode][kind] for mode in MODES))
+
+
+def row(*cells: object) -> None:
+    print("".join(f"{cell!s:22}" for cell in cells).rstrip())
+
+
+if __name__ == "__main__":
+    main()
