@@ -150,6 +150,8 @@ class Actions:
         if operation.id in self._keys and not is_repeat:
             raise KeyReused(f"effect {operation.id!r} was already posted by this handler: give each post its own key")
         self._keys[operation.id] = inside.get()
+        if replay.approvals is not None:
+            replay.approvals.posted(operation)
         packed = operation.body
         if is_stamping(target):
             packed = services.values.pack("the body", target.stamped(unpack_value(packed), services.world.wall()))
@@ -224,6 +226,9 @@ class Actions:
         def add(stored: bytes, reply: Callable[[int], None]) -> None:
             check_run(self._run)
             services.inbox.check_begun(kind)
+            is_guarded = self._run.spec.declared_guard != "available"
+            if is_guarded and services.agent.tasks[kind].declared_guard == "available":
+                services.steps.warn_of_unguarded_child(self._run, kind)
             if terms.with_parent:
                 services.children.check_attachable()
             reply(services.inbox.add(task, kind, stored, replace(terms, parent=self._run.task)))

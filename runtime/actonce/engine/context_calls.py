@@ -84,6 +84,7 @@ class Calls:
                 record_passage=self._record_passage,
                 has_answer=partial(services.for_waits.waits.has_wakeup, run),
                 questions=self.steps.replay.questions,
+                history=self.steps.replay.history,
             )
             if services.values.blobs.keeps_notes:
                 self.steps.call_log = UsageLog(services.world.now, self._write_note, records_inputs=run.records_inputs)

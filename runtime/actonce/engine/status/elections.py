@@ -62,6 +62,12 @@ def degraded(engine: Engine) -> list[str]:
         )
     if version is None:
         return facts
+    replicas = {*version.names, *electorate.declared, *(member.name for member in engine.membership.view.members)}
+    if guarded and len(version.voters) == len(replicas) == 2:
+        facts.append(
+            f"only {' and '.join(version.names)} vote. Tasks of {', '.join(guarded)} wait whenever either is down. "
+            "Add a third voter, with --witness if it is to run no tasks."
+        )
     if electorate.can_decide:  # else every change would be refused
         facts += _wanted_changes(engine, version)
     founders = roster.founders(engine.ledger.state.rosters)

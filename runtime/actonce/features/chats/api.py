@@ -14,6 +14,7 @@ from actonce.features.chats.events import ChatEvent, read_event, wait_marker
 from actonce.features.chats.passages import Passage, Recording, pack_passage, passage_notes
 from actonce.features.chats.questions import CUT, DEFAULT_QUESTION, Question, bounded, notes_in, wait_subject
 from actonce.features.replay.contents import numbers_in
+from actonce.features.replay.history import History
 from actonce.features.replay.operations import Divergence
 from actonce.features.replay.questions import Questions
 from actonce.features.replay.recorded import is_approval
@@ -38,8 +39,15 @@ class Asking:
         record_passage: Callable[[int, bytes], None],
         has_answer: Callable[[OpenWait], bool],
         questions: Questions,
+        history: History,
     ) -> None:
         """`has_answer` and `record` run on the engine thread. `record` is told whether an event states the question."""
+        self._voided: dict[int, Question] = {}
+        """By number, the questions of this run's side of a partition, if one of them is asked again."""
+        if history.asked_again:
+            claims = {(step.epoch, step.author) for step in history.lineage}
+            own = (step for step in steps if (step.base_epoch, step.author) in claims)
+            self._voided = {question.number: question for _, question in notes_in(own, Question)}
         self._chat = chat
         self._emit = emit
         self._record = record
@@ -110,6 +118,9 @@ class Asking:
             self._passage = Recording()
             self._emit(wait_marker(self._count))
         is_announced = "question" in announced or "name" in announced
+        earlier = self._voided.get(question.number)
+        if earlier and question.said in earlier.said and (earlier.asks_the_same(question) or not is_announced):
+            question = earlier  # a replay lacks what finished steps have said
         return replace(
             spec,
             on_entry=partial(self._enter, question, is_announced),

@@ -15,7 +15,7 @@ from actonce.core.errors import PayloadInvalid, PayloadTooLarge
 from actonce.core.values.payloads import pack_payload
 from actonce.features.chats.events import PARAGRAPH, ChatEvent, Draft
 from actonce.features.chats.questions import FIELD_CHARS_MAX, bounded
-from actonce_crdt import Note, Step, pack_value, read_note, unpack_value
+from actonce_crdt import Note, Step, order, pack_value, read_note, unpack_value
 
 NOTE_BYTES_MAX = 64 * 1024
 SHORT_FIELD_CHARS = 200
@@ -123,9 +123,9 @@ def _packed(passage: Passage, text_chars: int, field_chars: int, tools_max: int)
 
 
 def passage_notes(steps: Iterable[Step]) -> dict[int, bytes]:
-    """By number. That of the latest run counts."""
+    """By number. That of the latest run counts, and after a partition that of the side whose steps count."""
     notes = [step for step in steps if read_note(step)[0] is Note.STREAMED]
-    notes.sort(key=lambda step: (step.base_epoch, step.stamp))
+    notes.sort(key=lambda step: (step.base_epoch, order(step.task, step.author), step.stamp))
     return {int(read_note(step)[1]): step.result for step in notes}
 
 

@@ -43,6 +43,12 @@ from actonce_crdt import (
 SCHEDULE_CHANGES = ("ctx.schedule ", "ctx.unschedule ")
 
 
+def packed_record(step: Step) -> bytes:
+    """The record of an operation that this entry holds, for `Record.unpack`; empty if it holds none."""
+    note, _, before = read_note(step)
+    return step.result if note is Note.BEGAN else b64decode(before.partition(RECORD_MARK)[2])
+
+
 class History:
     """The entries of one task, as they were when a run began."""
 
@@ -141,6 +147,11 @@ class History:
         if outcome is None:
             return self.ended.get(label, NOW)
         return self.ended.get(label, outcome.moment) if outcome.raised else outcome.moment
+
+    def has_gone_on_after(self, label: str) -> bool:
+        """Whether an earlier run has got the outcome of this call, and has begun another operation since."""
+        last = next(reversed(self.records.values()), None)
+        return last is not None and last.began > self.end_of(label)
 
     def ends_of_waits(self) -> list[tuple[Moment, str]]:
         """The boundaries of the segments, the latest first."""
@@ -241,14 +252,15 @@ class History:
         by_claim: dict[str, dict[ClaimId, Record]] = defaultdict(dict)
         began: dict[str, Moment] = {}
         for step in steps:
-            note, subject, before = read_note(step)
+            subject = read_note(step)[1]
             claim = (step.epoch or step.base_epoch, step.author)
             if step.epoch != LOOSE_EPOCH and step.key not in inherited:
                 abandoned.add(claim)
-            if packed := step.result if note is Note.BEGAN else b64decode(before.partition(RECORD_MARK)[2]):
+            if packed := packed_record(step):
                 record = by_claim[subject][claim] = Record.unpack(subject, packed, moment_of(step))
                 record.began = began.setdefault(subject, record.began)
                 record.is_provisional = claim in abandoned
+                record.is_of_other_side = claim in abandoned and record.ran > self.rewound
                 self.statements.add(record.statement)
                 if self._source is not None and not record.app and record.version == self._source.verbatim_version:
                     record.version = self._source.version

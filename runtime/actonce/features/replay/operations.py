@@ -24,8 +24,8 @@ class Answer(NamedTuple):
     """For a signal, the key of its entry."""
     labels: Sequence[str]
     """The steps of the wait, from its own label to that of the outcome."""
-    post: str = ""
-    """The key under which the question was sent last; "" for an event."""
+    posts: Sequence[str] = ()
+    """The keys under which the posts of the question were sent last, in their order; none for an event."""
 
 
 class Divergence(Exception):

@@ -107,6 +107,8 @@ class Questions:
             raise self._matcher.mistake(self._asked_before[posts[-1]])
         self._asked.update(post.id for post in posts[-1:])
         differing = [one for one in posts if one.record and one.record.has_acted and not one.has_input_of(one.record)]
+        if is_for_approval(wait):  # `partitions.py` judges these
+            differing = [one for one in differing if one.record and not one.record.is_of_other_side]
         self._differing[wait.id] = differing
         question = self._question_among(posts, wait) if is_for_approval(wait) else None
         change = None
@@ -251,7 +253,7 @@ class Questions:
         """What starts the handler again without this answer. None if an action or a wait has followed that."""
         if any(one.has_acted or one.group.type == WAIT for one in self._records_after(answer)):
             return None
-        void = answer._replace(post="" if post is None else self._history.current_key(post.id))
+        void = answer._replace(posts=[] if post is None else [self._history.current_key(post.id)])
         return Divergence(f"a deploy has changed the question of {answer.labels[0]!r}", voids=void, is_accepted=True)
 
     def check_action(self, action: Operation) -> None:

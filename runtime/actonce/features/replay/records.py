@@ -110,6 +110,8 @@ class Record:
     has_outcome: bool = False
     is_provisional: bool = False
     """It followed an outcome that the handler may not get again, such as a released error."""
+    is_of_other_side: bool = False
+    """The other side of a partition has made it, after steps of its own."""
     round: str = ""
     """The id of the last operation before it that is no post."""
     sealed_by: Record | None = None

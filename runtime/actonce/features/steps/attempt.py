@@ -22,6 +22,7 @@ from actonce.features.replay.labels import Labels
 from actonce.features.replay.matching import CANCEL, Matcher
 from actonce.features.replay.operations import Divergence, Operation
 from actonce.features.replay.order import DeliveryOrder, Ticket
+from actonce.features.replay.partitions import Approvals
 from actonce.features.replay.questions import VOID_VERSION, Questions, is_for_approval
 from actonce.features.replay.reads import Reads
 from actonce.features.replay.recorded import BEGINNING, NOW, SUBSTEP, Moment
@@ -99,6 +100,12 @@ class Replay:
         self.labels = Labels(self.history, waived_epoch=self.waived_epoch, keeps_results=keeps_results)
         may_ask_again = run.spec.on_changed != "hold" and mesh_version >= VOID_VERSION
         self.questions = Questions(self.history, self.matcher, may_ask_again=may_ask_again)
+        self.approvals: Approvals | None = None
+        """None under a guard, where only one side of a partition asks."""
+        if run.spec.guard == "available":
+            self.approvals = Approvals(
+                self.history, may_ask_again=mesh_version >= VOID_VERSION, is_exact=run.spec.is_exact
+            )
         self.reads = Reads(self.history, reopened_epoch=run.reopened_epoch)
         self.order = DeliveryOrder(bridge.world.runner.loop, self._earliest_delivery_s)
         self.divergence: Divergence | None = None
@@ -340,6 +347,8 @@ class Replay:
         if reads and (wait.record is None or not wait.record.has_outcome):
             self.note(Note.READ, wait.id, reads)
         self.questions.begins(wait)
+        if self.approvals is not None and wait.is_question:
+            self.approvals.begins(wait, is_for_approval=is_for_approval(wait))
         if not self.history.is_empty:
             self.matcher.settle_other_words(are_excused=not is_for_approval(wait))
             with self.checking():

@@ -299,6 +299,17 @@ class Steps:
             log.warning("%s", line)
             self._tell_operator(line)
 
+    def warn_of_unguarded_child(self, run: Run, kind: str) -> None:
+        """Log, once for each two kinds, that a guarded task starts a task without a guard."""
+        if (run.spec.kind, kind) not in self._warned and len(self._warned) < WARNINGS_MAX:
+            self._warned.add((run.spec.kind, kind))
+            line = (
+                f"{run.spec.kind!r} has a guard, but its child {kind!r} has none, so both sides of a partition may run "
+                f"the child: declare it with guard={run.spec.declared_guard!r}, or give Agent(...) that guard"
+            )
+            log.warning("%s", line)
+            self._tell_operator(line)
+
     def forget(self, run: Run) -> None:
         """The run has ended."""
         self._loose_numbers.pop(run, None)

@@ -22,6 +22,7 @@ from actonce.core.times import LATEST_S, read_time_s
 from actonce.core.values.typed import unpack_typed
 from actonce.core.world import RunAsync
 from actonce.features.replay.operations import Answer
+from actonce.features.replay.partitions import Approvals, Asked, OtherSide
 from actonce.features.replay.recorded import IN_BRANCH
 from actonce.features.steps.api import StepRunner, inside
 from actonce.features.steps.calls import origin
@@ -186,7 +187,11 @@ class WaitRunner:
                 except PayloadInvalid as misfit:
                     error = misfit
                 else:
-                    self._check_answer(spec, wait, Answer(spec.name, outcome[0], labels), is_denial=value is False)
+                    answer = Answer(spec.name, outcome[0], labels)
+                    approvals = self._steps.replay.approvals
+                    if approvals is not None and (asked := approvals.take(answer)) and value is not False:
+                        await call(partial(self._check_other_side, approvals, asked, answer))
+                    self._check_answer(spec, wait, answer, is_denial=value is False)
                     return value
             elif spec.source == SLEEP:
                 return None
@@ -198,6 +203,17 @@ class WaitRunner:
             if not self.run.reopened or not await call(partial(self._may_repeat, wait, keyed_name(entry))):
                 self._steps.replay.questions.stands(place)
                 raise error
+
+    async def _check_other_side(self, approvals: Approvals, asked: Asked, answer: Answer) -> None:
+        """Raise `StepsChanged` if the yes may be for what the other side of a partition has asked."""
+        services = self._services
+        replay = self._steps.replay
+        with replay.order.busy():
+            other_side: OtherSide | None = await services.ask(lambda reply: reply(services.waits.other_side(self.run)))
+        if other_side is not None:
+            with replay.checking():
+                if warning := approvals.check_yes(asked, answer, other_side):
+                    replay.report(warning)
 
     def _check_answer(self, spec: WaitSpec, wait: OpenWait, answer: Answer, *, is_denial: bool) -> None:
         """Raise `StepsChanged` if the answer is to another question."""

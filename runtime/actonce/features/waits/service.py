@@ -18,6 +18,7 @@ from actonce.core.events import Event
 from actonce.core.settings import Settings
 from actonce.core.world import Cancel, World, nothing
 from actonce.features.replay.operations import Answer
+from actonce.features.replay.partitions import OtherSide
 from actonce.features.steps.service import Steps
 from actonce.features.waits.holds import Holds
 from actonce.features.waits.void_answers import write_void_answer
@@ -29,7 +30,7 @@ from actonce.tasks.control_state import ActiveControls
 from actonce.tasks.executor import Executor
 from actonce.tasks.sleepers import DEPLOY, Sleepers
 from actonce.tasks.turn_passing import EARLIER_TURN, OTHER_TURNS
-from actonce_crdt import AFTER_MAX, BlobRef, Condition, Json, Step, Waiting, pack_value
+from actonce_crdt import AFTER_MAX, LOOSE_EPOCH, BlobRef, Condition, Intent, Json, Step, Waiting, lineage, pack_value
 
 WAITS_VERSION = 2
 SLEEP = "sleep"
@@ -251,6 +252,17 @@ class Waits:
     def void_answer(self, run: Run, void: Answer) -> None:
         """Have the next run ask a question again."""
         write_void_answer(self._steps, self._ledger.view_of(run.task), run, void)
+
+    def other_side(self, run: Run) -> OtherSide | None:
+        """What the other side of a partition has done with the task, as far as is known here. None for nothing."""
+        view = self._ledger.view_of(run.task)
+        steps = view.steps_of(run.task)
+        inherited = lineage(steps, (run.epoch, self._steps.author))
+        if len(inherited) == sum(step.epoch != LOOSE_EPOCH for step in steps):
+            return None
+        intents = [intent for key in view.effects_of(run.task) if (intent := view.effects[key].intent) is not None]
+        losing = [one for intent in intents for one in view.evidence(intent) if isinstance(one, Intent)]
+        return OtherSide(steps, inherited, [*intents, *losing])
 
     def will_unload(self, task: str) -> bool:
         """Whether the task's handler has only durable waits, and is unloaded if nothing else happens."""

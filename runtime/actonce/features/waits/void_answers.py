@@ -1,4 +1,4 @@
-"""The signals that no longer count, because a deploy has changed the question that they answered.
+"""The signals that no longer count, because a deploy or a partition has changed the question that they answered.
 
 They are those from the answer that was voided, up to the sending of the new question.
 """
@@ -30,10 +30,11 @@ class _Voided(msgspec.Struct, frozen=True, kw_only=True):
 def write_void_answer(steps: Steps, view: State, run: Run, void: Answer) -> None:
     """Write, in one update, what makes the next run send the question and begin its wait again."""
     answer = view.signals.get(str(void.key))
-    voided = _Voided(since=0 if answer is None else answer.stamp, post=void.post and f"{void.post}+")
+    question = f"{void.posts[-1]}+" if void.posts else ""
+    voided = _Voided(since=0 if answer is None else answer.stamp, post=question)
     steps.write_note(run, Note.VOIDED, void.signal, pack_value(msgspec.to_builtins(voided)))
-    if void.post:
-        steps.write_note(run, Note.REPEATED, void.post, b"")
+    for post in void.posts:
+        steps.write_note(run, Note.REPEATED, post, b"")
     steps.run_again(run, void.labels)
 
 

@@ -1,0 +1,170 @@
+"""Finds an approval that two sides of a partition have asked differently, so that a yes could be for either. Pure.
+
+A task goes on with the steps of one side. The other side is known by its claims, whose steps the run does not inherit.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from actonce.features.replay.history import History, packed_record
+from actonce.features.replay.operations import ASK_AGAIN, Answer, Divergence, Operation
+from actonce.features.replay.recorded import BEGINNING, Moment, moment_of
+from actonce.features.replay.records import ACTIONS, Record
+from actonce_crdt import LOOSE_EPOCH, ClaimId, Intent, Note, Step, read_note, unpack_value
+
+
+class Posted(NamedTuple):
+    """A post that the run has come to, whoever has sent it."""
+
+    id: str
+    sink: str
+    input: bytes
+    is_foreign: bool
+    """The record that counts is the other side's, so the run's own content may never have been sent."""
+
+
+class Asked(NamedTuple):
+    """An approval of the run."""
+
+    wait: Operation
+    posts: list[Posted]
+    """The posts of its branch since the previous question."""
+
+    @property
+    def question(self) -> list[Posted]:
+        """The post directly before the wait, last, and the earlier posts to its sink."""
+        if not self.posts or self.posts[-1].id != self.wait.position.after:
+            return []
+        return [post for post in self.posts if post.sink == self.posts[-1].sink]
+
+
+class OtherSide:
+    """What a task has done under the claims whose steps were abandoned."""
+
+    def __init__(self, steps: Iterable[Step], lineage: Sequence[Step], intents: Iterable[Intent]) -> None:
+        """
+        Args:
+            steps: all the task's `Step` entries, of which `lineage` are those that the run uses.
+            intents: also those that have lost to another claim's.
+        """
+        self._senders: dict[str, set[ClaimId]] = defaultdict(set)
+        for intent in intents:
+            self._senders[intent.key.rstrip("+")].add((intent.epoch, intent.author))
+        inherited = {step.key for step in lineage}
+        rewound = max((moment_of(step) for step in lineage if read_note(step)[0] is Note.REWOUND), default=BEGINNING)
+        self._abandoned: dict[ClaimId, list[Step]] = defaultdict(list)
+        self._records: dict[ClaimId, dict[str, Record]] = defaultdict(dict)
+        self._said: dict[tuple[ClaimId, str], str] = {}
+        """(claim, signal) -> what a chat's turn has streamed before its latest question."""
+        self._asked_again: Moment = BEGINNING
+        for step in sorted(steps, key=moment_of):
+            note, subject, _ = read_note(step)
+            claim = (step.epoch or step.base_epoch, step.author)
+            if step.epoch != LOOSE_EPOCH and step.key not in inherited and moment_of(step) > rewound:
+                self._abandoned[claim].append(step)
+            if packed := packed_record(step):
+                self._records[claim][subject] = Record.unpack(subject, packed, moment_of(step))
+            elif note is Note.ASKED:
+                question = unpack_value(step.result)
+                self._said[claim, question.get("signal", "")] = question.get("said", "")
+            elif note is Note.VOIDED:
+                self._asked_again = moment_of(step)
+
+    def _open_records(self, subject: str) -> Iterator[tuple[ClaimId, Record]]:
+        """The other side's records of an operation, unless a question was asked again since."""
+        for claim in self._abandoned:
+            record = self._records[claim].get(subject)
+            if record is not None and record.began > self._asked_again:
+                yield claim, record
+
+    def _has_own_steps(self, claim: ClaimId, record: Record) -> bool:
+        """Whether the claim had recorded a result before this operation that the run does not use."""
+        return moment_of(self._abandoned[claim][0]) < record.began
+
+    def has_sent_otherwise(self, post: Posted) -> bool:
+        """Whether the other side has sent this post with other content.
+
+        After a plain takeover it may differ by the time alone, but the successor makes no record of its own.
+        """
+        senders = [claim for claim in self._senders[post.id.rstrip("+")] if post.id in self._records[claim]]
+        return any(
+            claim in senders and (len(senders) > 1 or self._has_own_steps(claim, record))
+            for claim, record in self._open_records(post.id)
+            if record.input != post.input
+        )
+
+    def has_asked_otherwise(self, asked: Asked, signal: str) -> bool:
+        """Whether the other side has shown other posts, another approval event, or other text in a chat."""
+        wait = asked.wait
+        event = wait.event or (wait.record is not None and wait.record.event)
+        said = [text for (claim, name), text in self._said.items() if name == signal and claim not in self._abandoned]
+        for claim, record in self._open_records(wait.id):
+            is_other_event = bool(event and record.event) and event != record.event
+            is_other_text = bool(said) and self._said.get((claim, signal), said[-1]) != said[-1]
+            follows_other_post = bool(asked.question) and record.position.after != wait.position.after
+            if is_other_event or (self._has_own_steps(claim, record) and (is_other_text or follows_other_post)):
+                return True
+        return any(map(self.has_sent_otherwise, asked.question))
+
+    def has_acted_on(self, label: str) -> bool:
+        """Whether the other side has got an answer, in the step with this label, and has acted since."""
+        answered = [moment_of(step) for steps in self._abandoned.values() for step in steps if step.name == label]
+        records = (record for claim in self._abandoned for record in self._records[claim].values())
+        return bool(answered) and any(one.group.type in ACTIONS and one.began > min(answered) for one in records)
+
+
+class Approvals:
+    """The approvals of one run of an unguarded task, from their questions to their answers."""
+
+    def __init__(self, history: History, *, may_ask_again: bool, is_exact: bool) -> None:
+        self._history = history
+        self._may_ask_again = may_ask_again
+        self._is_exact = is_exact
+        self._posts: dict[str, list[Posted]] = defaultdict(list)
+        """Branch -> its posts since its last question."""
+        self._open: dict[str, Asked] = {}
+
+    def posted(self, post: Operation) -> None:
+        """The run has come to a post, which has its id."""
+        is_foreign = post.record is not None and post.record.is_of_other_side
+        self._posts[post.position.branch].append(Posted(post.id, post.group.target, post.input, is_foreign))
+
+    def begins(self, wait: Operation, *, is_for_approval: bool) -> None:
+        """The run has come to a wait for an answer."""
+        branches = (branch for branch, posts in self._posts.items() if posts[-1].id == wait.position.after)
+        posts = self._posts.pop(next(branches, wait.position.branch), [])
+        if is_for_approval:
+            self._open[wait.id] = Asked(wait, posts)
+
+    def take(self, answer: Answer) -> Asked | None:
+        """The approval that this answer ends. None if it ends another wait, or an earlier run has gone on with it."""
+        asked = self._open.pop(answer.labels[0], None)
+        return None if self._history.has_gone_on_after(answer.labels[-1]) else asked
+
+    def check_yes(self, asked: Asked, answer: Answer, other_side: OtherSide) -> str:
+        """Return a warning if the yes may be for other content, but counts; otherwise "".
+
+        Raises:
+            Divergence: the question is asked again, or the task stops.
+        """
+        if other_side.has_acted_on(answer.labels[-1]):
+            return ""
+        why = f"two sides of a partition have asked {asked.wait.id!r} differently"
+        differing = [post for post in asked.posts if other_side.has_sent_otherwise(post)]
+        if other_side.has_asked_otherwise(asked, answer.signal):
+            if self._may_ask_again:
+                posts = [post for post in asked.question if post in differing or post is asked.posts[-1]]
+                void = answer._replace(posts=[self._history.current_key(post.id) for post in posts])
+                raise Divergence(why, voids=void, is_accepted=True)
+        elif differing:
+            why = f"two sides of a partition have sent {differing[0].id!r} differently, before {asked.wait.id!r}"
+        else:
+            return ""
+        if self._is_exact or any(post.is_foreign for post in differing):
+            raise Divergence(f"{why}, and the yes could be for either: {ASK_AGAIN}")
+        return (
+            f"{why}, and the yes has counted for one side. Post the question directly before its wait, or add a guard"
+        )
