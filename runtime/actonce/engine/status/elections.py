@@ -13,6 +13,7 @@ from actonce_crdt import Grant, TaskState
 
 RESTORE = "Restart the missing voters or restore the network."
 RECOVER = "If they are lost for good, run `actonce roster recover`."
+THIRD_VOTER = "Two voters stop when either stops, so add a third, with --witness if it is to run no tasks."
 
 
 def is_ready(engine: Engine) -> bool:
@@ -49,6 +50,7 @@ def degraded(engine: Engine) -> list[str]:
             facts[0] += f": {waiting} {'task waits' if waiting == 1 else 'tasks wait'} for a majority"
         facts[0] += f". Tasks that need a majority cannot start here. {RESTORE}"
         facts[0] += f" {RECOVER}" if is_stuck else ""
+        facts[0] += f" {THIRD_VOTER}" if version is not None and len(version.voters) == 2 else ""
     elif version is not None and is_stuck:
         facts.append(f"too few voters have taken up roster {version.number}. No claim is granted. {RESTORE} {RECOVER}")
     if engine.autopilot.is_joining and engine.copies.is_complete:
@@ -62,12 +64,6 @@ def degraded(engine: Engine) -> list[str]:
         )
     if version is None:
         return facts
-    replicas = {*version.names, *electorate.declared, *(member.name for member in engine.membership.view.members)}
-    if guarded and len(version.voters) == len(replicas) == 2:
-        facts.append(
-            f"only {' and '.join(version.names)} vote. Tasks of {', '.join(guarded)} wait whenever either is down. "
-            "Add a third voter, with --witness if it is to run no tasks."
-        )
     if electorate.can_decide:  # else every change would be refused
         facts += _wanted_changes(engine, version)
     founders = roster.founders(engine.ledger.state.rosters)

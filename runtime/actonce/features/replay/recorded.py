@@ -263,7 +263,8 @@ def describe_step(step: Step) -> str:
         case Note.REPEATED:
             return f"was told to repeat {label}"
         case Note.VOIDED:
-            return f"asks again, since a deploy or a partition changed the question: send {label!r} again, with any key"
+            why = "a partition or a deploy has changed the question"
+            return f"asks again, since {why}: send {label!r} again, with any key"
         case Note.PATCHED:
             return f"chose the {'new' if unpack_value(step.result) else 'old'} code at patch {label!r}"
         case Note.THREAD_WROTE:
