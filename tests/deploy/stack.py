@@ -1,6 +1,7 @@
 """The services of a project's compose.yaml as local processes, with ports and folders for its names and volumes."""
 
 import contextlib
+import json
 import secrets
 import shutil
 import subprocess
@@ -17,15 +18,21 @@ REPLICAS = ("a", "b", "c")
 
 
 class Stack(contextlib.ExitStack):
-    """`variables` stand for the lines of .env. A replica's API key is its name."""
+    """`variables` stand for the lines of .env. A replica's API key is its name.
 
-    def __init__(self, project, folder, **variables):
+    `hosts` has the network namespace of each service, as a `Node` of the fault lab. Without it all are on 127.0.0.1.
+    """
+
+    def __init__(self, project, folder, hosts=None, **variables):
         super().__init__()
         self._project = project
         self._folder = folder
         self._variables = variables
         self._services = yaml.safe_load((project / "compose.yaml").read_text())["services"]
         self.ports = {name: free_port() for name in self._services}
+        self._hosts = hosts or {}
+        self.apps = [name for name, service in self._services.items() if "build" in service]
+        """The services that run the project's image."""
         self.url = f"http://127.0.0.1:{self.ports['caddy']}"
         self.processes = {}
         (folder / "secrets").mkdir(parents=True)
@@ -36,10 +43,13 @@ class Stack(contextlib.ExitStack):
         (self._folder / name).mkdir(exist_ok=True)
         return self._folder / name
 
+    def address(self, name):
+        return f"{self._host(name)}:{self.ports[name]}"
+
     def up(self, image):
-        for name in (*REPLICAS, "backend"):
+        for name in self.apps:
             self.start(name, image)
-        for name in (*REPLICAS, "backend"):
+        for name in self.apps:
             self.until_healthy(name, image)
         given = {name: self._local("caddy", value) for name, value in self._services["caddy"]["environment"].items()}
         homes = dict.fromkeys(("XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(self.volume("certificates")))
@@ -54,24 +64,31 @@ class Stack(contextlib.ExitStack):
     def run(self, name, image, *command):
         return run(*command, cwd=image.workdir, environment=self._environment(name, image))
 
+    def orders(self, image):
+        """The shop's receipts, read with the command of the project's README."""
+        return [json.loads(line) for line in self.run("shop", image, "python", "-m", "app.shop").splitlines()]
+
+    def is_ready(self, name):
+        return self.status(name, {"backend": "/api/health", "shop": "/health"}.get(name, "/readyz")) == 200
+
     def until_healthy(self, name, image):
         """Polling with the service's own check would start a Python each time, so that runs once, at the end."""
-        path = "/readyz" if name in REPLICAS else "/api/health"
         command = [self._local(name, word) for word in self._services[name]["healthcheck"]["test"][1:]]
-        environment = self._environment(name, image) | {"ACTONCE_AT": f"127.0.0.1:{self.ports[name]}"}
+        environment = self._environment(name, image) | {"ACTONCE_AT": self.address(name)}
 
         def is_healthy():
-            return self.status(name, path) == 200 and subprocess.call(command, env=environment, timeout=WAIT_S) == 0
+            return self.is_ready(name) and subprocess.call(command, env=environment, timeout=WAIT_S) == 0
 
         self.processes[name].until("health", is_healthy, WAIT_S)
 
     def status(self, name, path):
         with contextlib.suppress(httpx.TransportError):
-            url = f"http://127.0.0.1:{self.ports[name]}{path}"
+            url = f"http://{self.address(name)}{path}"
             return httpx.get(url, verify=False, trust_env=False, timeout=WAIT_S).status_code
 
     def _start(self, name, command, workdir, environment):
-        process = self.processes[name] = Child(name, self._folder / f"{name}.log", environment)
+        enter = self._hosts[name].enter if name in self._hosts else None
+        process = self.processes[name] = Child(name, self._folder / f"{name}.log", environment, enter)
         self.callback(lambda: print(f"--- {name}\n{process.tail()}"))  # pytest shows it if the test failed
         self.callback(process.close)
         process.start(command, cwd=workdir)
@@ -83,12 +100,15 @@ class Stack(contextlib.ExitStack):
         host = dict.fromkeys(("ACTONCE_NAME", "OPENAI_API_KEY"), service["hostname"]) if "hostname" in service else {}
         return image.environment() | self._variables | given | host
 
+    def _host(self, name):
+        return self._hosts[name].address if name in self._hosts else "127.0.0.1"
+
     def _local(self, name, text):
-        own = self.ports[name]
-        places = {"0.0.0.0:7420": f"127.0.0.1:{own}", "0.0.0.0": "127.0.0.1", "/run/secrets": self._folder / "secrets"}
-        places |= {f"{other}:7420": f"127.0.0.1:{self.ports[other]}" for other in REPLICAS}
-        places |= {"backend:8000": f"127.0.0.1:{self.ports['backend']}", ":8000": f":{own}", "=8000": f"={own}"}
-        for mount in self._services[name].get("volumes", ()) if name in REPLICAS else ():
+        own = self.address(name)
+        places = {"0.0.0.0:7420": own, "127.0.0.1:8000": own, "0.0.0.0": self._host(name)}
+        places |= {f"{other}:{7420 if other in REPLICAS else 8000}": self.address(other) for other in self.apps}
+        places |= {"=8000": f"={self.ports[name]}", "/run/secrets": self._folder / "secrets"}
+        for mount in self._services[name].get("volumes", ()) if name in self.apps else ():
             volume, path = mount.split(":")
             places[path] = self.volume(volume)
         for inside, here in places.items():

@@ -51,6 +51,44 @@ def test_containers_have_a_process_that_reaps_orphans():
     assert replicas["spec"]["template"]["spec"]["shareProcessNamespace"]
 
 
+def manifest(kind, name):
+    objects = yaml.safe_load_all((STARTER / "kubernetes.yaml").read_text())
+    return next(one["spec"] for one in objects if (one["kind"], one["metadata"]["name"]) == (kind, name))
+
+
+def test_pods_start_together_and_find_each_other_before_they_are_ready():
+    replicas = manifest("StatefulSet", "assistant")
+    assert replicas["podManagementPolicy"] == "Parallel"
+    assert manifest("Service", replicas["serviceName"])["publishNotReadyAddresses"]
+
+
+def test_a_pod_in_the_minority_leaves_the_service_and_is_not_restarted():
+    (replica,) = manifest("StatefulSet", "assistant")["template"]["spec"]["containers"]
+    readiness = replica["readinessProbe"]
+    assert (readiness["httpGet"]["path"], replica["livenessProbe"]["httpGet"]["path"]) == ("/readyz", "/healthz")
+    assert readiness["periodSeconds"] * readiness["failureThreshold"] <= 2
+    assert "publishNotReadyAddresses" not in manifest("Service", "assistant")
+
+
+def test_pods_send_orders_to_one_shop_that_has_a_volume_and_admits_only_them():
+    assert {host.environment["SHOP_URL"] for host in kubernetes()} == {"http://assistant-shop:8000"}
+    shop = manifest("Deployment", "assistant-shop")
+    labels = shop["template"]["metadata"]["labels"]
+    assert manifest("Service", "assistant-shop") == {"selector": labels, "ports": [{"name": "http", "port": 8000}]}
+    assert (shop["replicas"], shop["strategy"]) == (1, {"type": "Recreate"})
+
+    (container,) = shop["template"]["spec"]["containers"]
+    (volume,) = shop["template"]["spec"]["volumes"]
+    assert manifest("PersistentVolumeClaim", volume["persistentVolumeClaim"]["claimName"])
+    assert container["env"] == [
+        {"name": "SHOP_DATABASE", "value": f"{container['volumeMounts'][0]['mountPath']}/shop.db"}
+    ]
+
+    admitted = [{"from": [{"podSelector": manifest("StatefulSet", "assistant")["selector"]}]}]
+    assert manifest("NetworkPolicy", "assistant-shop") == {"podSelector": shop["selector"], "ingress": admitted}
+    assert "assistant-shop" not in str(manifest("Ingress", "assistant"))
+
+
 @pytest.mark.slow
 @needs_loopback_addresses
 @pytest.mark.parametrize(("deployment", "order"), [(systemd, (0, 1, 2)), (compose, (2, 0, 1))])

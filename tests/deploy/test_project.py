@@ -23,7 +23,7 @@ from .stack import REPLICAS, Stack
 
 OLD_PROMPT, NEW_PROMPT = "of a small cafe", "of a grand hotel"
 OLD_PRICE, NEW_PRICE = "3.50", "4.20"
-PRIVATE = ("/status", "/metrics", "/ui/", "/tasks", "/readyz", "/v1/models", "/chat/%2e%2e/status")
+PRIVATE = ("/status", "/metrics", "/ui/", "/tasks", "/readyz", "/v1/models", "/chat/%2e%2e/status", "/order")
 
 
 @pytest.fixture(autouse=True)
@@ -79,9 +79,8 @@ def whole_answer(prompt):
     return re.compile(rf"^Answer \d+ begins\. You are the assistant {prompt}\. It ends\.$")
 
 
-def orders(stack):
-    file = stack.volume("orders") / "orders.jsonl"
-    return [json.loads(line)["body"]["euros"] for line in file.read_text().splitlines()] if file.exists() else []
+def orders(stack, image):
+    return [receipt["body"]["euros"] for receipt in stack.orders(image)]
 
 
 def edit(project):
@@ -176,9 +175,9 @@ def test_the_project_is_built_and_deployed(sources, tmp_path, page, expect):  # 
 
         waiting.get_by_role("button", name="Approve").click()
         expect(waiting.locator(".approval.open")).to_contain_text(NEW_PRICE)
-        assert orders(stack) == []
+        assert orders(stack, new) == []
         waiting.get_by_role("button", name="Approve").click()
         expect(last_answer(waiting)).to_contain_text(f"One coffee is ordered, for €{NEW_PRICE}.")
-        assert orders(stack) == [float(NEW_PRICE)]
+        assert orders(stack, new) == [float(NEW_PRICE)]
         for tab in (page, waiting):
             expect(tab.get_by_role("alert")).to_have_count(0)

@@ -124,7 +124,8 @@ def test_the_kubernetes_manifest(kubernetes):
 
     def create(one):
         group = "apis" if "/" in one["apiVersion"] else "api"
-        plural = one["kind"].lower() + ("es" if one["kind"].endswith("s") else "s")
+        kind = one["kind"].lower()
+        plural = {"ingress": "ingresses", "networkpolicy": "networkpolicies"}.get(kind, f"{kind}s")
         path = f"/{group}/{one['apiVersion']}/namespaces/bots/{plural}"
         return kubernetes.post(path, json=one, params={"fieldValidation": "Strict"})
 

@@ -7,7 +7,7 @@ import pytest
 from tests.integrations.model_server import ModelServer, call_tools, refuse, say
 from tests.marks import require
 
-from actonce import TaskFailed
+from actonce import CallableSink, TaskFailed
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
@@ -84,6 +84,17 @@ def test_a_new_prompt_and_price_ask_again(bot, model, load):
     turn.result()
     assert [order["euros"] for order in bot.posts()] == [4.2]
     assert model.counts()["model 1"] == 1
+
+
+def test_an_order_without_a_receipt_is_called_unconfirmed(load, model):
+    def lose(body, key):
+        raise ConnectionError("the shop has hung up")
+
+    model.script = after_calls(("buy", {"item": "coffee"}))
+    with Harness(load("app.bot").agent, sinks={"orders": CallableSink(lose)}) as bot:
+        turn = send(bot, "one coffee")
+        turn.signal("approval", True)
+        assert turn.result().startswith("The order is unconfirmed")
 
 
 def test_reminders_stay_apart_if_the_server_repeats_its_ids(bot, model):

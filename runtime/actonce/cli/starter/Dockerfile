@@ -1,4 +1,4 @@
-# One image for the replicas and the backend, with the built page in it.
+# One image for the replicas, the backend and the shop, with the built page in it.
 
 FROM node:22-slim AS page
 WORKDIR /web

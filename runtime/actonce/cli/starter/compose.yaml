@@ -1,4 +1,4 @@
-# Three replicas and the backend behind Caddy, on one host. Start and update them with ./deploy.sh.
+# Three replicas and the backend behind Caddy, and the shop, on one host. Start and update them with ./deploy.sh.
 
 x-required: ${AGENT_SECRET:?put a secret into .env as the README shows}
 
@@ -18,7 +18,7 @@ x-replica: &replica
     ACTONCE_JOIN: a:7420,b:7420,c:7420
     ACTONCE_SECRET_FILE: /run/secrets/agent
     ACTONCE_SLOTS: auto
-    ORDERS_FILE: /var/lib/orders/orders.jsonl # shared, so that each replica knows which orders were placed
+    SHOP_URL: http://shop:8000
   healthcheck:
     test: [CMD, actonce, healthcheck]
     interval: 10s
@@ -30,15 +30,15 @@ services:
   a:
     <<: *replica
     hostname: a
-    volumes: ["data-a:/var/lib/actonce", "orders:/var/lib/orders"]
+    volumes: ["data-a:/var/lib/actonce"]
   b:
     <<: *replica
     hostname: b
-    volumes: ["data-b:/var/lib/actonce", "orders:/var/lib/orders"]
+    volumes: ["data-b:/var/lib/actonce"]
   c:
     <<: *replica
     hostname: c
-    volumes: ["data-c:/var/lib/actonce", "orders:/var/lib/orders"]
+    volumes: ["data-c:/var/lib/actonce"]
 
   backend:
     <<: *app
@@ -49,6 +49,22 @@ services:
       FORWARDED_ALLOW_IPS: "*" # only Caddy can reach it
     healthcheck:
       test: [CMD, python, -c, "import httpx; httpx.get('http://127.0.0.1:8000/api/health').raise_for_status()"]
+      interval: 10s
+      timeout: 10s
+      start_period: 1m
+
+  # It needs neither the secret nor the model's key.
+  shop:
+    build: .
+    command: [uvicorn, "app.shop:app", --host=0.0.0.0, --port=8000]
+    environment:
+      SHOP_DATABASE: /var/lib/orders/shop.db
+    volumes: ["orders:/var/lib/orders"]
+    cap_drop: [ALL]
+    init: true
+    restart: unless-stopped
+    healthcheck:
+      test: [CMD, python, -c, "import httpx; httpx.get('http://127.0.0.1:8000/health').raise_for_status()"]
       interval: 10s
       timeout: 10s
       start_period: 1m

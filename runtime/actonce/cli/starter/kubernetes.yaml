@@ -1,7 +1,7 @@
-# Three replicas in a StatefulSet, the backend and an Ingress, for Kubernetes 1.30 or later. See the README.
-# Put in your image (twice) and your host name (twice).
+# Three replicas in a StatefulSet, the backend, the shop and an Ingress, for Kubernetes 1.30 or later. See the README.
+# Put in your image (three times) and your host name (twice).
 
-# For the replicas: one DNS record for each pod, ready or not.
+# For the replicas: one DNS record for each pod, ready or not. A pod is ready only once it has found another.
 apiVersion: v1
 kind: Service
 metadata:
@@ -89,6 +89,8 @@ spec:
               value: /etc/actonce/secret
             - name: ACTONCE_SLOTS
               value: auto
+            - name: SHOP_URL
+              value: http://assistant-shop:8000
           ports:
             - name: actonce
               containerPort: 7420
@@ -102,10 +104,12 @@ spec:
             httpGet: { path: /healthz, port: actonce }
             timeoutSeconds: 5
             failureThreshold: 6
+          # A replica that is cut off from the others leaves the service at its second 503.
           readinessProbe:
             httpGet: { path: /readyz, port: actonce }
-            periodSeconds: 2
+            periodSeconds: 1
             timeoutSeconds: 2
+            failureThreshold: 2
           # Requests arrive for some seconds after a pod is deleted, and an idle replica exits at once.
           lifecycle:
             preStop:
@@ -206,6 +210,94 @@ spec:
           secret:
             secretName: assistant
             defaultMode: 0440
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: assistant-shop
+spec:
+  selector:
+    app.kubernetes.io/name: assistant-shop
+  ports:
+    - name: http
+      port: 8000
+---
+# The shop has no login, so only the replicas may reach it.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: assistant-shop
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: assistant-shop
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: assistant
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: assistant-orders
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests:
+      storage: 1Gi
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: assistant-shop
+spec:
+  # One pod has the database. While it is replaced, the replicas send their orders again.
+  replicas: 1
+  strategy:
+    type: Recreate
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: assistant-shop
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: assistant-shop
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: shop
+          image: registry.example.org/assistant:1
+          command: [uvicorn, "app.shop:app", --host=0.0.0.0, --port=8000]
+          env:
+            - name: SHOP_DATABASE
+              value: /var/lib/orders/shop.db
+          ports:
+            - name: http
+              containerPort: 8000
+          readinessProbe:
+            httpGet: { path: /health, port: http }
+            periodSeconds: 2
+          resources:
+            requests: { cpu: 50m, memory: 128Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - name: orders
+              mountPath: /var/lib/orders
+      volumes:
+        - name: orders
+          persistentVolumeClaim:
+            claimName: assistant-orders
 ---
 # Only the chat routes reach the replicas. The dashboard, the metrics and the links between replicas stay inside.
 apiVersion: networking.k8s.io/v1
