@@ -1,61 +1,93 @@
-"""The project's deploy.sh, with a `docker` that only records its arguments."""
+"""The project's deploy.sh, against a model of Compose in which a replica needs another to become healthy."""
 
-import os
-import subprocess
+import itertools
 
 import pytest
-from tests.processes import WAIT_S
 
 from .deployments import STARTER
-
-DOCKER = """#!/bin/sh
-echo "$*" >> "$CALLS"
-case "$*" in
-*"$FAILING") exit 1 ;;
-"compose ps"*) echo "$RUNNING" ;;
-esac
-"""
+from .script import CommandFailed, run_deploy
+from .stack import REPLICAS
 
 
-def subject(words):
-    return "all" if words[1] == "up" and "--no-deps" not in words else words[-1]
+class Compose:
+    """A replica is "up", "stopped", "hung" or "crashing". As in Docker, its health lags behind, and `up` fails at once
+    for an unhealthy container that it does not replace.
+    """
+
+    def __init__(self, states=("up", "up", "up"), *, is_changed=True, failing=None):
+        self.states = dict(zip(REPLICAS, states, strict=True))
+        self.steps = []
+        """The subject of each command that builds, checks or starts something."""
+        self.has_broken_majority = False
+        self._outdated = set(REPLICAS) if is_changed else set()
+        self._failing = failing
+        health = {"up": "healthy" if self._has_majority() else "unhealthy", "hung": "unhealthy", "crashing": "starting"}
+        self._health = {name: health.get(state, "") for name, state in self.states.items()}
+
+    def build(self):
+        self._step("build")
+
+    def check(self, service, command):
+        self._step(command[-1])
+
+    def health(self, service):
+        return self._health[service]
+
+    def up(self, services, *, recreate):
+        self._step(" ".join(services) or "all")
+        named = [name for name in REPLICAS if name in services or not services]
+        replaced = [name for name in named if recreate or name in self._outdated or self.states[name] == "stopped"]
+        self.has_broken_majority |= self._has_majority() and not self._has_majority(without=replaced)
+        for name in replaced:
+            self._outdated.discard(name)
+            self.states[name] = "up"
+            self._health[name] = "healthy"
+        if named and not (self._has_majority() and all(self._health[name] == "healthy" for name in named)):
+            raise CommandFailed(f"one of {named} is not healthy")
+
+    def _has_majority(self, without=()):
+        return sum(state == "up" and name not in without for name, state in self.states.items()) >= 2
+
+    def _step(self, subject):
+        self.steps.append(subject)
+        if subject == self._failing:
+            raise CommandFailed(subject)
 
 
-@pytest.fixture
-def deploy(tmp_path):
-    """Returns the status, and the subject of each command that builds, checks or starts something."""
-    (tmp_path / "docker").touch(0o755)
-    (tmp_path / "docker").write_text(DOCKER)
-    calls = tmp_path / "calls"
-    calls.touch()
-
-    def deploy(*arguments, running="an-id", failing="nothing"):
-        environment = {"PATH": f"{tmp_path}:{os.defpath}", "CALLS": calls, "RUNNING": running, "FAILING": failing}
-        status = subprocess.run(["sh", STARTER / "deploy.sh", *arguments], env=environment, timeout=WAIT_S).returncode
-        commands = [line.split() for line in calls.read_text().splitlines()]
-        assert all("--wait" in words for words in commands if words[1] == "up")
-        return status, [subject(words) for words in commands if words[1] not in ("ps", "port")]
-
-    return deploy
+def deploy(compose, *arguments):
+    return run_deploy(STARTER, arguments, compose), compose.steps
 
 
-def test_the_first_start_is_of_all_replicas_together(deploy):
-    assert deploy(running="") == (0, ["build", "all"])
+def test_the_first_start_is_of_all_replicas_together():
+    assert deploy(Compose(["stopped"] * 3)) == (0, ["build", "all"])
 
 
-def test_a_change_is_checked_and_then_rolled_out(deploy):
-    assert deploy() == (0, ["build", "app.bot:agent", "a", "b", "c", "backend", "all"])
+def test_a_change_is_checked_and_then_rolled_out():
+    assert deploy(Compose()) == (0, ["build", "app.bot:agent", "shop", "a", "b", "c", "backend", "all"])
 
 
-def test_the_check_can_be_left_out(deploy):
-    assert deploy("--no-check") == (0, ["build", "a", "b", "c", "backend", "all"])
+def test_the_check_can_be_left_out():
+    assert deploy(Compose(), "--no-check") == (0, ["build", "shop", "a", "b", "c", "backend", "all"])
 
 
-@pytest.mark.parametrize("failing", ["build", "app.bot:agent", "b"])
-def test_a_failure_leaves_the_other_replicas_alone(deploy, failing):
-    status, steps = deploy(failing=f" {failing}")
+def test_stopped_replicas_start_together_before_the_survivor_is_replaced():
+    status, steps = deploy(Compose(["up", "stopped", "stopped"]))
+    assert (status, steps[:5]) == (0, ["build", "app.bot:agent", "shop", "b c", "a"])
+
+
+@pytest.mark.parametrize("is_changed", [True, False], ids=["new image", "same image"])
+def test_a_deploy_brings_back_any_replicas_and_never_takes_the_majority_away(is_changed):
+    for states in itertools.product(["up", "stopped", "hung", "crashing"], repeat=3):
+        compose = Compose(states, is_changed=is_changed)
+        status, _ = deploy(compose)
+        assert (status, set(compose.states.values()), compose.has_broken_majority) == (0, {"up"}, False), states
+
+
+@pytest.mark.parametrize("failing", ["build", "app.bot:agent", "shop", "b"])
+def test_a_failure_leaves_the_other_replicas_alone(failing):
+    status, steps = deploy(Compose(failing=failing))
     assert (status, steps[-1]) == (1, failing)
 
 
-def test_an_unknown_argument_deploys_nothing(deploy):
-    assert deploy("--help") == (2, [])
+def test_an_unknown_argument_deploys_nothing():
+    assert deploy(Compose(), "--help") == (2, [])

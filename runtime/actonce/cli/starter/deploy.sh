@@ -12,6 +12,21 @@ case "$*" in
     ;;
 esac
 
+# Starts or updates services, and waits until they are healthy.
+up() {
+    docker compose up --wait --wait-timeout 600 "$@"
+}
+
+# Prints the replicas that are in one of the given states, one on each line.
+replicas() {
+    for replica in a b c; do
+        health=$(docker compose ps --status running --format '{{.Health}}' "$replica")
+        case " $* " in
+        *" ${health:-stopped} "*) echo "$replica" ;;
+        esac
+    done
+}
+
 docker compose build
 running=$(docker compose ps --quiet --status running a b c)
 
@@ -20,11 +35,24 @@ if [ -n "$running" ]; then
         echo "The check of the open turns failed, so nothing was deployed. To deploy anyway: $0 --no-check" >&2
         exit 1
     fi
+    up --no-deps shop
+
+    # A replica is healthy only while it reaches another. If two are stopped, they start while the third still runs.
+    stopped=$(replicas stopped)
+    if [ "$(echo "$stopped" | wc -l)" -eq 2 ]; then
+        up --no-deps $stopped
+    fi
+    # Any that still do not serve start anew together, before a healthy one stops.
+    down=$(replicas stopped starting unhealthy)
+    if [ -n "$down" ]; then
+        up --no-deps --force-recreate $down
+    fi
+
     # Each must be healthy before the next one stops.
     for service in a b c backend; do
-        docker compose up --wait --wait-timeout 600 --no-deps "$service"
+        up --no-deps "$service"
     done
 fi
 
-docker compose up --wait --wait-timeout 600
+up
 echo "Deployed. Caddy listens on $(docker compose port caddy 80)."

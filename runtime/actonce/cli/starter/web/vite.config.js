@@ -10,10 +10,14 @@ const toReplicas = {
   // Without a secret, a replica would take a request without a token for the developer's own.
   bypass: (request) => (/^Bearer \S/.test(request.headers.authorization ?? "") ? undefined : false),
   configure(proxy, options) {
-    proxy.on("error", () => {
+    function chooseNext() {
       options.target = replicas[(replicas.indexOf(options.target) + 1) % replicas.length];
+    }
+    proxy.on("error", chooseNext);
+    proxy.on("proxyRes", (answer, _request, response) => {
+      if (answer.statusCode === 503) chooseNext(); // it leaves, or is cut off from the others
+      answer.on("error", () => response.destroy());
     });
-    proxy.on("proxyRes", (answer, _request, response) => answer.on("error", () => response.destroy()));
   },
 };
 
