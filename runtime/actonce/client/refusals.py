@@ -87,6 +87,7 @@ class Refusal(Exception):
     Attributes:
         answer: the whole body.
         retry_after_s: how long the replica asked to be left alone; 0 if it did not.
+        invites_repeat: the replica says that any request may go to another one, as when it is cut off.
     """
 
     def __init__(
@@ -98,6 +99,7 @@ class Refusal(Exception):
         self.answer = answer
         notice = read_complaint(status, headers, wall_s=float("inf"))  # a date counts only from the response's own
         self.retry_after_s = notice.for_s if notice else 0.0
+        self.invites_repeat = headers.get(ERROR_HEADER) == NotSettled.__name__ and "retry-after" in headers
         self.error = error_of(status, headers, answer, reason)
         if isinstance(self.error, NeedsUpgrade) and status in (404, 415):  # it would list routes or content types
             self.error = NeedsUpgrade(f"the replica at {address} runs an older release that cannot do this: upgrade it")

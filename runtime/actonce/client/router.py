@@ -333,7 +333,7 @@ class Router:
 
     def _doubt(self, call: _Call, problem: Problem) -> None:
         call.in_doubt = call.request.method != "GET"
-        if not call.request.repeatable:
+        if not call.request.repeatable and not (isinstance(problem, Refusal) and problem.invites_repeat):
             call.verdict = problem
 
     def _note_success(self, replica: _Replica) -> None:

@@ -74,6 +74,19 @@ class Commands:
         else:
             self._engine.inbox.when_kept(0, lambda: reply(None))
 
+    def when_all_known(self, reply: Callable[[None], None], *, round_trip: bool = False) -> Callable[[], object]:
+        """Reply once every member has read all that this one knows now. Returns a function that cancels the wait.
+
+        With `round_trip`, each must also answer a new heartbeat, so this one then knows all that they knew.
+        """
+        self._engine.ledger.check_writes()
+        self._engine.wake()
+        return self._engine.confirmations.when_all_known(partial(reply, None), round_trip=round_trip)
+
+    def watch_cut_off(self, guard: str, cut_off: Callable[[], None]) -> Callable[[], object]:
+        """Call `cut_off` while `Queries.is_cut_off`. Returns a function that ends the watch."""
+        return self._engine.minority.watch(guard, cut_off)
+
     def result(self, task: str, reply: Callable[[Done], None]) -> Callable[[], None]:
         """Reply with the outcome of a task once it is on disk. Returns a function that cancels the wait.
 
@@ -197,6 +210,10 @@ class Commands:
     def when_wait_is_known(self, task: str, reply: Callable[[None], None]) -> None:
         """Reply once every member has read what a turn waits for, and so would recognize the answer."""
         self._engine.chats.when_wait_is_known(task, lambda: reply(None))
+
+    def when_outcome_is_known(self, task: str, reply: Callable[[None], None]) -> None:
+        """Reply once every member has read a turn's outcome, or at once if another replica has written that."""
+        self._engine.chats.when_outcome_is_known(task, lambda: reply(None))
 
     def note_unheard(self, task: str, fingerprint: str, *, is_unheard: bool) -> None:
         """Note whether a turn still owes its answer to the request with this fingerprint."""

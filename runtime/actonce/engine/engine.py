@@ -207,6 +207,7 @@ class Engine(Parts):
         self.retirement.tick()
         self.electorate.tick()
         self.voting.tick()
+        self.minority.tick()
         if now >= self._beats_at:
             self._beat(now)
         self.archive_sync.tick()

@@ -163,6 +163,20 @@ class Queries:
         """One line if the replica cannot reach a majority of the voters. It is safe to show without a token."""
         return elections.minority(self._engine)
 
+    def is_cut_off(self, guard: str) -> bool:
+        """Whether the replicas that this guard lets act go on without this one, or cannot go on at all."""
+        return self._engine.minority.is_cut_off(guard)
+
+    def strict_guard(self, kind: str | None = None) -> str:
+        """The guard of a kind, or else of the agent, if the agent has one as a whole. Otherwise "available"."""
+        agent = self._engine.agent
+        return agent.tasks[kind].guard if kind in agent.tasks and agent.guard != "available" else agent.guard
+
+    def guard_of(self, kind: str) -> str:
+        """The guard that binds commands and streams: a chat's own, and `strict_guard` for any other kind."""
+        agent = self._engine.agent
+        return agent.tasks[kind].guard if kind in agent.chats else self.strict_guard(kind)
+
     def is_alive(self) -> bool:
         """Whether the replica has neither stopped nor failed."""
         return not self._engine.gate.shut

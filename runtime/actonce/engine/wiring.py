@@ -123,6 +123,7 @@ from actonce.tasks.engine_stalls import EngineStalls
 from actonce.tasks.executor import Executor
 from actonce.tasks.inbox import Inbox
 from actonce.tasks.intake import Intake
+from actonce.tasks.minority import Minority
 from actonce.tasks.poison import Poison
 from actonce.tasks.readiness import Terms
 from actonce.tasks.slots import ShortageLog
@@ -369,6 +370,13 @@ class Parts:
         )
         self.guards = Guards(
             agent=self.agent, guards={"available": self.available, "majority": self.majority, "fenced": self.fenced}
+        )
+        self.minority = Minority(
+            now=self.world.now,
+            membership=self.membership,
+            electorate=self.electorate,
+            guards={"majority": self.majority, "fenced": self.fenced},
+            is_in_touch=(lambda: self.dissemination.in_touch) if self.follow else None,
         )
 
     def _build_tasks(self, *, restarted: bool) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import heapq
 import math
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import count
 from typing import NamedTuple
@@ -34,10 +34,12 @@ class Confirmations:
         self._unread: dict[int, list[tuple[int, int, Callable[[], None]]]] = {}
         """Client id -> a heap of (clock that all must have read, number, reply)."""
         self._numbers = count()
+        self._exchanges: dict[Callable[[], None], tuple[Mapping[int, int], float]] = {}
+        """Reply -> the clocks that all must have read, and the time after which all must have answered."""
 
     def pending_count(self) -> int:
         """The number of replies that wait."""
-        return sum(map(len, self._unread.values()))
+        return sum(map(len, self._unread.values())) + len(self._exchanges)
 
     def may_write(self) -> bool:
         """Whether this replica may act, and so knows every acknowledged command."""
@@ -66,8 +68,27 @@ class Confirmations:
         else:
             heapq.heappush(self._unread.setdefault(client, []), (clock, next(self._numbers), reply))
 
+    def when_all_known(self, reply: Callable[[], None], *, round_trip: bool) -> Callable[[], object]:
+        """Reply once we may act, and every member in play has read all that we know now, whoever wrote it.
+
+        With `round_trip`, each must also answer a new heartbeat. Returns a function that cancels the wait.
+        """
+        self._exchanges[reply] = (dict(self._ledger.state_vector()), self.now() if round_trip else -math.inf)
+        return partial(self._exchanges.pop, reply, None)
+
+    def _is_known_to_all(self, clocks: Mapping[int, int], since: float) -> bool:
+        for member in self._membership.others_in_play():
+            peer = self._membership.peers.get(member.name)
+            if peer is None or peer.member != member or peer.contact <= since or not peer.covers(clocks):
+                return False
+        return True
+
     def pump(self) -> None:
         """The disk, a peer or the membership made progress."""
+        if self._exchanges and self.may_write():
+            for reply in [reply for reply, awaited in self._exchanges.items() if self._is_known_to_all(*awaited)]:
+                del self._exchanges[reply]
+                reply()
         for client, waiting in list(self._unread.items()):
             read = self._read_by_all(client)
             while waiting and waiting[0][0] <= read:

@@ -108,6 +108,15 @@ class Chats:
                 return
         reply()
 
+    def when_outcome_is_known(self, task: str, reply: Callable[[], None]) -> None:
+        """Reply once every member has read the task's outcome, or at once if another replica has written that."""
+        done = self._ledger.task(task).done
+        for (client, clock), record in self._ledger.state.entries_of_task(task).items():
+            if record == done and client == self._ledger.client_id:
+                self._confirmations.when_read_by_all(client, clock + 1, reply)
+                return
+        reply()
+
     def watch(self, task: str, changed: Callable[[], None]) -> Callable[[], None]:
         """Call `changed` when the task or its steps get an entry. Returns a function that ends the watch."""
         self._watchers.setdefault(task, []).append(changed)

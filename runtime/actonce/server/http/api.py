@@ -23,6 +23,7 @@ from actonce.server.http.access import ANYBODY, OWNER, SAFE_METHODS, Access, Cal
 from actonce.server.http.allowances import Allowance, Allowances
 from actonce.server.http.bodies import convert_body, read_body
 from actonce.server.http.call import Call, wait_for_reply
+from actonce.server.http.cut_off import break_off_if_cut_off
 from actonce.server.http.drain import OpenAnswers
 from actonce.server.http.forwarding import answer_in_cell
 from actonce.server.http.msgpack_body import sends_msgpack
@@ -161,7 +162,9 @@ class HttpApi:
             answer = await route.handler(call, **arguments)
         except Refused as error:
             return error_response(error.status, str(error))
-        return answer if isinstance(answer, HttpResponse) else json_response(200, answer)
+        if not isinstance(answer, HttpResponse):
+            return json_response(200, answer)
+        return break_off_if_cut_off(answer, route.errors) if route.holds_drain else answer
 
     async def answer_locally(self, asked: RouteCall) -> Any:
         """Answer the program that embeds this replica. It has all rights, and no value is encoded on the way.

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
@@ -10,7 +11,7 @@ from typing import Any, TypeVar
 import anyio
 
 from actonce.core.auth.tokens import Scope, allows
-from actonce.core.errors import raise_if_error
+from actonce.core.errors import KeyReused, WrongState, raise_if_error
 from actonce.core.http_protocol import MSGPACK
 from actonce.engine.commands import Commands
 from actonce.engine.queries import Queries
@@ -22,6 +23,7 @@ from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.streams import EventStreams
 from actonce.server.http.visit import Visit
 from actonce.server.large_values import LargeValues, blob_bytes
+from actonce.tasks.minority import CutOff
 from actonce_transports import HttpRequest, HttpResponse
 
 Send = Callable[[Callable[[Any], None]], object]
@@ -61,7 +63,9 @@ class Call:
         wider = [scope for scope in self.route.scopes or () if scope != Scope.CHAT]
         return self.caller.grant is not None or not allows(self.caller.scopes, wider)
 
-    async def command(self, send: Send, *, limit_s: float | None = None, on_timeout: str | None = None) -> Any:
+    async def command(
+        self, send: Send, *, limit_s: float | None = None, on_timeout: str | None = None, cancellable: bool = False
+    ) -> Any:
         """Send a command and return its reply, within `submit_timeout_s` unless `limit_s` is given.
 
         Raises:
@@ -70,10 +74,63 @@ class Call:
         """
         limit_s = self.queries.submit_timeout_s() if limit_s is None else limit_s
         try:
-            return raise_if_error(await wait_for_reply(send, limit_s))
+            return raise_if_error(await wait_for_reply(send, limit_s, cancellable=cancellable))
         except TimeoutError:
             advice = on_timeout or self.route.on_timeout
             raise Refused(503, f"{self.route.timed_out} within {limit_s:g} s: {advice}") from None
+
+    def refuse_if_cut_off(self, guard: str) -> None:
+        """
+        Raises:
+            CutOff: this replica is cut off from those that the guard lets act.
+        """
+        if self.queries.is_cut_off(guard):
+            raise CutOff.refusal()
+
+    @contextmanager
+    def until_cut_off(self, guard: str, error: Callable[[], Exception] = CutOff.refusal) -> Iterator[None]:
+        """Run a block that waits for other replicas. Raise `error` if this one is cut off meanwhile, or at the end."""
+        if guard == "available":
+            yield
+            return
+        with anyio.CancelScope() as connected, ExitStack() as watch:
+            watch.callback(self.commands.watch_cut_off(guard, connected.cancel))
+            yield
+        if connected.cancel_called or self.queries.is_cut_off(guard):
+            raise error()
+
+    @asynccontextmanager
+    async def confirming(self, guard: str, *, asks_first: bool = False) -> AsyncIterator[None]:
+        """Run a block of commands, and end it only when the replicas that the guard lets act know all that it did.
+
+        A conflict waits as well, since it may be with a command that only this replica has.
+
+        Args:
+            asks_first: begin only once the members have answered, which takes up to two heartbeats. A deletion must,
+                or it could arrive after a partition and remove what was written meanwhile.
+
+        Raises:
+            CutOff: before the block, or with an unknown result.
+        """
+        if guard == "available" or self.queries.write_refusal() is not None:
+            yield
+            return
+        self.refuse_if_cut_off(guard)
+        if asks_first:
+            with self.until_cut_off(guard):
+                await self.command(partial(self.commands.when_all_known, round_trip=True), cancellable=True)
+        with self.until_cut_off(guard, CutOff.unconfirmed):
+            try:
+                yield
+            except (KeyReused, WrongState):
+                await self.command(self.commands.when_all_known, cancellable=True)
+                raise
+            await self.command(self.commands.when_all_known, cancellable=True)
+
+    async def revoke(self, guard: str, send: Send) -> None:
+        """Send a command that revokes tokens. It counts on this replica even if that is cut off, and says so."""
+        with self.until_cut_off(guard, CutOff.unconfirmed):
+            await self.command(send)
 
     async def work_on_body(self, work: Callable[[], _Result]) -> _Result:
         """Run work that grows with the body, in a thread if that is large."""

@@ -14,6 +14,7 @@ from actonce.core.http_protocol import ERROR_HEADER, JSON
 from actonce.core.values.typed import json_default
 from actonce.features.memory.service import MemoryValueTooLarge
 from actonce.tasks.admission import Limit
+from actonce.tasks.minority import CutOff
 from actonce_transports import HttpResponse
 
 CROWDED = "too many clients wait here: ask again in a while, or another replica"
@@ -82,6 +83,8 @@ def response_to(error: errors.ActonceError, status: int | None = None) -> HttpRe
         body = LimitReached(error=str(error), limit=error.limit, retry_after_s=error.retry_after_s)
         headers["retry-after"] = str(math.ceil(error.retry_after_s))
         return json_response(503 if error.limit == Limit.DISK else 429, body, headers)  # slowing down frees no disk
+    if isinstance(error, CutOff):
+        return error_response(503, str(error), {**headers, "retry-after": "1"})
     if isinstance(error, errors.ArchiveDamaged):
         return error_response(503, str(error), {**headers, "retry-after": str(REPAIR_WAIT_S)})
     return error_response(status or STATUS.get(type(error), 400), str(error), headers)

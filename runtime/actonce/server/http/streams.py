@@ -7,6 +7,7 @@ import base64
 import json
 import re
 from collections.abc import AsyncGenerator, Callable
+from contextlib import ExitStack
 from functools import partial
 
 import anyio
@@ -20,6 +21,7 @@ from actonce.engine.commands import Commands
 from actonce.engine.status.blobs import show_value
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
 from actonce.server.large_values import LargeValues
+from actonce.tasks.minority import CutOff
 from actonce_transports import HttpRequest, HttpResponse
 from actonce_transports.http import Shortcut
 from actonce_transports.pacer import Pacer
@@ -53,8 +55,9 @@ class EventStreams:
         self._pacer = Pacer()
         self._encoding = anyio.Lock(fast_acquire=True)
 
-    async def respond(self, request: HttpRequest, task: str) -> HttpResponse:
-        """
+    async def respond(self, request: HttpRequest, task: str, guard: str) -> HttpResponse:
+        """The stream breaks off when this replica is cut off from those that `guard` lets act.
+
         Raises:
             PayloadInvalid: the query or `Last-Event-ID` is malformed.
             NoSuchTask, NeedsUpgrade, NotSettled, ArchiveDamaged: the stream cannot be read here.
@@ -75,18 +78,19 @@ class EventStreams:
                 pass
             raise_if_error(found)
         shortcut = Shortcut()
-        events = self._events(task, position, shortcut, allow_gaps=gaps == "allow", packed=encoding == "msgpack")
+        events = self._events(task, guard, position, shortcut, allow_gaps=gaps == "allow", packed=encoding == "msgpack")
         return HttpResponse(200, headers=HEADERS, stream=events, shortcut=shortcut)
 
     async def _events(
-        self, task: str, position: Position, shortcut: Shortcut, *, allow_gaps: bool, packed: bool
+        self, task: str, guard: str, position: Position, shortcut: Shortcut, *, allow_gaps: bool, packed: bool
     ) -> AsyncGenerator[bytes, None]:
         def push(batch: Batch) -> bool:
             """It cannot overtake a batch that is yielded: no read is open until that is written."""
             is_small = sum(map(len, batch.events)) <= PUSHED_BYTES_MAX
             return is_small and shortcut.offer(lambda: _encode_batch(batch, packed=packed))
 
-        with _Reads() as reads:
+        with _Reads() as reads, ExitStack() as watch:
+            watch.callback(self._commands.watch_cut_off(guard, reads.break_off))
             while True:
                 reads.stop = self._commands.read_stream(task, position, reads.reply, allow_gaps=allow_gaps, push=push)
                 while (reading := await reads.next()) is None:
@@ -149,6 +153,11 @@ class _Reads:
         """Take the engine's answer."""
         self._reading = reading
         self._wake()
+
+    def break_off(self) -> None:
+        """End the read with an error, unless it has an answer."""
+        if self._reading is None:
+            self.reply(CutOff.refusal())
 
     def _time_out(self) -> None:
         self._timer = None

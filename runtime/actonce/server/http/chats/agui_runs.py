@@ -145,6 +145,7 @@ def _said(message: Message) -> Said:
 
 async def _resume(chat: Conversation, run: RunAgentInput) -> list[TurnFollower]:
     """The turn that has asked, and then those of the messages that its user has written since."""
+    chat.call.refuse_if_cut_off(chat.guard)
     entries = run.resume or []
     decisions = {entry.interrupt_id: _approves(entry) for entry in entries}
     if len(decisions) < len(entries):

@@ -24,6 +24,7 @@ from actonce.server.http.chats.ai_sdk_requests import ASKED_AGAIN, UiPart
 from actonce.server.http.chats.dialogue import approval_id
 from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower, data_line, tool_call_id
 from actonce.server.http.chats.messages import RESTART_NOTICE
+from actonce.tasks.minority import CutOff
 
 Chunk: TypeAlias = dict[str, Any]
 FAILED_NOTICE = "*This answer has failed.*"
@@ -84,10 +85,15 @@ class MessageWriter:
         self._start = {"type": "start"} if self._continued else {"type": "start", "messageId": name}
         yield _encode(self._begin(answer.turn))
         async with aclosing(answer.events(until_question=True, can_retract=self._fails_over)) as events:
-            async for event in events:
-                yield KEEP_ALIVE if event is None else _encode(self._translate(event, answer))
-                if self._fails_over and event and event.get("state") == "failed" and answer.turn.state != "failed":
-                    return  # only the reading has failed, and another replica may do better
+            try:
+                async for event in events:
+                    yield KEEP_ALIVE if event is None else _encode(self._translate(event, answer))
+                    if self._fails_over and event and event.get("state") == "failed" and answer.turn.state != "failed":
+                        return  # only the reading has failed, and another replica may do better
+            except CutOff:
+                if self._fails_over:
+                    return  # without an error, which the client would count against the answer
+                raise
         yield _DONE
 
     def _begin(self, turn: ChatTurn) -> list[Chunk]:

@@ -28,6 +28,8 @@ async def send_last_message(chat: Conversation, body: UiRequest, *, seen: str | 
         regenerates |= shown.stamp > turns[-1].stamp  # an edit back to earlier words is no repeat of their request
     answer: TurnFollower | str | None
     if turns and (not regenerates or any(turn.task == seen for turn in turns[:-1])):
+        if turns[-1].done is None:
+            await chat.confirm_turns()  # the first copy may have got 503, and the stream's start says "accepted"
         answer = TurnFollower(chat, turns[-1].task)
         key = turns[-1].task.partition("/")[2]
     elif (answer := await answer_of_twins(chat, turns[-1:])) is None:
@@ -51,6 +53,7 @@ async def _turns_of(chat: Conversation, message_id: str, message: Said) -> tuple
 
 async def answer_approvals(chat: Conversation, answers: Sequence[UiApproval]) -> TurnFollower:
     """The first answer to a question stands. Whoever comes later, as from another tab, sees how the turn went on."""
+    chat.call.refuse_if_cut_off(chat.guard)
     try:
         return await _resolve(chat, answers)
     except (KeyReused, WrongState):  # another answer, or the turn's end, has come in between

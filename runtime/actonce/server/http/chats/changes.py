@@ -113,7 +113,7 @@ async def versions(chat: Conversation) -> AsyncGenerator[bytes, None]:
                     keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
                 if changed.is_set():
                     break
-                with anyio.CancelScope(deadline=keep_alive_at):
+                with chat.call.until_cut_off(chat.guard), anyio.CancelScope(deadline=keep_alive_at):
                     await changed.wait()
             await anyio.sleep(PAUSE_S)
     except (ActonceError, Refused):

@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, NotRequired, TypedDict, TypeVar
@@ -34,6 +35,7 @@ from actonce.server.http.reach import check_owner
 from actonce.server.http.responses import Refused
 from actonce.server.large_values import REPORT_BYTES_MAX
 from actonce.tasks.inbox import Submitted
+from actonce.tasks.minority import CutOff
 from actonce.tasks.readiness import Terms
 from actonce_crdt import parse_ref, unpack_value
 
@@ -138,6 +140,7 @@ class Conversation:
         Raises:
             UnknownKind, PayloadInvalid: there can be no such conversation.
             Refused: it is a user's chat, which the caller may not open.
+            CutOff: the agent has a guard as a whole, so what this replica knows of the chat may be outdated.
         """
         grant = call.caller.grant
         self.call = call
@@ -149,6 +152,8 @@ class Conversation:
         check_owner(call, self.id)
         call.visit.enter_conversation(self.id)
         self._spec = call.queries.task_spec(kind)
+        self.guard = self._spec.guard
+        call.refuse_if_cut_off(call.queries.strict_guard(kind))
 
     @classmethod
     def with_id(cls, call: Call, conversation: str) -> "Conversation":
@@ -163,7 +168,8 @@ class Conversation:
         Raises:
             NoSuchTask: the task is no turn of a chat.
         """
-        await call.command(partial(call.commands.find_stream, task))
+        with call.until_cut_off(call.queries.strict_guard(task.partition("/")[0])):
+            await call.command(partial(call.commands.find_stream, task))
         turn = call.queries.chat_turn(task)
         if turn is None:
             raise NoSuchTask(f"task {task!r} is no turn of a chat")
@@ -218,6 +224,15 @@ class Conversation:
             await self.call.command(self.call.commands.when_caught_up)
 
     # Writing
+
+    def confirming(self, *, asks_first: bool = False) -> AbstractAsyncContextManager[None]:
+        """`Call.confirming` under the chat's guard."""
+        return self.call.confirming(self.guard, asks_first=asks_first)
+
+    async def confirm_turns(self) -> None:
+        """Wait until the replicas that the chat's guard lets act have all the turns that this one has."""
+        async with self.confirming():
+            pass
 
     def task_key(self, key: object) -> str:
         """The key of the task for a message's key, which counts only within the conversation. A new one for None."""
@@ -321,9 +336,13 @@ class Conversation:
 
         Raises:
             Overloaded: a limit is reached, and nothing was stored.
+            CutOff: nothing was stored.
+            Refused: 503 if it is unknown whether the turn will run. Only a request with a key can be repeated then.
         """
         terms = message.terms
         known = self.find_turn(self.task_of(task_key))
+        guard = self.guard if known is None or known.done is None else "available"
+        self.call.refuse_if_cut_off(guard)
         first_counts = self.chat.history == "client"  # a repeat may come with a longer history
         if first_counts and known is not None and await self.text_of(known) not in (None, message.text):
             raise KeyReused("this key was used before for another message")
@@ -338,7 +357,8 @@ class Conversation:
             terms = replace(terms, queued_max=queued_max)
         send = partial(self.call.commands.submit, kind=self.chat.kind, key=task_key, first_counts=first_counts)
         payload = message.cut or message.payload
-        submitted: Submitted = await self.call.command(partial(send, payload=payload, terms=terms))
+        with self.call.until_cut_off(guard, lambda: Refused(503, str(CutOff.unconfirmed()))):
+            submitted: Submitted = await self.call.command(partial(send, payload=payload, terms=terms))
         return submitted
 
     def _awaits_message(self) -> bool:
@@ -348,7 +368,8 @@ class Conversation:
     async def decide(self, task: str, *, signal: str, key: str, approves: bool) -> None:
         """Answer the approval with this signal and key."""
         value = pack_payload("the value", approves)
-        await self.call.command(partial(self.call.commands.signal, task=task, name=signal, value=value, key=key))
+        async with self.confirming():
+            await self.call.command(partial(self.call.commands.signal, task=task, name=signal, value=value, key=key))
 
     # Reading
 

@@ -43,6 +43,7 @@ async def receive(chat: Conversation, said: Utterance) -> TurnFollower | str:
         if verdict is not None and current is not None and current.approvals:
             return await _reply(chat, said, current, needs_history=_sends_history(chat, said, recent))
         if verdict is not None and said.reference is not None:
+            chat.call.refuse_if_cut_off(chat.guard)  # the others may have asked it
             raise Refused(409, f"approval {said.reference} is no longer open, so this reply has changed nothing")
     answer = await send(chat, said, message)
     return prompt(answer, _QUESTION_IS_OPEN) if isinstance(answer, Question) else answer
@@ -112,6 +113,7 @@ async def _reply(chat: Conversation, said: Utterance, turn: ChatTurn, *, needs_h
     if question is None:
         return prompt(turn.approvals[0], _QUESTION_IS_OPEN)
     reply = Reply(key=question.key, number=question.number, signal=question.signal, approves=bool(said.message.verdict))
+    chat.call.refuse_if_cut_off(chat.guard)
     chat.call.commands.record_reply(turn.task, said.key, reply)
     return await _continue(chat, turn.task, reply)
 

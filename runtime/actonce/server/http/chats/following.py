@@ -23,6 +23,7 @@ from actonce.features.chats.usage import Usage
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
 from actonce.server.http.chats.conversation import UNDISCLOSED, Conversation, approval_row
 from actonce.server.http.responses import Refused
+from actonce.tasks.minority import CutOff
 from actonce_crdt import unpack_value
 
 STREAM_LAG_S = 0.5
@@ -83,7 +84,7 @@ class TurnFollower:
 
     def stop(self) -> None:
         """Cancel the turn, unless this reader has come to its end or its question."""
-        if not self._has_ended:
+        if not self._has_ended and not self._is_cut_off():
             with suppress(ActonceError):
                 self._commands.cancel(self.turn.task, lambda state: None)
 
@@ -91,18 +92,24 @@ class TurnFollower:
         """Yields None when it is time for a keep-alive. The last event is always an "end".
 
         Without `can_retract`, a rerun causes a reset only once its text differs.
+
+        Raises:
+            CutOff: the rest of the answer will not come here. The turn goes on, and another replica has it.
         """
         self._can_retract = can_retract
         preface = {"type": "delta", "text": self.preface}
         if self.preface:
             yield preface
         try:
+            self._watches.callback(self._commands.watch_cut_off(self._conversation.guard, lambda: self._woken.set()))
             self._watch()
             keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
             while True:
                 if self._is_stale:
                     self._refresh()
                 if not self._has_due_news():
+                    if self._lag_ends_at == math.inf and self._is_cut_off():
+                        raise CutOff.refusal()
                     events = await self._take(await self._read(min(keep_alive_at, self._lag_ends_at)))
                 elif self.turn.done is not None or self.turn.said is not None:
                     events = await self._ending()
@@ -121,10 +128,16 @@ class TurnFollower:
                 if anyio.current_time() >= keep_alive_at:
                     yield None
                     keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
+        except CutOff:
+            self._has_ended = True
+            raise
         except (ActonceError, Refused) as error:
             yield self._end("failed", error=UNDISCLOSED if self._conversation.call.is_end_user else str(error))
         finally:
             self._watches.close()
+
+    def _is_cut_off(self) -> bool:
+        return self._conversation.call.queries.is_cut_off(self._conversation.guard)
 
     def _watch(self) -> None:
         def changed() -> None:
@@ -237,8 +250,17 @@ class TurnFollower:
 
     async def _spread_question(self) -> None:
         """The reply may go to any replica, and one that lacks the question would take it for a new message."""
-        with suppress(Refused):
-            await self._conversation.call.command(partial(self._commands.when_wait_is_known, self.turn.task))
+        call = self._conversation.call
+        with call.until_cut_off(call.queries.strict_guard(self._conversation.chat.kind)), suppress(Refused):
+            await call.command(partial(self._commands.when_wait_is_known, self.turn.task))
+
+    async def _spread_outcome(self) -> None:
+        """If only this replica has the outcome when it is cut off, the others run the turn again."""
+        call = self._conversation.call
+        guard = call.queries.strict_guard(self._conversation.chat.kind)
+        if guard != "available":
+            with call.until_cut_off(guard):
+                await call.command(partial(self._commands.when_outcome_is_known, self.turn.task))
 
     def _awaited_messages(self) -> list[ChatEvent]:
         """The new questions that the user's next message answers."""
@@ -257,6 +279,7 @@ class TurnFollower:
     async def _ending(self) -> list[ChatEvent]:
         if self.turn.said is None:  # a reminder speaks before its outcome is written
             await self._conversation.call.command(partial(self._commands.result, self.turn.task))  # until it is on disk
+            await self._spread_outcome()
         turn = self._conversation.turn(self.turn.task)
         if turn.done is None and turn.said is None:
             return []  # an operator has retried it

@@ -36,7 +36,7 @@ async def reminder_rows(chat: Conversation) -> AsyncGenerator[bytes, None]:
             sent = current
             while not changed.is_set():
                 yield KEEP_ALIVE
-                with anyio.move_on_after(KEEP_ALIVE_S):
+                with chat.call.until_cut_off(chat.guard), anyio.move_on_after(KEEP_ALIVE_S):
                     await changed.wait()
             changed = anyio.Event()
     except (ActonceError, Refused):

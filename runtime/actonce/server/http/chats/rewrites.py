@@ -118,7 +118,7 @@ def may_act_unasked(turn: ChatTurn | None) -> bool:
 async def until_asked_or_done(chat: Conversation, turn: ChatTurn) -> None:
     while may_act_unasked(turn) and may_act_unasked(chat.call.queries.chat_turn(turn.task)):
         changed = anyio.Event()
-        with ExitStack() as watch:
+        with ExitStack() as watch, chat.call.until_cut_off(chat.guard):
             watch.callback(chat.call.commands.watch_turn(turn.task, changed.set))
             await changed.wait()
 
@@ -131,7 +131,8 @@ async def _stop_withdrawn_turn(chat: Conversation, said: Utterance) -> None:
     if any(question.key == said.reference for question in current.pending):
         return
     if as_typed(await chat.text_of(current) or "") not in (one.text for one in said.history if one.role == "user"):
-        await chat.call.command(partial(chat.call.commands.cancel, current.task))
+        async with chat.confirming():
+            await chat.call.command(partial(chat.call.commands.cancel, current.task))
 
 
 # The agent keeps the history

@@ -8,6 +8,7 @@ from typing import TypedDict
 from actonce.core.auth.tokens import Scope
 from actonce.core.errors import NoSuchTask, PayloadInvalid
 from actonce.core.http_protocol import JSON
+from actonce.engine.status.chats import ChatTurn
 from actonce.server.http.call import Call
 from actonce.server.http.chats.ai_sdk_chunks import MessageWriter
 from actonce.server.http.chats.ai_sdk_dialogue import answer_approvals, send_last_message
@@ -119,17 +120,22 @@ async def stop_ui_message(call: Call, kind: ChatKind, conversation: Conversation
     """Cancel the unfinished turns of a chat, but not its reminders."""
     chat = Conversation(call, kind, conversation)
     await chat.catch_up()
-    if SEEN.name in call.query:
-        with suppress(NoSuchTask):  # which would tell a missing task from another person's
-            await call.command(partial(call.commands.find_stream, call.query[SEEN.name]))
-        seen = chat.turn(call.query[SEEN.name])
-        turns = [one for one in await chat.recent_turns() if one.stamp <= seen.stamp or one.task == seen.merged_into]
-    else:
-        turns = await chat.recent_turns()
-    tasks = [turn.task for turn in turns if turn.done is None and turn.payload is not None]
-    for task in tasks:  # the latest first, or it would start
-        await call.command(partial(call.commands.cancel, task))
+    async with chat.confirming(asks_first=not call.queries.is_acting()):  # it may lack the latest turn then
+        turns = await _turns_up_to(chat, call.query.get(SEEN.name))
+        tasks = [turn.task for turn in turns if turn.done is None and turn.payload is not None]
+        for task in tasks:  # the latest first, or it would start
+            await call.command(partial(call.commands.cancel, task))
     return Stopped(tasks=tasks)
+
+
+async def _turns_up_to(chat: Conversation, task: str | None) -> list[ChatTurn]:
+    """The recent turns, newest first, without those after the turn `task`."""
+    if task is None:
+        return await chat.recent_turns()
+    with suppress(NoSuchTask):  # which would tell a missing task from another person's
+        await chat.call.command(partial(chat.call.commands.find_stream, task))
+    seen = chat.turn(task)
+    return [one for one in await chat.recent_turns() if one.stamp <= seen.stamp or one.task == seen.merged_into]
 
 
 async def _open(call: Call, kind: str, conversation: str) -> Conversation:

@@ -40,7 +40,8 @@ async def erase_conversation(call: Call, conversation: ConversationPath) -> Eras
 
 
 async def begin_erasure(call: Call, conversation: str, *, limit_s: float | None = None) -> ErasureStarted:
-    found = await call.command(partial(call.commands.erase_conversation, conversation), limit_s=limit_s)
+    async with call.confirming(call.queries.guard_of(split_conversation(conversation)[0]), asks_first=True):
+        found = await call.command(partial(call.commands.erase_conversation, conversation), limit_s=limit_s)
     return ErasureStarted(**erasure_status(call, conversation), found=found)
 
 

@@ -205,8 +205,10 @@ class ConversationDeleted(TypedDict):
 )
 async def delete_conversation(call: Call, conversation: ConversationPath) -> ConversationDeleted:
     """Cancel a conversation's turns and delete its memory."""
-    conversation = conversation_id(*split_conversation(conversation))
-    deleted = await call.command(partial(call.commands.delete_conversation, conversation))
+    kind, key = split_conversation(conversation)
+    conversation = conversation_id(kind, key)
+    async with call.confirming(call.queries.guard_of(kind), asks_first=True):
+        deleted = await call.command(partial(call.commands.delete_conversation, conversation))
     if not deleted.found:
         raise Refused(404, f"no conversation {conversation!r} is known here")
     return ConversationDeleted(conversation=conversation, cancelled=deleted.cancelled)

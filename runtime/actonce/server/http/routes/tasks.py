@@ -164,14 +164,32 @@ def _has_identity(call: Call, body: Signal) -> bool:
 async def signal(call: Call, body: Signal) -> HttpResponse:
     """Send a signal to a task."""
     check_chat_turn(call, body.task)
+    async with call.confirming(_guard_of_signal(call, body)):
+        is_new = await _send_signal(call, body)
+    return json_response(202 if is_new else 200, Signalled(task=body.task, name=body.name, new=is_new))
+
+
+async def _send_signal(call: Call, body: Signal) -> bool:
     key = _approval_key(call, body) if call.is_end_user else _key(call, body.key)
     _refuse_late_answer(call, body.task, key)
     sent = await call.work_on_body(partial(with_notes, "the value", body.value, body.notes, is_trusted=call.is_admin))
     value = await call.work_on_body(partial(pack_payload, "the value", sent, with_notes=True))
-    is_new = await call.command(
+    is_new: bool = await call.command(
         partial(call.commands.signal, task=body.task, name=body.name, value=value, key=key, request_id=body.request_id)
     )
-    return json_response(202 if is_new else 200, Signalled(task=body.task, name=body.name, new=is_new))
+    return is_new
+
+
+def _guard_of_signal(call: Call, body: Signal) -> str:
+    """A chat's own guard binds only the answers to its approvals."""
+    kind = _kind_of(body.task)
+    turn = call.queries.chat_turn(body.task) if kind in call.queries.chats() else None
+    asked = {question.signal for question in (*turn.asked, *turn.pending)} if turn is not None else set()
+    return call.queries.guard_of(kind) if call.is_end_user or body.name in asked else call.queries.strict_guard(kind)
+
+
+def _kind_of(task: str) -> str:
+    return task.partition("/")[0]
 
 
 def _refuse_late_answer(call: Call, task: str, key: object) -> None:
@@ -237,8 +255,11 @@ async def get_result(call: Call, task: TaskPath) -> HttpResponse:
         wait_s = RESULT_WAIT_S_MAX  # only the disk is left to wait for, and it may be busy
     elif wait_s and call.request.crowded:
         raise Refused(503, CROWDED)
+    guard = "available" if call.queries.has_outcome(task) else call.queries.strict_guard(_kind_of(task))
+    call.refuse_if_cut_off(guard)
     try:
-        done: Done = await wait_for_reply(partial(call.commands.result, task), wait_s, cancellable=True)
+        with call.until_cut_off(guard):
+            done: Done = await wait_for_reply(partial(call.commands.result, task), wait_s, cancellable=True)
     except TimeoutError:
         raise no_outcome_yet(task) from None
     wants_notes = "notes" in call.query and accepts_msgpack(call.request)
@@ -281,7 +302,11 @@ async def stream(call: Call, task: TaskPath) -> HttpResponse:
     """Read the events that a task emits."""
     if call.request.crowded:
         raise Refused(503, CROWDED)
-    response = await call.streams.respond(call.request, task)
+    kind = _kind_of(task)
+    is_open = not call.queries.has_outcome(task)
+    if is_open:
+        call.refuse_if_cut_off(call.queries.strict_guard(kind))
+    response = await call.streams.respond(call.request, task, call.queries.guard_of(kind) if is_open else "available")
     return replace(response, headers={**response.headers, REPLICA_HEADER: call.queries.replica_name()})
 
 
@@ -359,7 +384,9 @@ class TaskChanged(TypedDict):
 async def cancel(call: Call, task: TaskPath) -> TaskChanged:
     """Cancel a task."""
     check_chat_turn(call, task)
-    return TaskChanged(task=task, state=await call.command(partial(call.commands.cancel, task)))
+    async with call.confirming(call.queries.guard_of(_kind_of(task))):
+        state = await call.command(partial(call.commands.cancel, task))
+    return TaskChanged(task=task, state=state)
 
 
 @Route("POST /retry/{task}", scope=Scope.ADMIN, place=of_task, answer="The command is stored.")

@@ -175,9 +175,11 @@ async def revoke_token(call: Call, id: Annotated[str, Meta(description="The id o
 
 
 async def _revoke_here(call: Call, id: str) -> dict[str, object]:
+    guard = call.queries.strict_guard()
     if call.queries.token(id) is None:
+        call.refuse_if_cut_off(guard)  # the others may have created it
         await call.command(call.commands.when_caught_up)
-    await call.command(partial(call.commands.revoke_token, id))
+    await call.revoke(guard, partial(call.commands.revoke_token, id))
     return _row(call, id)
 
 
@@ -211,6 +213,7 @@ async def mint_conversation_token(call: Call, body: ConversationTokenRequest) ->
 async def mint(call: Call, kind: str, key: object, expires_in: object, *, is_user: bool) -> HttpResponse:
     """The answer with a new token for the conversation or the user that `key` names."""
     caller = call.caller
+    call.refuse_if_cut_off(call.queries.strict_guard(kind))  # it may lack a revocation, which would end the new token
     if call.queries.write_refusal() is None:
         with suppress(Refused):
             await call.command(call.commands.when_caught_up, limit_s=CATCH_UP_S)
@@ -237,7 +240,8 @@ class RevokedTokens(TypedDict):
 )
 async def revoke_conversation_tokens(call: Call, kind: ChatKind, conversation: ConversationKey) -> RevokedTokens:
     """Revoke all tokens of a conversation."""
-    await call.command(partial(call.commands.revoke_conversation_tokens, kind, conversation))
+    revoke = partial(call.commands.revoke_conversation_tokens, kind, conversation)
+    await call.revoke(call.queries.guard_of(kind), revoke)
     return RevokedTokens(conversation=f"{kind}/{conversation}")
 
 

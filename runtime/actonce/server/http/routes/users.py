@@ -71,7 +71,8 @@ class RevokedUser(TypedDict):
 async def revoke_user_tokens(call: Call, kind: ChatKind, user: UserPath) -> RevokedUser:
     """Revoke all tokens of a user."""
     _enter(call, kind, user)
-    await call.command(partial(call.commands.revoke_conversation_tokens, kind, user_prefix(user)))
+    revoke = partial(call.commands.revoke_conversation_tokens, kind, user_prefix(user))
+    await call.revoke(call.queries.guard_of(kind), revoke)
     return RevokedUser(user=user)
 
 
@@ -106,6 +107,7 @@ async def list_user_chats(call: Call, kind: ChatKind) -> UserChats:
     """List the chats of a user."""
     find_chat(call, kind)
     owner = _enter(call, kind, _listed_user(call))
+    call.refuse_if_cut_off(call.queries.strict_guard(kind))
     cursor = Cursor.decode(call.query["cursor"]) if "cursor" in call.query else None
     if call.queries.write_refusal() is None:
         await call.command(call.commands.when_caught_up)

@@ -1,0 +1,91 @@
+"""Tells requests when this replica is cut off from the replicas that a guard lets act.
+
+Such a replica can neither finish a guarded task nor make a command on it count, so it sends its callers to the others.
+`runtime/docs/internals/chats.md` has the rules.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from actonce.core.errors import NotSettled
+from actonce.guards.electorate import Electorate
+from actonce.guards.guard import Guard
+from actonce.mesh.membership import Membership
+
+
+class CutOff(NotSettled):
+    """The request must be repeated at another replica, which is safe even if this one has stored it."""
+
+    @classmethod
+    def refusal(cls) -> CutOff:
+        """The error for a request that has changed nothing."""
+        return cls("this replica is cut off from the others: send the same request to another one, or later")
+
+    @classmethod
+    def unconfirmed(cls) -> CutOff:
+        """The error for a command that may be stored here, on the other replicas too, or nowhere."""
+        return cls(
+            "this replica is cut off from the others, so it is unknown whether this request counts: "
+            "send the same request to another one, or later"
+        )
+
+
+class Minority:
+    """Whether one replica is cut off, by the name of a guard. It never is under "available"."""
+
+    def __init__(
+        self,
+        *,
+        now: Callable[[], float],
+        membership: Membership,
+        electorate: Electorate,
+        guards: Mapping[str, Guard],
+        is_in_touch: Callable[[], bool] | None,
+    ) -> None:
+        """
+        Args:
+            is_in_touch: for a follower, whether it has recent news from a member. None for a member.
+        """
+        self._now = now
+        self._membership = membership
+        self._electorate = electorate
+        self._guards = guards
+        self._is_in_touch = is_in_touch
+        self._had_majority = False
+        self._lost_majority_at = math.inf
+        self._watchers: dict[str, dict[Callable[[], None], None]] = {}
+
+    def is_cut_off(self, guard: str) -> bool:
+        """False while a member catches up after its start, since requests wait for that.
+
+        A member that hears the others but is not heard keeps them in its view. So does one that must catch up again.
+        Either counts as cut off once it has lacked a majority for a whole lease.
+        """
+        if guard not in self._guards:
+            return False
+        if self._is_in_touch is not None:
+            return not self._is_in_touch()
+        if guard == "majority" and self._now() - self._lost_majority_at >= self._electorate.lease_s:
+            return True
+        return self._membership.settled is not None and self._guards[guard].is_cut_off()
+
+    def watch(self, guard: str, cut_off: Callable[[], None]) -> Callable[[], object]:
+        """Call `cut_off` in each tick in which the replica is cut off. Returns a function that ends the watch."""
+        watchers = self._watchers.setdefault(guard, {})
+        watchers[cut_off] = None
+        return partial(watchers.pop, cut_off, None)
+
+    def tick(self) -> None:
+        """Note when the majority is lost, and tell the watchers."""
+        if self._electorate.version is not None:
+            has_majority = self._electorate.has_majority
+            if has_majority != self._had_majority:
+                self._lost_majority_at = math.inf if has_majority else self._now()
+            self._had_majority = has_majority
+        for guard, watchers in list(self._watchers.items()):
+            if watchers and self.is_cut_off(guard):
+                for cut_off in list(watchers):
+                    cut_off()
