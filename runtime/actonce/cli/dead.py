@@ -83,6 +83,11 @@ def list_dead(
     "--void-answers", is_flag=True, help="With --from: ask again the questions behind the step, and void their answers."
 )
 @click.option("--repeat", multiple=True, metavar="EFFECT", help="Make this effect or child again. Repeatable.")
+@click.option(
+    "--accept-differences",
+    is_flag=True,
+    help="For an exact agent: go on although finished actions had other input, or are left out.",
+)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @cell_option
 @client_options
@@ -92,6 +97,7 @@ def retry(
     step: str | None,
     void_answers: bool,
     repeat: tuple[str, ...],
+    accept_differences: bool,
     yes: bool,
     at: str,
     secret_file: Path | None,
@@ -106,12 +112,13 @@ def retry(
     """
     if void_answers and step is None:
         raise click.UsageError("--void-answers needs --from")
+    accepting = {"accept_differences": True} if accept_differences else {}
     if step is None and not repeat:
-        _apply("retry", tasks, everything, Client(at, secret_file), as_json)
+        _apply("retry", tasks, everything, Client(at, secret_file), as_json, accepting)
         return
     if everything or len(tasks) != 1:
         raise click.UsageError("--from and --repeat take exactly one task")
-    body = {"step": step, "void_answers": void_answers, "repeat": list(repeat)}
+    body = {"step": step, "void_answers": void_answers, "repeat": list(repeat), **accepting}
     _rewind(tasks[0], body, Client(at, secret_file), yes=yes, as_json=as_json)
 
 
@@ -147,7 +154,15 @@ def drop(tasks: tuple[str, ...], everything: bool, at: str, secret_file: Path | 
     _apply("drop", tasks, everything, Client(at, secret_file), as_json)
 
 
-def _apply(action: str, tasks: tuple[str, ...], everything: bool, client: Client, as_json: bool) -> None:
+def _apply(
+    action: str,
+    tasks: tuple[str, ...],
+    everything: bool,
+    client: Client,
+    as_json: bool,
+    options: dict[str, bool] | None = None,
+) -> None:
+    route = "rewind" if options else action
     if bool(tasks) == everything:
         raise click.UsageError("name tasks, or give --all")
     rows = all_rows(client, "/dead", {}, limit=ROWS_MAX) if everything else []
@@ -161,7 +176,7 @@ def _apply(action: str, tasks: tuple[str, ...], everything: bool, client: Client
     try:
         for task, cell in targets:
             try:
-                answers.append(client.post(f"/{action}/{part(task)}", {}, cell=cell))
+                answers.append(client.post(f"/{route}/{part(task)}", options or {}, cell=cell))
             except Refused as error:
                 if repr(task) not in str(error):  # not about this task: the rest would be refused, too
                     raise

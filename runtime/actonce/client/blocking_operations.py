@@ -43,9 +43,9 @@ class BlockingTaskOperations:
         """See `Handle.cancel`."""
         return run_blocking(self._operations.cancel())
 
-    def retry(self) -> str:
+    def retry(self, *, accept_differences: bool = False) -> str:
         """See `Handle.retry`."""
-        return run_blocking(self._operations.retry())
+        return run_blocking(self._operations.retry(accept_differences=accept_differences))
 
     def drop(self) -> str:
         """See `Handle.drop`."""

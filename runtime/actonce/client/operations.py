@@ -148,13 +148,19 @@ class TaskOperations:
         """
         return await self._state("POST", "cancel")
 
-    async def retry(self) -> str:
+    async def retry(self, *, accept_differences: bool = False) -> str:
         """Run a failed, quarantined, cancelled or dropped task again. Effects that it posted are not posted again.
+
+        Args:
+            accept_differences: a task of an exact agent goes on, although finished actions had other input or are
+                left out.
 
         Raises:
             WrongState: it did not fail.
             NoSuchTask, NotSettled: as `cancel`.
         """
+        if accept_differences:
+            return await self._state("POST", "rewind", repeatable=False, fields={"accept_differences": True})
         return await self._state("POST", "retry", repeatable=False)
 
     async def drop(self) -> str:
@@ -174,10 +180,12 @@ class TaskOperations:
         """
         return await self._state("GET", "explain")
 
-    async def _state(self, method: str, route: str, *, repeatable: bool = True) -> str:
+    async def _state(
+        self, method: str, route: str, *, repeatable: bool = True, fields: dict[str, bool] | None = None
+    ) -> str:
         path = f"/{route}/{part(self.id)}"
         call = RouteCall(method=method, path=path, subject=self._task, expect=("state",), repeatable=repeatable)
-        return str((await self._session.call(replace(call, query=self._task.query)))["state"])
+        return str((await self._session.call(replace(call, query=self._task.query, fields=fields)))["state"])
 
 
 class Operations(Generic[TaskHandle]):

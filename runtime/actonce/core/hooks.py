@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial, wraps
 from typing import Any, Literal, TypeVar, cast
 
-from actonce.core.errors import ConfigError, NonRetryable, SinkRefused, SinkUnknown, told
+from actonce.core.errors import ConfigError, HandlerRestarts, NonRetryable, SinkRefused, SinkUnknown, told
 from actonce.core.values.annotations import signature
 
 log = logging.getLogger("actonce.handlers")
@@ -201,12 +201,13 @@ class _Passage:
     def _advance(self, hook: Hook, generator: Generator[None, None, None]) -> bool:
         """Run a hook up to its `yield`, or from there with the error, if any. True if it has yielded."""
         trace = self._error.__traceback__ if self._error is not None else None
+        shown = _as_shown(self._error)
         try:
-            next(generator) if self._error is None else generator.throw(self._error)
+            next(generator) if shown is None else generator.throw(shown)
         except StopIteration:
             return False
         except BaseException as error:
-            self._raised(hook, error, trace)
+            self._raised(hook, self._error if self._error is not None and error is shown else error, trace)
             return False
         return True
 
@@ -215,14 +216,15 @@ class _Passage:
         if isinstance(generator, Generator):
             return self._advance(hook, generator)
         trace = self._error.__traceback__ if self._error is not None else None
+        shown = _as_shown(self._error)
         try:
-            await (anext(generator) if self._error is None else generator.athrow(self._error))
+            await (anext(generator) if shown is None else generator.athrow(shown))
         except StopAsyncIteration:
             return False
         except GeneratorExit:
             raise
         except BaseException as error:
-            self._raised(hook, error, trace)
+            self._raised(hook, self._error if self._error is not None and error is shown else error, trace)
             return False
         return True
 
@@ -252,6 +254,12 @@ class _Passage:
         if self._has_begun:
             raise SinkUnknown(reason) from error
         raise SinkRefused(reason, permanent=isinstance(error, NonRetryable)) from error
+
+
+def _as_shown(error: BaseException | None) -> BaseException | None:
+    """What a hook gets. A run that only starts again looks cancelled, as one that is unloaded does."""
+    is_in_group = isinstance(error, BaseExceptionGroup) and error.split(HandlerRestarts)[1] is None
+    return asyncio.CancelledError() if is_in_group or isinstance(error, HandlerRestarts) else error
 
 
 def _is_withdrawn(error: BaseException) -> bool:

@@ -29,7 +29,7 @@ async def conclude(services: HandlerServices, steps: StepRunner, actions: Action
     run = steps.run
     with replay.checking():
         steps.thread_writes.check_none_lost()
-        replay.matcher.check_end()
+        replay.check_end(has_returned=True)
     await replay.before_new(None)
     for what in [*actions.unfinished.values(), *steps.unfinished_effects()]:
         replay.report(f"{what} was not awaited, so the task has ended without it: add `await`")
@@ -54,6 +54,7 @@ def differences_of(replay: Replay) -> Iterator[str]:
             yield f"{record.id} was made by other code, and stands in for a {record.group.type} that was left out"
     for key in replay.questions.answered_otherwise:
         yield f"it took an answer to {key} as that was sent, but a rerun computed other content: use a step"
+    yield from replay.questions.doubts()
 
 
 async def _queue_again(services: HandlerServices, steps: StepRunner, step: Step) -> None:

@@ -33,7 +33,7 @@ from actonce.features.schedules.definitions import Arguments, pack_scheduled
 from actonce.features.steps.api import awaited, inside
 from actonce.features.steps.diagnostics import Began, Observation
 from actonce.features.steps.entropy import UUID, Random
-from actonce.features.steps.functions import may_be_skipped, run_from_thread
+from actonce.features.steps.functions import differing, may_be_skipped, run_from_thread
 from actonce.features.steps.inputs import capture
 from actonce.features.steps.options import Step, check_step_name, keyed_name
 from actonce.features.steps.run_state import RunState
@@ -207,6 +207,13 @@ class Context:
         """
         self._backend.notify(Calls.skippable)
         return may_be_skipped(what)
+
+    def may_differ(self) -> AbstractContextManager[None]:
+        """Mark a block whose posts, effects and children may have other input in a rerun, also in an exact agent.
+
+        A finished one is not made again, whatever its input is now. The question of an approval must still be equal.
+        """
+        return differing()
 
     def run_state(self, state: object, *, name: str, cure: str) -> RunState:
         """For the adapters: what records the changes of a framework's calls to this object. Keep it until the run ends.
@@ -669,6 +676,10 @@ class SyncContext:
     def skippable(self, what: str) -> AbstractContextManager[None]:
         """As `Context.skippable`."""
         return self._context.skippable(what)
+
+    def may_differ(self) -> AbstractContextManager[None]:
+        """As `Context.may_differ`."""
+        return differing()
 
     def run_state(self, state: object, *, name: str, cure: str) -> RunState:
         """As `Context.run_state`."""

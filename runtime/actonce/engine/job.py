@@ -250,7 +250,7 @@ async def _call(services: HandlerServices, run: Run, packed: bytes, scope: anyio
             calls.end_stream(None)
         if isinstance(error, Exception):
             with calls.steps.replay.checking():  # whatever the handler has made of a divergence, or of a wrong result
-                calls.steps.replay.matcher.check_confirmed()
+                calls.steps.replay.check_end(has_returned=False)
         raise
     calls.end_stream(value)
     check_reads(run)

@@ -117,10 +117,19 @@ class Task:
         self._replica.command(lambda commands, reply: commands.cancel(self.id, reply))
         self._replica.run()
 
-    def retry(self, *, from_step: str | None = None, void_answers: bool = False, repeat: Sequence[str] = ()) -> None:
+    def retry(
+        self,
+        *,
+        from_step: str | None = None,
+        void_answers: bool = False,
+        repeat: Sequence[str] = (),
+        accept_differences: bool = False,
+    ) -> None:
         """Run a failed, cancelled or held task again, as `actonce dead retry` does with the options of these names."""
         __tracebackhide__ = True
-        request = RewindRequest(step=from_step, void_answers=void_answers, repeat=repeat)
+        request = RewindRequest(
+            step=from_step, void_answers=void_answers, repeat=repeat, accept_differences=accept_differences
+        )
         self._replica.command(lambda commands, reply: commands.rewind(self.id, request, reply), repeats=False)
         self._replica.run()
 

@@ -4,8 +4,8 @@ from actonce import Agent, CallableSink
 from actonce.testing import Harness
 
 
-def release(handler, **options):
-    agent = Agent("shop")
+def release(handler, *, replay="lenient", **options):
+    agent = Agent("shop", replay=replay)
     for name in ("out", "other"):
         agent.sink(name, CallableSink(print, lookup=print))
     agent.task("job", **options)(handler)

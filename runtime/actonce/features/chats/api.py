@@ -13,7 +13,6 @@ from actonce.core.errors import ConfigError, PayloadInvalid
 from actonce.features.chats.events import ChatEvent, read_event, wait_marker
 from actonce.features.chats.passages import Passage, Recording, pack_passage, passage_notes
 from actonce.features.chats.questions import CUT, DEFAULT_QUESTION, Question, bounded, notes_in, wait_subject
-from actonce.features.replay.contents import numbers_in
 from actonce.features.replay.history import History
 from actonce.features.replay.operations import Divergence
 from actonce.features.replay.questions import Questions
@@ -55,7 +54,7 @@ class Asking:
         self._has_answer = has_answer
         self._questions = questions
         self._deployed: set[OpenWait] = set()
-        """The approvals that another version of the app has asked for."""
+        """The approvals whose question is compared with the recorded one."""
         self._earlier = dict(notes_in(steps, Question))
         """By subject, what earlier runs have asked and this one has not asked again."""
         self._asked_before = max((question.number for question in self._earlier.values()), default=0)
@@ -129,7 +128,7 @@ class Asking:
         )
 
     def _enter(self, question: Question, is_announced: bool, label: str, wait: OpenWait) -> None:
-        if self._questions.compare_event_by(label, partial(self._describe_change, question, is_announced, wait)):
+        if self._questions.compare_event_by(label, partial(self._describe_change, label, question, is_announced, wait)):
             self._deployed.add(wait)
 
     def _ask(self, question: Question, is_announced: bool, wait: OpenWait) -> None:
@@ -148,13 +147,13 @@ class Asking:
         if asked is not None and not asked.asks_the_same(question):
             raise Divergence(_has_changed(asked))
 
-    def _describe_change(self, question: Question, is_announced: bool, wait: OpenWait) -> str:
-        """The text before the wait is a part of the question. A rerun lacks what finished steps have said."""
+    def _describe_change(self, label: str, question: Question, is_announced: bool, wait: OpenWait) -> str:
+        """The text before the wait is a part of the question."""
         asked = self._earlier.get(wait_subject(wait.name, wait.since_ms))
         if asked is None:
             return ""
-        has_new_number = CUT not in asked.said and not set(numbers_in([question.said])) <= set(numbers_in([asked.said]))
-        return _has_changed(asked) if has_new_number or (is_announced and not asked.asks_the_same(question)) else ""
+        says_more = CUT not in asked.said and self._questions.says_more(label, asked.said, question.said)
+        return _has_changed(asked) if says_more or (is_announced and not asked.asks_the_same(question)) else ""
 
     def _take_announced(self, signal: str) -> ChatEvent:
         """

@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
+
+from actonce.features.replay.contents import figures_in
 
 TOLERANCE_S = 120.0
 """A timestamp may lack its seconds, and the clocks of two replicas may differ."""
-NEAR_S = 366 * 86_400
+DAY_S = 86_400
+NEAR_S = 366 * DAY_S
 """A number that is further than this from the present is no Unix time, but an amount or an id."""
 
 _ISO_TIME = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:?\d\d)?)")
+_TIME_OF_DAY = re.compile(r"(\d\d?):(\d\d)(?::\d\d(?:[.,]\d+)?)?[a-zA-Z]*")
+_DATE = re.compile(r"(\d{1,4})[-./](\d\d?)[-./](\d{1,4})")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,6 +59,40 @@ class Clock:
             counterpart = None if self._seconds(part) is None else next(earlier, None)
             found.append(counterpart if self.explains(counterpart, part) else part)
         return found
+
+    def changed_figures(self, old: Iterable[object], new: Iterable[object]) -> list[str] | None:
+        """The figures that only the new scalars have. None if the clock explains all differences, also of order."""
+        old = list(old)
+        sent = figures_in(_parts(old))
+        current = figures_in(self.set_back(old, new))
+        if len(sent) == len(current) and all(map(self._explains_figure, sent, current)):
+            return None
+        return [one for one in current if not any(self._explains_figure(other, one) for other in sent)]
+
+    def _explains_figure(self, old: str, new: str) -> bool:
+        """As `explains`, also for a date or a time of day in an unknown zone, and for a Unix time in a text."""
+        if old == new:
+            return True
+        if (was := _TIME_OF_DAY.fullmatch(old)) and (now := _TIME_OF_DAY.fullmatch(new)):
+            moved_s = 3600 * (int(now[1]) - int(was[1])) + 60 * (int(now[2]) - int(was[2]))
+            late_s = (moved_s - self.elapsed_s + TOLERANCE_S) % (DAY_S / 2)  # a clock may have 12 hours
+            return moved_s % (DAY_S / 2) <= TOLERANCE_S or late_s <= self.lead_s + 2 * TOLERANCE_S
+        for first, second in zip(_dates(old), _dates(new), strict=False):
+            if first and second and -DAY_S < (second - first).days * DAY_S - self.elapsed_s < DAY_S + self.lead_s:
+                return True
+        with suppress(ValueError):
+            return self.explains(float(old), float(new))
+        return False
+
+
+def _dates(figure: str) -> Iterator[date | None]:
+    """Its readings as year-month-day, day-month-year and month-day-year; None for each that is no date."""
+    parts = _DATE.fullmatch(figure)
+    for order in ((1, 2, 3), (3, 2, 1), (3, 1, 2)) if parts else ():
+        try:
+            yield parts and date(*(int(parts[index]) for index in order))
+        except ValueError:
+            yield None
 
 
 def same_but_for_clock(old: object, new: object, *, elapsed_s: float, now_s: float) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import unicodedata
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from hashlib import blake2b
@@ -21,6 +22,8 @@ _WORD = re.compile(r"\w+(?:[-.:/@]\w+)*")
 _TIME = re.compile(r"\d+:\d\d|\d+[-./]\d+[-./]\d+|^\d{10}")
 """A time of day, a date or a Unix time."""
 _AMOUNT = re.compile(r"\d+(?:[-./]\d+)*")
+_FIGURE = re.compile(r"(?P<sign>(?<!\w)[-+\N{MINUS SIGN}](?=[^\w\s]?\d))|\w+(?:(?:[-.:/@]|(?<=\d),(?=\d))\w+)*|[^\w\s]")
+"""The sign of a number, a word, or any other character."""
 
 
 def values_in(stored: bytes, *, with_keys: bool = False) -> Iterator[object]:
@@ -82,6 +85,29 @@ def words_without_times(values: Iterable[object]) -> list[str]:
 def numbers_in(values: Iterable[object]) -> list[str]:
     """Those of the `words_without_times` that have a digit, such as "40.50" and "order-7"."""
     return [word for word in words_without_times(values) if any(map(str.isdigit, word))]
+
+
+def figures_in(values: Iterable[object]) -> list[str]:
+    """The words with a digit, the signs of numbers, and the symbols of currencies and percentages, in their order."""
+    texts = (str(one) for one in values if one is not None and not isinstance(one, bool | bytes))
+    found = []
+    for text in texts:
+        for match in _FIGURE.finditer(text):
+            word = match[0]
+            if match["sign"] or word == "%" or unicodedata.category(word[0]) == "Sc" or any(map(str.isdigit, word)):
+                found.append(word)
+    return found
+
+
+def is_amount(figure: str) -> bool:
+    """Whether one of the `figures_in` is a number, and neither an id nor a time."""
+    return bool(amounts_in([figure]))
+
+
+def without_scale(figure: str) -> str:
+    """The significant digits of an amount, so that "595.00" equals 59500. Any other figure stays as it is."""
+    digits = figure.replace(".", "").replace(",", "")
+    return digits.strip("0") if digits.isdigit() else figure
 
 
 def amounts_in(values: Iterable[object]) -> list[str]:

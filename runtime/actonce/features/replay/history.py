@@ -10,7 +10,7 @@ from functools import cached_property
 from actonce.core.handler_source import HandlerSource
 from actonce.features.replay import legacy
 from actonce.features.replay.clock import Clock
-from actonce.features.replay.contents import members_of, numbers_in, values_in
+from actonce.features.replay.contents import members_of, values_in
 from actonce.features.replay.operations import Operation
 from actonce.features.replay.recorded import (
     BEGINNING,
@@ -103,6 +103,8 @@ class History:
         self._scheduled = BEGINNING
         self.restarted = BEGINNING
         self.rewound = BEGINNING
+        self.accepted = BEGINNING
+        """When an operator last accepted the differences that stop an exact agent's task."""
         if not self.is_empty:
             self._read(sorted(steps, key=moment_of))
 
@@ -117,17 +119,20 @@ class History:
         intents = self.intents
         return intents.get(self.current_key(subject)) or intents.get(self.current_key(f"{self.task}/{subject}#0"))
 
-    def has_other_numbers(self, post: Operation) -> bool:
-        """Whether a post with other input was sent with other numbers. It may have been, if it went into a blob."""
+    def changed_figures(self, post: Operation) -> list[str] | None:
+        """As `Clock.changed_figures`, for a post with other input. Any may have changed if it went into a blob."""
         intent = self.intent_of(post.id)
         if intent is None:
-            return False
-        return bool(parse_ref(intent.body)) or numbers_in(values_in(intent.body)) != numbers_in(values_in(post.body))
+            return None
+        clock = self.clock_since((intent.epoch, intent.stamp))
+        changed = clock.changed_figures(values_in(intent.body), values_in(post.body))
+        return changed or [] if parse_ref(intent.body) else changed
 
-    def clock_since(self, intent: Intent) -> Clock:
-        """How the wall clock has moved since the run that made this post."""
-        sent_s = stamp_wall_s(intent.stamp)
-        first = next((one.began[1] for one in self.records.values() if one.began[0] == intent.epoch), intent.stamp)
+    def clock_since(self, moment: Moment) -> Clock:
+        """How the wall clock has moved since the run that made an entry at this moment."""
+        epoch, stamp = moment
+        sent_s = stamp_wall_s(stamp)
+        first = next((one.began[1] for one in self.records.values() if one.began[0] == epoch), stamp)
         return Clock(now_s=self._now_s, elapsed_s=self._now_s - sent_s, lead_s=max(0.0, sent_s - stamp_wall_s(first)))
 
     def distrust(self, label: str) -> None:
@@ -234,6 +239,8 @@ class History:
                 self.argument_changes[subject] = step
             case Note.REPEATED:
                 self.repeated.add(subject)
+            case Note.ACCEPTED:
+                self.accepted = moment_of(step)
             case Note.VOIDED:
                 self.asked_again.add(unpack_value(step.result)["post"])
             case Note.PATCHED if unpack_value(step.result) or moment_of(step) > self.rewound:

@@ -150,7 +150,7 @@ class Matcher:
             return is_exact and not self._may_be_retry(record)
         if is_exact and record.input:
             return True
-        if self._belongs_to_sibling(operation, record):
+        if self.belongs_to_sibling(operation, record):
             return False
         if (pin := self._history.pins.get(record.id)) is not None:
             return pin is Pin.STATEMENT and operation.has_statement_of(record)
@@ -214,7 +214,8 @@ class Matcher:
         is_last = record is self._last or (record.is_provisional and record.handles_error and not record.is_legacy)
         return _is_stale(operation, record) or (is_last and record.attempt < self._attempt)
 
-    def _belongs_to_sibling(self, operation: Operation, record: Record) -> bool:
+    def belongs_to_sibling(self, operation: Operation, record: Record) -> bool:
+        """Whether another branch, which is still running, may come for the record."""
         is_in_line = record.follows_own or bool(record.group.scope)
         if self._is_edited(record) and is_in_line and operation.position.after == record.position.after:
             return False  # it, or its step, has moved into a task of its own
@@ -223,6 +224,10 @@ class Matcher:
     def reached(self, branch: str) -> Moment:
         """When the latest record of this branch began that has matched exactly."""
         return self._reached.get(branch, BEGINNING)
+
+    def has_used_input_of(self, record: Record) -> bool:
+        """Whether the run has taken a record of the same group with equal input."""
+        return (record.group, record.input) in self._used
 
     def _is_passed(self, record: Record, operation: Operation | None = None) -> bool:
         """An edited operation takes time to match. A later call that overtakes it passes nothing for it."""
@@ -258,7 +263,12 @@ class Matcher:
         is_reworded = self._is_edited(record) and not operation.has_statement_of(record)
         if is_exact and record.input and self._is_edited(record) and self.is_waived(record):  # waits may be gone
             self._ends_of_waits = [end for end in self._ends_of_waits if end[0] > record.began]
-        if self._is_edited(record) and record.is_binding and self._is_contradicted(operation, record):
+        is_exempt = operation.may_differ and operation.has_item_of(record)
+        if record.group.type in (EFFECT, CHILD) and not is_exempt and self.follows_adapted_step(operation):
+            self._contradicted.append(record)
+        elif (
+            self._is_edited(record) and record.is_binding and not is_exempt and self._is_contradicted(operation, record)
+        ):
             self._contradicted.append(record)
             is_same_post = record.group.type == POST and operation.has_item_of(record)
             if is_same_post and not self.shows_other_data(operation, only_amounts=True):
@@ -278,6 +288,13 @@ class Matcher:
             if may_be_shifted and not (has_no_data or (is_exact and operation.position == record.position)):
                 self.unconfirmed.append(record)
 
+    def follows_adapted_step(self, action: Operation) -> bool:
+        """Whether a finished action without a key gets other input, after a step that the policy has let run since."""
+        record = action.record
+        if not self.adapts or record is None or not record.has_acted or record.has_key or record.is_provisional:
+            return False
+        return action.newest > record.ran and self.is_deployed(record) and not action.has_input_of(record)
+
     def _is_contradicted(self, operation: Operation, record: Record) -> bool:
         is_other_post = record.group.type == POST and not (record.has_key or operation.has_input_of(record))
         if is_other_post and self.shows_other_data(operation):
@@ -292,7 +309,7 @@ class Matcher:
         if intent is None or parse_ref(intent.body):
             return False
         sent, current = (unpack_value(without_notes(body)) for body in (intent.body, post.body))
-        return self._history.clock_since(intent).explains_all(sent, current)
+        return self._history.clock_since((intent.epoch, intent.stamp)).explains_all(sent, current)
 
     def shows_other_data(self, post: Operation, *, only_amounts: bool = False) -> bool:
         """Whether an edit changes a sent post, beyond times and dates. Of a reworded call, only numbers count.
@@ -430,7 +447,7 @@ class Matcher:
         if self._is_edited(record):
             is_apology = record.handles_error and record.attempt < self._attempt
             return theirs != POST or (operation.record is None and not is_apology and not self.is_spare(record))
-        if theirs == POST or self._belongs_to_sibling(operation, record) or self._has_other_key(operation, record):
+        if theirs == POST or self.belongs_to_sibling(operation, record) or self._has_other_key(operation, record):
             return False
         if self.is_spare(record) and not operation.has_statement_of(record):
             return False
@@ -494,8 +511,11 @@ class Matcher:
     def check_adapted(self, action: Operation) -> None:
         """
         Raises:
-            Divergence: it is made inside a step that the policy has let run before a recorded action.
+            Divergence: it is made inside a step that the policy has let run before a recorded action; or the run has
+                left out a step whose result another one may have taken.
         """
+        for one in filter(self.is_left_out, self.unexplained()) if self.adapts else ():
+            self._check_not_shifted(one, "the handler leaves out")
         if self.adapts and action.group.scope and action.record is None:
             for one in self.unexplained():
                 if one.has_acted and one.position.branch in (MAIN, action.position.branch) and self.is_deployed(one):
@@ -528,20 +548,23 @@ class Matcher:
                 records of a group may have shifted.
         """
         self.check_confirmed()
-        by_order = {record.group for record in self.stand_ins}
         for record in self.unexplained():
             is_signal = record.group.type == WAIT and record.group.target.startswith(SIGNALS)
             is_removed = self._is_filtered(record) or (record.group.type in (EFFECT, CHILD) and self._is_edited(record))
-            if (is_signal or is_removed) and not self.is_spare(record):
+            is_adapted = self.adapts and _only_computes(record)
+            if (is_signal or is_removed) and not (is_adapted or self.is_spare(record)):
                 self._depart(
                     record, f"the handler returns before {record.id!r}, which it had begun: {CURE}", restarts=False
                 )
-            may_have_shifted = record.group in by_order or (record.group, record.input) in self._used
-            if may_have_shifted and record.group.type != POST and not self.is_spare(record):
-                why = f"the handler returns before {record.id!r}, so another {record.group} may have its outcome"
-                if record.is_question:
-                    raise Divergence(f"{why}: {ASK_AGAIN}")
-                self._depart(record, f"{why}: {CURE}", restarts=True)
+            self._check_not_shifted(record, "the handler returns before")
+
+    def _check_not_shifted(self, unused: Record, how: str) -> None:
+        may_have_shifted = self.has_used_input_of(unused) or any(one.group == unused.group for one in self.stand_ins)
+        if may_have_shifted and unused.group.type != POST and not self.is_spare(unused):
+            why = f"{how} {unused.id!r}, so another {unused.group} may have its outcome"
+            if unused.is_question:
+                raise Divergence(f"{why}: {ASK_AGAIN}")
+            self._depart(unused, f"{why}: {CURE}", restarts=True)
 
     def _depart(self, record: Record, why: str, *, restarts: bool) -> None:
         if not self.is_waived(record):

@@ -67,6 +67,8 @@ class Operation(Record):
     """The first scalars of its input."""
     body: bytes = b""
     """Of a post."""
+    may_differ: bool = False
+    """The handler has said that its input does not matter in a rerun."""
     newest: Moment = BEGINNING
     """When the latest step ran whose result it may depend on."""
     reached: Moment = BEGINNING

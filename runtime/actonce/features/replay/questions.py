@@ -7,19 +7,23 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from hashlib import blake2b
 
-from actonce.features.replay.contents import digest_of_words, values_in, wording
+from actonce.features.replay.contents import digest_of_words, is_amount, values_in, wording
+from actonce.features.replay.exact import Exactness
 from actonce.features.replay.history import History
 from actonce.features.replay.matching import Matcher
 from actonce.features.replay.operations import ASK_AGAIN, Answer, Divergence, Operation
 from actonce.features.replay.recorded import IN_BRANCH, SIGNALS, is_approval
 from actonce.features.replay.records import ACTIONS, POST, STEP, WAIT, Record
+from actonce.features.replay.unapproved import Unapproved, Unseen
 
 VOID_VERSION = 5
 """Below this mesh version no question is asked again, since an earlier release would deliver the void answer."""
 VALUE_CHARS_MIN = 3
 """A shorter value may equal a day or an hour by chance."""
+SHOWN_CHARS_MAX = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +44,9 @@ class Change:
     post: Operation | None = None
     """The question, unless that is an event."""
     is_by_app: bool = False
-    """Only the app's version tells it from what differs in every run. It lapses once the answer was acted on."""
+    """Only the app's version tells it from what differs in every run. Once the answer was acted on, the run goes on."""
+    is_firm: bool = True
+    """It stops a run that cannot ask again. Otherwise only an action that holds a new value does."""
 
 
 @dataclass(slots=True)
@@ -51,15 +57,22 @@ class _Approval:
     change: Change | None
     compare_event: Callable[[], str]
     """Says how its event has changed; "" if it has not."""
+    posts: list[Operation]
+    unseen: list[Unseen]
+    """What only this run would show in those posts."""
+    event_figures: list[str] = field(default_factory=list)
+    """The same for its event."""
 
 
 class Questions:
     """The questions of one rerun."""
 
-    def __init__(self, history: History, matcher: Matcher, *, may_ask_again: bool) -> None:
+    def __init__(self, history: History, matcher: Matcher, exact: Exactness | None, *, may_ask_again: bool) -> None:
         self._history = history
         self._matcher = matcher
+        self._exact = exact
         self._may_ask_again = may_ask_again
+        self._unapproved = Unapproved()
         self._posts: dict[str, list[Operation]] = defaultdict(list)
         """Branch -> its posts since its last question."""
         self._differing: dict[str, list[Operation]] = {}
@@ -69,8 +82,8 @@ class Questions:
         self._asked_before: dict[Operation, Record] = {}
         """The posts whose own record another question has taken."""
         self._differences: list[_Difference] = []
-        self._events: dict[str, bytes] = {}
-        """Signal -> the digest of the approval event that no wait has taken yet."""
+        self._events: dict[str, Sequence[str]] = {}
+        """Signal -> the texts of the approval event that no wait has taken yet."""
         self._approvals: dict[str, _Approval] = {}
         """By label, until they are answered."""
         self._unused_answer: tuple[Answer, Operation] | None = None
@@ -85,16 +98,21 @@ class Questions:
             record = self._matcher.mistaken_for(post)
             if record is not None and record.id in self._asked:
                 self._asked_before[post] = record
+        if self._matcher.follows_adapted_step(post) and not post.may_differ:
+            self._note_difference(post)
 
     def announced(self, signal: str, texts: Sequence[str]) -> None:
         """The run has emitted an approval event that shows these texts. Any thread."""
-        self._events[signal] = digest_of_words(texts)
+        self._events[signal] = texts
 
     def begins(self, wait: Operation) -> None:
         """A wait takes its approval event, also in a first run."""
         self._unused_answer = None
-        if self._events:
-            wait.event = self._events.pop(_signal_of(wait), b"")
+        if self._events and (texts := self._events.pop(_signal_of(wait), None)) is not None:
+            wait.event = digest_of_words(texts)
+            text = "\n".join(map(str, texts)).encode(errors="replace")
+            ending = f" {blake2b(text, digest_size=8).hexdigest()}" if len(text) > SHOWN_CHARS_MAX else ""
+            wait.shown = text[:SHOWN_CHARS_MAX].decode(errors="ignore") + ending
 
     def ask(self, wait: Operation) -> bool:
         """The run has come to a wait for an answer. Returns whether it would have worded the question otherwise.
@@ -120,12 +138,14 @@ class Questions:
         if wait.record is None or not wait.record.has_outcome:
             self._differences = [one for one in self._differences if one.post.position.branch != wait.position.branch]
             self._check_no_open_question(wait)
+        inexact = self._exact.asked(_shown(posts, wait), is_approval=is_for_approval(wait)) if self._exact else []
         if is_for_approval(wait):
-            for post in self._with_other_numbers(posts, differing):
-                if change is None or post is not question:
-                    why = _other_answer(wait, post, "the deployed code would show other numbers")
-                    change = Change(why, may_ask_again=post is question, post=post, is_by_app=change is None)
-            self._approvals[wait.id] = _Approval(wait, question, change, lambda: _compare_events(wait))
+            self._unapproved.asked(wait, posts)
+            approval = _Approval(wait, question, change, lambda: self._compare_events(wait), posts, [])
+            self._approvals[wait.id] = approval
+            self._compare_figures(approval, differing)
+            for post in inexact:
+                _add_change(approval, post, _other_answer(wait, post, "this run would ask something else"))
         return bool(differing)
 
     def _take_posts(self, wait: Operation) -> list[Operation]:
@@ -133,14 +153,22 @@ class Questions:
         return self._posts.pop(next(branches, wait.position.branch), [])
 
     def _question_among(self, posts: list[Operation], wait: Operation) -> Operation | None:
-        """The post that may be sent again: the only one since the last step or wait, sent by another version."""
-        if not posts or not self._may_ask_again or any(one.round == posts[-1].round for one in posts[:-1]):
+        """The post that may be sent again. In the default mode, it must be the only one since a step or a wait."""
+        if not posts or (self._exact is None and any(one.round == posts[-1].round for one in posts[:-1])):
             return None
         post = posts[-1]
         is_last = all(one is None or one.position.after == post.id for one in (wait, wait.record))
         record = post.record
         was_asked = record is not None and record.has_acted and (wait.record or post.has_statement_of(record))
-        return post if is_last and was_asked and self._matcher.is_deployed(record) else None
+        return post if is_last and was_asked and self._may_renew(record, wait) else None
+
+    def _may_renew(self, record: Record | None, wait: Operation) -> bool:
+        """Whether it may be asked again. Without a deploy that happens once, since it may differ in every run."""
+        is_first_time = self._is_exact(record) and wait.id not in self._history.recorded.released
+        return self._may_ask_again and (is_first_time or self._matcher.is_deployed(record))
+
+    def _is_exact(self, record: Record | None) -> bool:
+        return self._exact is not None and record is not None and self._exact.judges(record)
 
     def _changes(
         self, wait: Operation, posts: list[Operation], differing: list[Operation]
@@ -176,12 +204,19 @@ class Questions:
                     why = f"{wait.id!r} was recorded after step {record.id!r}, which a new step replaces: {ASK_AGAIN}"
                     yield posts[-1] if posts else None, why
 
-    def _with_other_numbers(self, posts: list[Operation], differing: list[Operation]) -> Iterator[Operation]:
-        """Of the posts that the person may have read: those beside the last one, and those to its sink."""
+    def _compare_figures(self, approval: _Approval, differing: list[Operation]) -> None:
+        """After a deploy, compare the posts that the person may have read: those beside the last, or to its sink."""
+        wait = approval.wait
         for post in differing:
-            is_shown = post.round == posts[-1].round or post.group.target == posts[-1].group.target
-            if is_shown and self._matcher.is_deployed(post.record) and self._history.has_other_numbers(post):
-                yield post
+            last = approval.posts[-1]
+            is_shown = post.round == last.round or post.group.target == last.group.target
+            is_compared = is_shown and self._matcher.is_deployed(post.record)
+            if is_compared and (figures := self._history.changed_figures(post)) is not None:
+                why = _other_answer(wait, post, "the deployed code would show other numbers")
+                approval.unseen.append(Unseen(wait, post, why, figures))
+                is_firm = wait.position.after == post.id and (not figures or any(map(is_amount, figures)))
+                if is_firm or post is approval.question:
+                    _add_change(approval, post, why, is_firm=is_firm)
 
     def _check_no_open_question(self, wait: Operation) -> None:
         """Edited code asks before it has come to an older question, whose answer this wait would take."""
@@ -197,30 +232,83 @@ class Questions:
     # Approvals after a deploy
 
     def compare_event_by(self, label: str, compare: Callable[[], str]) -> bool:
-        """A chat records its questions itself. Returns whether another version of the app has begun this wait."""
+        """A chat records its questions itself. Returns whether this wait's question is to be compared."""
         approval = self._approvals.get(label)
-        if approval is None or not self._began_before_deploy(approval.wait):
+        if approval is None or not self._is_compared(approval.wait):
             return False
         approval.compare_event = compare
         return True
 
-    def _began_before_deploy(self, wait: Operation) -> bool:
-        return wait.record is not None and wait.record.has_outcome and self._matcher.is_deployed(wait.record)
+    def _is_compared(self, wait: Operation) -> bool:
+        record = wait.record
+        return (
+            record is not None and record.has_outcome and (self._matcher.is_deployed(record) or self._is_exact(record))
+        )
+
+    def _compare_events(self, wait: Operation) -> str:
+        """A rerun lacks an event that a finished step has emitted."""
+        record = wait.record
+        if record is None or not (record.event and wait.event):
+            return ""
+        is_other_text = bool(record.shown) and record.shown != wait.shown
+        has_other_figures = is_other_text and self._new_figures(wait, record.shown, wait.shown) is not None
+        if record.event != wait.event or has_other_figures or (is_other_text and self._is_exact(record)):
+            return f"{wait.id!r} would take an answer to an approval event that this run changes: {ASK_AGAIN}"
+        return ""
+
+    def says_more(self, label: str, said: str, current: str) -> bool:
+        """Whether the text that a chat streams before an approval has a new figure; in an exact agent, a new last line.
+
+        A rerun lacks what finished steps have said, so text that is missing does not count.
+        """
+        wait = self._approvals[label].wait
+        is_new_line = self._is_exact(wait.record) and current.rstrip().rpartition("\n")[2] not in said
+        return bool(self._new_figures(wait, said, current)) or (is_new_line and not wait.event)
+
+    def _new_figures(self, wait: Operation, sent: str, current: str) -> list[str] | None:
+        assert wait.record is not None
+        figures = self._history.clock_since(wait.record.ran).changed_figures([sent], [current])
+        self._approvals[wait.id].event_figures += figures or []
+        return figures
 
     def open_changes(self) -> Iterator[Change]:
         """Those of the approvals that the run waits for."""
-        return filter(None, map(self._change_of, list(self._approvals.values())))
+        changes = filter(None, map(self._change_of, list(self._approvals.values())))
+        return (one for one in changes if one.may_ask_again or one.is_firm)
+
+    def doubts(self) -> Iterator[str]:
+        """Describes the changes with which the run goes on, but that may stop a later action."""
+        for unseen in [*(one for approval in self._approvals.values() for one in approval.unseen), *self._unapproved]:
+            yield f"{unseen.wait.id!r} was asked with other content, so an action that relies on that stops the task"
 
     def _change_of(self, approval: _Approval) -> Change | None:
-        if approval.change is not None or not self._began_before_deploy(approval.wait):
+        if approval.change is not None or not self._is_compared(approval.wait):
             return approval.change
         why = approval.compare_event()
-        return Change(why, may_ask_again=self._may_ask_again, is_by_app=True) if why else None
+        return (
+            Change(why, may_ask_again=self._may_renew(approval.wait.record, approval.wait), is_by_app=True)
+            if why
+            else None
+        )
+
+    def _unseen_of(self, approval: _Approval, change: Change | None) -> list[Unseen]:
+        """What this run would show for an approval, and the person has not seen."""
+        unseen = list(approval.unseen)
+        if change is not None and approval.event_figures:
+            unseen.append(Unseen(approval.wait, None, change.why, approval.event_figures))
+        if change is not None and self._is_exact(approval.wait.record):
+            unseen.append(Unseen(approval.wait, change.post, change.why, None))
+        return unseen
 
     def stands(self, label: str) -> bool:
         """The wait with this label has timed out, or has got a no. Returns whether that overrides a change."""
-        approval = self._approvals.pop(label, None)
-        return approval is not None and self._change_of(approval) is not None
+        approval = self._approvals.get(label)
+        if approval is None:
+            return False
+        change = self._change_of(approval)
+        self._unapproved.not_granted(self._unseen_of(approval, change))
+        del self._approvals[label]
+        return change is not None
 
     def answered(self, answer: Answer) -> None:
         """The handler is about to get this answer.
@@ -229,21 +317,38 @@ class Questions:
             Divergence: a deploy has changed the question, which is asked again if that is possible.
         """
         label = answer.labels[0]
-        approval = self._approvals.pop(label, None)
-        if approval is not None and (change := self._change_of(approval)) is not None:
-            done = (one for one in self._records_after(answer) if one.has_acted and one.group.type in ACTIONS)
-            was_acted_on = any(change.post is None or one.group[:2] != change.post.group[:2] for one in done)
-            if not (change.is_by_app and was_acted_on):
-                asking = self._asking_again(answer, change.post) if change.may_ask_again else None
-                raise asking or Divergence(change.why)
-        for post in self._differing.pop(label, ()):
+        differing = self._differing.pop(label, [])
+        approval = self._approvals.get(label)
+        if approval is not None:
+            change = self._change_of(approval)
+            if change is not None:
+                self._check_change(change, answer)
+            seen = [post.body for post in approval.posts if post not in differing]
+            self._unapproved.granted(self._unseen_of(approval, change), seen, "" if change else approval.wait.shown)
+            del self._approvals[label]
+        for post in differing:
             self.answered_otherwise.append(post.id)
-            intent = self._history.intent_of(post.id)
-            if intent is not None and (sent := wording(values_in(intent.body))).strip():
-                current = self._history.clock_since(intent).set_back(values_in(intent.body), values_in(post.body))
-                self._differences.append(_Difference(post, sent, wording(current)))
-                if approval is not None and post is approval.question:
-                    self._unused_answer = (answer, post)
+            if self._note_difference(post) and approval is not None and post is approval.question:
+                self._unused_answer = (answer, post)
+
+    def _check_change(self, change: Change, answer: Answer) -> None:
+        """Raise `Divergence` to ask again or to stop, unless the run may go on as far as no action relies on it."""
+        done = (one for one in self._records_after(answer) if one.has_acted and one.group.type in ACTIONS)
+        was_acted_on = any(change.post is None or one.group[:2] != change.post.group[:2] for one in done)
+        if change.may_ask_again and (asking := self._asking_again(answer, change.post)) is not None:
+            raise asking
+        if not change.is_by_app or (change.is_firm and not was_acted_on):
+            raise Divergence(change.why)
+
+    def _note_difference(self, post: Operation) -> bool:
+        """Keep both wordings of a post for `check_action`. False if the sent one is not at hand."""
+        intent = self._history.intent_of(post.id)
+        if intent is None or not (sent := wording(values_in(intent.body))).strip():
+            return False
+        clock = self._history.clock_since((intent.epoch, intent.stamp))
+        current = clock.set_back(values_in(intent.body), values_in(post.body))
+        self._differences.append(_Difference(post, sent, wording(current)))
+        return True
 
     def _records_after(self, answer: Answer) -> list[Record]:
         answered = self._history.end_of(answer.labels[-1])
@@ -263,6 +368,8 @@ class Questions:
         """
         unused = self._unused_answer
         self._unused_answer = None
+        if action.record is None or not action.record.has_acted:
+            self._unapproved.check(action)
         for one in self._differences:
             for value in action.values if action.group[:2] != one.post.group[:2] else ():
                 words = wording([value])
@@ -285,12 +392,20 @@ def _signal_of(wait: Record) -> str:
     return target.removeprefix(SIGNALS).removesuffix(IN_BRANCH) if target.startswith(SIGNALS) else ""
 
 
-def _compare_events(wait: Operation) -> str:
-    """A rerun lacks an event that a finished step has emitted."""
-    sent = b"" if wait.record is None else wait.record.event
-    if sent and wait.event and sent != wait.event:
-        return f"{wait.id!r} would take an answer to an approval event that the deployed code changes: {ASK_AGAIN}"
-    return ""
+def _shown(posts: list[Operation], wait: Operation) -> list[Operation]:
+    """The posts that make up a question: those directly before its wait, or else an approval's last ones."""
+    is_by_posts = is_for_approval(wait) and not wait.event
+    its_round = posts[-1].round if posts and is_by_posts else wait.round
+    return [one for one in posts if one.round == its_round and (one is posts[-1] or not one.may_differ)]
+
+
+def _add_change(approval: _Approval, post: Operation, why: str, *, is_firm: bool = True) -> None:
+    """A post that cannot be sent again outweighs the question."""
+    known = approval.change
+    is_question = post is approval.question
+    if known is None or not is_question or not known.is_firm:
+        is_by_app = known is None or known.is_by_app
+        approval.change = Change(why, may_ask_again=is_question, post=post, is_by_app=is_by_app, is_firm=is_firm)
 
 
 def _other_answer(wait: Operation, post: Record, why: str) -> str:

@@ -262,6 +262,8 @@ def describe_step(step: Step) -> str:
             return f"found that {label} was mistaken for another operation"
         case Note.REPEATED:
             return f"was told to repeat {label}"
+        case Note.ACCEPTED:
+            return "was told to accept the differences from its records"
         case Note.VOIDED:
             why = "a partition or a deploy has changed the question"
             return f"asks again, since {why}: send {label!r} again, with any key"

@@ -84,6 +84,8 @@ class Record:
     """The version of the app; empty in a record of an earlier release."""
     event: bytes = b""
     """Of a wait: the digest of its approval event."""
+    shown: str = ""
+    """Of a wait: the text of its approval event, of which a long one ends in a digest. Release 0.5.0 has none."""
     attempt: int = 0
     delay_ms: int = 0
     """How long the handler took to come to it from the operation that it follows."""
@@ -134,14 +136,15 @@ class Record:
 
     def pack(self) -> bytes:
         """The content of its note."""
-        packed: bytes = msgpack.packb([self.group, self.position, *_stored_values(self)])
+        shown = [self.shown] if self.shown else []
+        packed: bytes = msgpack.packb([self.group, self.position, *_stored_values(self), *shown])
         return packed
 
     @classmethod
     def unpack(cls, subject: str, packed: bytes, moment: Moment) -> Record:
         """The inverse of `pack`."""
         group, position, *values = msgpack.unpackb(packed)
-        fields = dict(zip(_STORED, values, strict=False))
+        fields = dict(zip((*_STORED, "shown"), values, strict=False))
         fields.setdefault("version", fields.get("verbatim_version", b""))
         return cls(group=Group(*group), position=Position(*position), id=subject, began=moment, ran=moment, **fields)
 
@@ -168,7 +171,7 @@ _STORED = (
     "event",
     "is_packed",
 )
-"""In the order of the stored format, which may only be extended."""
+"""In the order of the stored format, which may only be extended. `shown` follows them unless it is empty."""
 _stored_values = attrgetter(*_STORED)
 
 

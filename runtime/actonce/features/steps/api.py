@@ -295,6 +295,9 @@ class StepRunner:
         order = self.replay.order
         label = step.label
         self.function_ended(step)
+        if self.replay.exact is not None and self.replay.matcher.unused:
+            with self.replay.checking():
+                self.replay.exact.check_reached(label)
         services.watch("step ran", self.run, label)
         packed = services.values.pack(f"the result of step {label!r}", value, with_notes=has_model(returns))
         result = _restore(packed, returns, label)

@@ -12,10 +12,11 @@ from itertools import takewhile
 from typing import Any
 
 from actonce.core.blocks import contextmanager
-from actonce.core.errors import StepsChanged
+from actonce.core.errors import HandlerRestarts, StepsChanged
 from actonce.core.handler_source import STATEMENT_BYTES
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.features.replay.branches import GRACE_S, Branches
+from actonce.features.replay.exact import Exactness, left_out
 from actonce.features.replay.history import History
 from actonce.features.replay.identity import MAIN_BRANCH, PACKED_VERSION, THREAD_BRANCH, of_items
 from actonce.features.replay.labels import Labels
@@ -28,7 +29,7 @@ from actonce.features.replay.reads import Reads
 from actonce.features.replay.recorded import BEGINNING, NOW, SUBSTEP, Moment
 from actonce.features.replay.records import ACTIONS, CHILD, EFFECT, MAIN, POST, STEP, Group, Position, Record
 from actonce.features.steps.calls import current_task, origin
-from actonce.features.steps.functions import inside, latest, note_call, skippable
+from actonce.features.steps.functions import inside, latest, may_differ, note_call, skippable
 from actonce.features.steps.service import Steps
 from actonce.model.run import Run
 from actonce.model.writes import only_adds
@@ -99,7 +100,8 @@ class Replay:
         """A task keeps the kind of digest with which it has begun."""
         self.labels = Labels(self.history, waived_epoch=self.waived_epoch, keeps_results=keeps_results)
         may_ask_again = run.spec.on_changed != "hold" and mesh_version >= VOID_VERSION
-        self.questions = Questions(self.history, self.matcher, may_ask_again=may_ask_again)
+        self.exact = Exactness(self.history, self.matcher, run.spec.source.line_numbers) if run.spec.is_exact else None
+        self.questions = Questions(self.history, self.matcher, self.exact, may_ask_again=may_ask_again)
         self.approvals: Approvals | None = None
         """None under a guard, where only one side of a partition asks."""
         if run.spec.guard == "available":
@@ -171,6 +173,7 @@ class Replay:
             item=of_items(items) if relayed is None else relayed.item,
             attempt=self._run.attempt,
             is_skippable=bool(skippable.get()),
+            may_differ=its_type in ACTIONS and may_differ.get(),
             handles_error=sys.exception() is not None if relayed is None else relayed.is_handling_error,
             task=task,
             round=previous.round if previous is not None and previous.group.type == POST else position.after,
@@ -233,6 +236,9 @@ class Replay:
             self._progress_s = self.now()
             self._branches.came(record, operation.started_s)
             self.order.advance_soon()
+        if self.exact is not None and (record is not None or matcher.unused):
+            with self.checking():
+                self.exact.compare(operation)
         self.let_others_begin(operation)
         if operation.group.type in (EFFECT, CHILD) or operation.group.target == CANCEL or operation.is_question:
             self.commitments += 1
@@ -251,7 +257,8 @@ class Replay:
                 record = find(operation)
                 if operation.record is None:
                     self._check_not_mistaken(operation, record)
-                awaited = record or matcher.obstacle(operation)
+                owed = self.exact.obstacle(operation) if self.exact is not None and record is None else None
+                awaited = record or matcher.obstacle(operation) or owed
                 if awaited is None:
                     return None
                 if pause_s and self._can_decide(operation, awaited, is_obstacle=record is None):
@@ -267,7 +274,10 @@ class Replay:
             self.order.advance_soon()
         if record is None:
             with self.checking():
-                matcher.overrule(operation, awaited)
+                if owed is not awaited or matcher.obstacle(operation) is not None:
+                    matcher.overrule(operation, awaited)
+                if owed is not None:
+                    raise left_out(owed)
             if matcher.adapts and operation.record is None and operation.group.type == STEP:
                 self.adapted.append(operation.group.target)
         return record
@@ -331,9 +341,22 @@ class Replay:
         with self.checking():
             if not self.matcher.may_confirm_after(operation):
                 self.matcher.check_confirmed()
+            if self.exact is not None:
+                self.exact.check_posts(operation)
             if operation.group.type in ACTIONS:
                 self.matcher.check_adapted(operation)
                 self.questions.check_action(operation)
+
+    def check_end(self, *, has_returned: bool) -> None:
+        """The handler has returned, or has raised an error that a wrong result may have caused. Raises `Divergence`."""
+        if has_returned:
+            self.matcher.check_end()
+        else:
+            self.matcher.check_confirmed()
+        if self.exact is not None:
+            self.exact.check_posts(None)
+            if has_returned:
+                self.exact.check_reached("")
 
     async def await_earlier_records(self, operation: Operation) -> None:
         """Hold an operation that has a record until those before it are explained. Raises `StepsChanged`."""
@@ -385,12 +408,13 @@ class Replay:
             yield
         except Divergence as divergence:
             self.divergence = self.reads.cure() or divergence.with_traceback(None)
-            raise StepsChanged(str(self.divergence)) from self.divergence
+            self.check()
 
     def check(self) -> None:
         """Stop a handler that has caught `StepsChanged`. Any thread."""
         if self.divergence is not None:
-            raise StepsChanged(str(self.divergence)) from self.divergence
+            error = HandlerRestarts if self.divergence.is_accepted else StepsChanged
+            raise error(str(self.divergence)) from self.divergence
 
     # Order
 

@@ -23,6 +23,9 @@ inside: ContextVar[str | None] = ContextVar("actonce_step", default=None)
 skippable: ContextVar[str] = ContextVar("actonce_skippable", default="")
 """Names the code that runs here if a rerun of the handler may skip it; else ""."""
 
+may_differ: ContextVar[bool] = ContextVar("actonce_may_differ", default=False)
+"""A rerun may give the actions that are made here other input."""
+
 latest: ContextVar[Any] = ContextVar("actonce_latest", default=None)
 """The operation that was made last here, or before this task began; in a worker process, the number of its request."""
 
@@ -61,6 +64,16 @@ def within(label: str | None) -> Iterator[None]:
     finally:
         inside.reset(token)
         latest.reset(outer)
+
+
+@contextmanager
+def differing() -> Iterator[None]:
+    """See `Context.may_differ`."""
+    token = may_differ.set(True)
+    try:
+        yield
+    finally:
+        may_differ.reset(token)
 
 
 @contextmanager

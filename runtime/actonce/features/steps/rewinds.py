@@ -42,6 +42,8 @@ class RewindRequest:
     void_answers: bool = False
     repeat: Sequence[str] = ()
     """Effects and children that are made again."""
+    accept_differences: bool = False
+    """An exact agent's task is matched with its records so far as in the default mode."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -57,6 +59,7 @@ class Rewind:
     behind: dict[str, str] = field(default_factory=dict)
     """The effects and children from the step on -> their sinks and kinds."""
     repeated: set[str] = field(default_factory=set)
+    accepts_differences: bool = False
     base: Step | None = None
     """The last record that stays."""
     carried: list[tuple[str, str, bytes]] = field(default_factory=list)
@@ -75,7 +78,7 @@ def plan_rewind(ledger: Ledger, task: str, request: RewindRequest) -> Rewind:
     records = lineage(view.steps_of(task), NO_BASE)
     effects = [view.effects[key] for key in view.effects_of(task)]
     history = History(task=task, steps=view.steps_of(task), lineage=records, effects=effects, reopened=-1)
-    rewind = Rewind(task=task, step=request.step)
+    rewind = Rewind(task=task, step=request.step, accepts_differences=request.accept_differences)
     in_force, _ = after_restarts(records)
     cut = len(in_force) if request.step is None else _find(in_force, request.step, task)
     dropped = in_force[cut:]
@@ -191,5 +194,8 @@ def write_rewind(ledger: Ledger, rewind: Rewind, epoch: int) -> None:
         for number, record in enumerate([first, *rewind.carried], start=1):
             key = step_key(task, (epoch, ledger.name), number)
             ledger.write(Step(key, ledger.stamp(), ledger.name, task, epoch, number, *continued, *record))
-    for number, key in enumerate(sorted(rewind.repeated), start=last_loose_number(ledger, task) + 1):
-        write_loose_note(ledger, task, epoch, number, Note.REPEATED, key, b"")
+    notes = [(Note.REPEATED, key) for key in sorted(rewind.repeated)]
+    if rewind.accepts_differences:
+        notes.append((Note.ACCEPTED, ""))
+    for number, (note, subject) in enumerate(notes, start=last_loose_number(ledger, task) + 1):
+        write_loose_note(ledger, task, epoch, number, note, subject, b"")

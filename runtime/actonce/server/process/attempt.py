@@ -24,7 +24,7 @@ from actonce.engine.calling import ReplayAttempt
 from actonce.engine.context import handling
 from actonce.engine.context_calls import Calls
 from actonce.features.steps.calls import Origin, origin
-from actonce.features.steps.functions import inside, latest, skippable
+from actonce.features.steps.functions import inside, latest, may_differ, skippable
 from actonce.server.process import messages
 from actonce.server.process.child import END_S, WorkerProcess
 from actonce.server.process.errors import ErrorTable
@@ -299,6 +299,7 @@ class ProcessAttempt:
         _request.set(request.number)
         inside.set(scope.step)
         skippable.set(scope.skippable)
+        may_differ.set(scope.may_differ)
         latest.set(self._operations.made_by(scope.previous))
         origin.set(
             Origin(

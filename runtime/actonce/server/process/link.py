@@ -30,7 +30,7 @@ from actonce.features.replay.timers import Timers
 from actonce.features.steps.api import awaited
 from actonce.features.steps.calls import current_task, is_on_loop
 from actonce.features.steps.diagnostics import traceback_of
-from actonce.features.steps.functions import inside, latest, note_call, skippable, within
+from actonce.features.steps.functions import inside, latest, may_differ, note_call, skippable, within
 from actonce.features.waits.api import HandlerStopped
 from actonce.server.process import messages
 from actonce.server.process.errors import ErrorTable
@@ -156,6 +156,7 @@ class Link:
         return Scope(
             step=inside.get(),
             skippable=skippable.get(),
+            may_differ=may_differ.get(),
             invocation=_invocation.get(),
             is_main_flow=is_main,
             branch=branch,

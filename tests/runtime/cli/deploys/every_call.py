@@ -45,7 +45,7 @@ async def every(ctx, payload):
     assert await ctx.failures() == []
     assert await ctx.approval_reason() == ""
     assert await ctx.take_messages() == []
-    with ctx.skippable("a node"):
+    with ctx.skippable("a node"), ctx.may_differ():
         assert await ctx.post("desk", "hello", key="hello") == "sent"
     assert await ctx.next_message() == "answer"
     assert await ctx.gather(await ctx.spawn("child", 2)) == [2]

@@ -396,11 +396,15 @@ async def retry(call: Call, task: TaskPath) -> TaskChanged:
 
 
 class Rewind(Struct, forbid_unknown_fields=True):
-    """The first step that runs again, whether questions behind it are asked again, and the effects to repeat."""
+    """The first step that runs again, whether questions behind it are asked again, and the effects to repeat.
+
+    `accept_differences` lets a task of an exact agent go on although it differs from its records.
+    """
 
     step: str | None = None
     void_answers: bool = False
     repeat: list[str] = []
+    accept_differences: bool = False
     dry_run: bool = False
 
 
@@ -431,7 +435,9 @@ class RewindResult(TypedDict):
 )
 async def rewind(call: Call, task: TaskPath, body: Rewind) -> RewindResult:
     """Retry a failed task from one of its steps."""
-    asked = RewindRequest(step=body.step, void_answers=body.void_answers, repeat=body.repeat)
+    asked = RewindRequest(
+        step=body.step, void_answers=body.void_answers, repeat=body.repeat, accept_differences=body.accept_differences
+    )
     if body.dry_run:
         state, plan = "unchanged", call.commands.plan_rewind(task, asked)
     else:

@@ -1,0 +1,159 @@
+"""`Agent(replay="exact")`: a rerun must make each recorded action again, with the same input. Pure.
+
+This judges the matcher's choices, and changes none. The matcher guesses where inputs differ, and here no guess is a
+reason to go on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from actonce.features.replay.contents import figures_in
+from actonce.features.replay.history import History
+from actonce.features.replay.matching import Matcher
+from actonce.features.replay.operations import Divergence, Operation
+from actonce.features.replay.records import ACTIONS, CHILD, EFFECT, POST, STEP, Record
+from actonce_crdt import parse_ref, unpack_value, without_notes
+
+ACCEPT = "`actonce dead retry --accept-differences` lets this task go on"
+INPUT_CURE = (
+    "take what varies from a step, ctx.now or ctx.uuid, or use `with ctx.may_differ():`; after a deploy, "
+    f"roll back; {ACCEPT}"
+)
+ITEM_CURE = f"read the loop's items in a step, or give each call its item's id as a key; {ACCEPT}"
+PATH_CURE = f"let a step decide the path, or give the call a key if a rerun may leave it out; {ACCEPT}"
+
+
+class Exactness:
+    """The checks of one run. Each raises `Divergence`."""
+
+    def __init__(self, history: History, matcher: Matcher, line_numbers: dict[bytes, int]) -> None:
+        self._history = history
+        self._matcher = matcher
+        self._line_numbers = line_numbers
+        self._differing: dict[Operation, Record] = {}
+        """The posts with other input. Each stops the run, unless it turns out to be the question of an approval."""
+        self._reworded: set[Operation] = set()
+        """The texts that a deploy has reworded. They stop the run only if they turn out to be questions."""
+
+    def judges(self, record: Record) -> bool:
+        """Whether the record must be matched exactly. An operator may have accepted the differences so far."""
+        return not record.is_legacy and record.ran > self._history.accepted
+
+    # Input
+
+    def compare(self, operation: Operation) -> None:
+        """Check an operation against the record that it has taken."""
+        record = operation.record or self._earlier_try(operation)
+        if record is None or not self.judges(record):
+            return
+        is_made = record.has_acted if record.group.type in ACTIONS else record.has_outcome
+        if not is_made or self._was_repeated(record):
+            return
+        if _is_for_other_item(operation, record):
+            raise Divergence(f"the {operation.group} takes {record.id!r}, which was for another item: {ITEM_CURE}")
+        is_apology = record.group.type == POST and record.handles_error and record.is_provisional
+        if record.group.type not in ACTIONS or operation.has_input_of(record) or operation.may_differ or is_apology:
+            return
+        if record.group.type != POST or operation.group.scope:
+            raise self._other_input(operation, record)
+        if self._is_reworded(operation, record):
+            self._reworded.add(operation)
+        else:
+            self._differing[operation] = record
+
+    def _earlier_try(self, operation: Operation) -> Record | None:
+        """The call with this key that the enclosing step has made before it was retried, in this run."""
+        if not (operation.has_key and operation.group.scope):
+            return None
+        return next((one for one in self._matcher.unused if one.id == operation.id), None)
+
+    def _was_repeated(self, record: Record) -> bool:
+        """Whether an operator has had this effect or child made again. Its record still describes the first call."""
+        keys = (record.id, f"{self._history.task}/{record.id}#0")
+        return record.group.type != POST and not self._history.repeated.isdisjoint(keys)
+
+    def _is_reworded(self, post: Operation, record: Record) -> bool:
+        """Whether only a deploy has changed a plain text, and has kept its numbers."""
+        intent = self._history.intent_of(post.id)
+        if (
+            intent is None
+            or parse_ref(intent.body)
+            or not self._matcher.is_deployed(record)
+            or post.newest > record.ran
+        ):
+            return False
+        sent, current = (unpack_value(without_notes(body)) for body in (intent.body, post.body))
+        return isinstance(sent, str) and isinstance(current, str) and figures_in([sent]) == figures_in([current])
+
+    def _other_input(self, operation: Operation, record: Record) -> Divergence:
+        why = f"the {operation.group} ({record.id!r}) was made with other input than this run gives it: {INPUT_CURE}"
+        return Divergence(why, line=self._line_numbers.get(operation.statement, 0))
+
+    def asked(self, shown: Iterable[Operation], *, is_approval: bool) -> list[Operation]:
+        """A wait for an answer follows these posts. For an approval, returns the changed ones, and excuses them."""
+        changed = []
+        for post in shown:
+            record = post.record
+            if record is None or not (record.has_acted and self.judges(record)) or post.has_input_of(record):
+                continue
+            if is_approval:
+                self._differing.pop(post, None)
+                changed.append(post)
+            elif post in self._reworded:
+                raise self._other_input(post, record)
+        return changed
+
+    def check_posts(self, operation: Operation | None) -> None:
+        """The run is about to begin this operation, or to end. Another branch may be on its way to an approval."""
+        for post, record in self._differing.items():
+            is_elsewhere = operation is not None and not operation.has_branch_of(post)
+            if not (is_elsewhere and record.sealed_by in self._matcher.unused):
+                raise self._other_input(post, record)
+
+    # Actions that are left out
+
+    def _is_owed(self, record: Record) -> bool:
+        """Whether the run must come to it. A replay has time for fewer of a heartbeat's equal rounds."""
+        is_action = record.group.type in (EFFECT, CHILD) and record.has_acted
+        if not is_action or record.has_key or record.is_skippable or not self.judges(record):
+            return False
+        return not (self._matcher.is_spare(record) and self._matcher.has_used_input_of(record))
+
+    def obstacle(self, action: Operation) -> Record | None:
+        """An effect or a child that its branch must come to before this new action, whatever the policy.
+
+        What followed a released error comes after the work that now succeeds, unless it was made to handle that error.
+        """
+        if action.group.type not in ACTIONS or action.record is not None or action.group.scope:
+            return None
+        for record in filter(self._is_owed, self._matcher.unused):
+            is_undoing = record.handles_error and not action.handles_error
+            is_due = is_undoing if record.is_provisional else not (action.group.type == POST and action.handles_error)
+            is_gone = not self._matcher.belongs_to_sibling(action, record) and self._matcher.is_deployed(record)
+            if is_due and not record.group.scope and (action.has_branch_of(record) or is_gone):
+                return record
+        return None
+
+    def check_reached(self, step: str) -> None:
+        """The function of the step with this label has returned; for "", the handler."""
+        for record in self._matcher.unused:
+            if record.group.scope == step and self._is_owed(record):
+                raise left_out(record)
+
+
+def left_out(record: Record) -> Divergence:
+    """The error for an effect or a child that the run has not come to."""
+    return Divergence(f"an earlier run has made the {record.group} ({record.id!r}), and this one does not: {PATH_CURE}")
+
+
+def _is_for_other_item(operation: Operation, record: Record) -> bool:
+    """Whether its `for` loop is at another item, or its asyncio task has other arguments. A key names the item."""
+    is_same_input = operation.has_input_of(record)
+    if record.has_key or record.group.type not in (STEP, *ACTIONS):
+        return False
+    if is_same_input and record.group.type in (POST, CHILD):  # their input is all that they are given
+        return False
+    is_other_task = bool(operation.position.branch and record.position.branch) and not operation.has_branch_of(record)
+    is_other_item = bool(operation.item and record.item) and operation.item != record.item
+    return is_other_item or (is_other_task and not is_same_input and record.group.type == STEP)
