@@ -53,7 +53,7 @@ class Exactness:
         if _is_for_other_item(operation, record):
             raise Divergence(f"the {operation.group} takes {record.id!r}, which was for another item: {ITEM_CURE}")
         is_apology = record.group.type == POST and record.handles_error and record.is_provisional
-        if record.group.type not in ACTIONS or operation.has_input_of(record) or operation.may_differ or is_apology:
+        if record.group.type not in ACTIONS or _has_input(operation, record) or operation.may_differ or is_apology:
             return
         if record.group.type != POST or operation.group.scope:
             raise self._other_input(operation, record)
@@ -95,7 +95,7 @@ class Exactness:
         changed = []
         for post in shown:
             record = post.record
-            if record is None or not (record.has_acted and self.judges(record)) or post.has_input_of(record):
+            if record is None or not (record.has_acted and self.judges(record)) or _has_input(post, record):
                 continue
             if is_approval:
                 self._differing.pop(post, None)
@@ -145,6 +145,11 @@ class Exactness:
 def left_out(record: Record) -> Divergence:
     """The error for an effect or a child that the run has not come to."""
     return Divergence(f"an earlier run has made the {record.group} ({record.id!r}), and this one does not: {PATH_CURE}")
+
+
+def _has_input(operation: Operation, record: Record) -> bool:
+    """Without a guard, both sides of a partition may have made it. A run need only agree with its own side."""
+    return operation.has_input_of(record) or operation.input in record.own_inputs
 
 
 def _is_for_other_item(operation: Operation, record: Record) -> bool:

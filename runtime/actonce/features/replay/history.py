@@ -274,7 +274,10 @@ class History:
         for subject, records in by_claim.items():
             latest = next(reversed(records.values()))
             entry = self.intent_of(subject) or self.recorded.results.get(subject)
-            yield latest if entry is None else records.get((entry.epoch, entry.author), latest)
+            record = latest if entry is None else records.get((entry.epoch, entry.author), latest)
+            if record.is_of_other_side:
+                record.own_inputs = tuple(one.input for one in records.values() if not one.is_provisional)
+            yield record
 
     def _complete(self, record: Record) -> None:
         recorded = self.recorded

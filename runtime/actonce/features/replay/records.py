@@ -114,6 +114,8 @@ class Record:
     """It followed an outcome that the handler may not get again, such as a released error."""
     is_of_other_side: bool = False
     """The other side of a partition has made it, after steps of its own."""
+    own_inputs: tuple[bytes, ...] = ()
+    """For a record of the other side: the inputs with which this run's side has made the same call."""
     round: str = ""
     """The id of the last operation before it that is no post."""
     sealed_by: Record | None = None
