@@ -94,6 +94,21 @@ def test_a_basket_is_filled_and_paid(kit):
     assert check_replays(kit, work)[:3] == [["lamp", "bulb"], 2, ["1.50", "3.00"]]
 
 
+PANEL = {}
+
+
+def test_a_part_of_the_state_that_a_global_dict_holds_too_keeps_its_changes(kit):
+    async def reprice(run) -> str:
+        state(run).lines[0].price = Decimal("2.50")
+        return "ok"
+
+    def new():
+        PANEL["ada"] = Line("lamp")
+        return Basket([PANEL["ada"]])
+
+    assert check_replays(kit, shop(kit, ["reprice", "pay"], kit.tool(reprice), new=new))[2] == ["2.50"]
+
+
 @pytest.mark.parametrize(
     "calls",
     ["add a, add bb, add ccc", "late ccc, early a, late bb", "early a, late bb, late ccc, search aaaaaaaaaaaaaaaaaaaa"],

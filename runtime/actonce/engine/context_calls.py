@@ -128,8 +128,8 @@ class Calls:
     def mesh_version(self) -> int:
         return self.steps.services.values.blobs.mesh_version
 
-    def rerun_would_stop(self, text: str) -> None:
-        self.steps.warn(text)
+    def rerun_would_stop(self, text: str, *, stops: bool = True) -> None:
+        self.steps.warn(text, stops=stops)
 
     def observe(self, call: object, event: Began | Ended) -> None:
         if self.steps.call_log is not None:

@@ -9,21 +9,23 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
-from itertools import compress
+from itertools import compress, filterfalse
 from operator import not_
 from types import MethodType
 from typing import Any, Protocol
 
 from actonce.features.changes import version_4
 from actonce.features.changes.encoding import Unstorable
-from actonce.features.changes.objects import ABSENT, COLLECTIONS, GENERATORS, Kind, attributes_of, is_inert, kind_of
+from actonce.features.changes.marks import fits, is_made
+from actonce.features.changes.objects import COLLECTIONS, GENERATORS, Kind, is_inert, kind_of
+from actonce.features.changes.optional import dump_most, load_fitting
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.snapshots import SELF, Change, Snapshot
 from actonce.model.run import Run
 from actonce_crdt import pack_value, unpack_value
 
 BYTES_MAX = 96 * 1024
-"""Of a note."""
+"""Of a note. Larger changes go into a blob."""
 CHANGES_VERSION = 5
 """From this mesh version on, no replica needs the rows of `version_4`."""
 CURE = "return the value from the step, and add it after"
@@ -31,10 +33,10 @@ GENERATOR = (
     "it is given a generator that an earlier step has had, and a rerun would begin that again: "
     "pass a cursor or a page number instead"
 )
+NOT_STORED = pack_value([version_4.hidden({"lost": f"it was cut off before its large changes were stored: {CURE}"})])
+"""The note that stands for a blob until that is stored."""
 
 _NO_NAMES: Mapping[str, Any] = {}
-_FRESH = re.compile(r"\d:\d\d|\d{4}-\d\d-\d\d|^\d{10}|\.\d{6}|[0-9a-f]{12}")
-"""A time of day, a date, a reading of a clock or a random id."""
 
 
 class Changes(Protocol):
@@ -53,10 +55,11 @@ class Recorder:
     """Watches the arguments of the calls of one attempt, in the process in which its handler runs.
 
     Args:
-        warn: gets what would stop a rerun.
+        warn: gets what would stop a rerun; or with `stops=False`, what a rerun would go on without.
     """
 
-    def __init__(self, run: Run, *, mesh_version: Callable[[], int], warn: Callable[[str], None]) -> None:
+    def __init__(self, run: Run, *, mesh_version: Callable[[], int], warn: Callable[..., None]) -> None:
+        self.is_exact = run.spec.is_exact
         self.mesh_version = mesh_version
         self.warn = warn
         self.generators: dict[object, bool] = {}
@@ -65,15 +68,29 @@ class Recorder:
         self._shared: dict[int, Shared] = {}
 
     def watch(
-        self, name: str, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, Any]
+        self,
+        name: str,
+        fn: Callable[..., Any],
+        args: tuple[Any, ...],
+        kwargs: Mapping[str, Any],
+        *,
+        is_step: bool = False,
     ) -> Arguments | None:
-        """Copy the arguments of a call. None if nothing can change them."""
+        """Copy the arguments of a call. None if nothing can change them.
+
+        Args:
+            is_step: it is a step, or an effect outside one. Only these can store large changes.
+        """
         while isinstance(fn, partial):
             args = (*fn.args, *args)
             kwargs = {**fn.keywords, **kwargs}
             fn = fn.func
         owner = getattr(fn, "__self__", None)
-        given = {SELF: owner} if isinstance(fn, MethodType) or isinstance(owner, GENERATORS) else {}
+        given = {}
+        if isinstance(fn, MethodType) or isinstance(owner, GENERATORS) or kind_of(owner) in COLLECTIONS:
+            given[SELF] = owner
+        elif kind_of(fn) in (Kind.OBJECT, Kind.CLIENT):  # it has `__call__`
+            given[SELF] = fn
         given.update(zip(map(str, range(len(args))), args, strict=True), **kwargs)
         roots = dict(compress(given.items(), map(not_, map(is_inert, map(type, given.values())))))
         if not roots:
@@ -81,19 +98,22 @@ class Recorder:
         names = getattr(fn, "__globals__", _NO_NAMES)
         if id(names) not in self._shared:
             self._shared[id(names)] = Shared(self._run, self._run.spec.handler, names=names)
-        return Arguments(self, name, fn, Snapshot(roots, self._shared[id(names)], is_state=False))
+        return Arguments(self, name, fn, Snapshot(roots, self._shared[id(names)], is_state=False), is_step=is_step)
 
 
 class Arguments:
     """Those of one call, as they were before it."""
 
-    def __init__(self, recorder: Recorder, name: str, fn: Callable[..., Any], before: Snapshot) -> None:
+    def __init__(
+        self, recorder: Recorder, name: str, fn: Callable[..., Any], before: Snapshot, *, is_step: bool
+    ) -> None:
         self.before = before
         self.restored: list[object] = []
         """The containers that `restore` has changed."""
         self._recorder = recorder
         self._name = name
         self._fn = fn
+        self._is_step = is_step
         self._generators: list[object] = []
         if not before.layers.classes.isdisjoint(GENERATORS):
             found = (one for one in before.layers.seen.values() if type(one) in GENERATORS)
@@ -108,7 +128,7 @@ class Arguments:
             if known.get(generator):
                 return GENERATOR
             if generator in known:
-                self._warn(GENERATOR)
+                self._recorder.warn(cannot_repeat(self._name, GENERATOR))
         return ""
 
     def changes(self) -> bytes:
@@ -119,22 +139,47 @@ class Arguments:
         for generator in self._generators:
             self._recorder.generators.setdefault(generator, False)
         note = self._dump(changes)
-        if "lost" in note:
-            self._warn(note["lost"])
         is_mixed = self._recorder.mesh_version() < CHANGES_VERSION
-        rows = version_4.rows(self.before, changes, BYTES_MAX - len(pack_value(note))) if is_mixed else []
+        if (is_mixed or not self._is_step) and len(pack_value(note)) > BYTES_MAX:
+            note = self._lost(changes, f"its changes to its arguments take over {BYTES_MAX >> 10} KiB")
+        certain = list(filterfalse(self.before.is_registered, changes)) if is_mixed else []
+        rows = version_4.rows(self.before, certain, BYTES_MAX - len(pack_value(note)))
         return pack_value([*rows, version_4.hidden(note)])
 
     def _dump(self, changes: list[Change]) -> dict[str, Any]:
+        """Release 0.5.0 does not read "optional"."""
+        required = list(filterfalse(self._is_optional, changes))
         try:
-            text = self.before.dump(changes, _mark)
-            stored = text if len(text) <= BYTES_MAX // 3 else zlib.compress(text.encode())
-            if len(stored) > BYTES_MAX:
-                raise Unstorable(f"its changes to its arguments take over {BYTES_MAX >> 10} KiB")
+            text, reason = dump_most(self.before, required, self._may_lose)
         except Unstorable as error:
-            roots = {self.before.layers.node(one.target).way()[0].key for one in changes}
-            return {"lost": f"{self._with_parameter(str(error))}: {CURE}", "roots": sorted(roots)}
-        return {"changes": stored}
+            return self._lost(required, str(error))
+        note = {"changes": _compressed(text)}
+        if len(required) < len(changes):
+            optional = list(filter(self._is_optional, changes))
+            text, other_reason = dump_most(self.before, optional)
+            note["optional"] = _compressed(text)
+            reason = reason or ("" if any(map(self.before.is_registered, optional)) else other_reason)
+        if reason:
+            self._recorder.warn(cannot_repeat(self._name, f"{self._with_parameter(reason)}: {CURE}"), stops=False)
+        return note
+
+    def _is_optional(self, change: Change) -> bool:
+        if self._recorder.is_exact:
+            return self.before.is_registered(change)
+        is_in_self = self.before.layers.node(change.target).way()[0].key == SELF
+        return (is_in_self and not isinstance(self._fn, MethodType)) or self.before.is_optional(change)
+
+    def _may_lose(self, change: Change) -> bool:
+        """Without a generator, later steps would begin its items again."""
+        is_needed = self._recorder.is_exact or isinstance(change.value, GENERATORS)
+        return not is_needed and version_4.ignored(self.before, change)
+
+    def _lost(self, changes: list[Change], why: str) -> dict[str, Any]:
+        """The note that stops a rerun, unless the program may do without all these changes."""
+        reason = f"{self._with_parameter(why)}: {CURE}"
+        needed = [one for one in changes if not (self._is_optional(one) or self._may_lose(one))]
+        self._recorder.warn(cannot_repeat(self._name, reason), stops=bool(needed))
+        return {"lost": reason, "roots": sorted({self.before.layers.node(one.target).way()[0].key for one in needed})}
 
     def _with_parameter(self, text: str) -> str:
         """A root is named by its position, since a signature is slow to read."""
@@ -146,9 +191,6 @@ class Arguments:
             name = list(inspect.signature(self._fn).parameters)[int(position[0])]
         return name + text[position.end() :]
 
-    def _warn(self, reason: str) -> None:
-        self._recorder.warn(cannot_repeat(self._name, reason))
-
     # A call that is skipped
 
     def restore(self, packed: bytes, *, has_moved: bool) -> str:
@@ -159,8 +201,8 @@ class Arguments:
         """
         self._recorder.generators.update(dict.fromkeys(self._generators, True))
         try:
-            for change, fits in self._load(unpack_value(packed)):
-                if fits:
+            for change, is_fitting in self._load(unpack_value(packed)):
+                if is_fitting:
                     change.apply()
                     self.restored.append(change.target)
                 elif has_moved or self.before.layers.node(change.target).way()[0].key != SELF:
@@ -179,25 +221,18 @@ class Arguments:
             return list(version_4.load(before, rows))
         if "lost" in note:
             roots = before.layers.roots
-            if any(root in roots and not before.is_shared(roots[root]) for root in note["roots"]):
+            if any(root in roots and not before.is_shared(roots[root]) for root in note.get("roots", roots)):
                 raise Unstorable(note["lost"])
             return []
-        stored = note["changes"]
-        changes = before.load(stored if isinstance(stored, str) else zlib.decompress(stored).decode())
-        checked = [(one, self._fits(one)) for one in changes]
-        return [(one, fits) for one, fits in checked if fits or not _is_made(one)]
+        checked = [(one, fits(before, one)) for one in before.load(_text_of(note["changes"]))]
+        optional = load_fitting(before, _text_of(note["optional"])) if "optional" in note else []
+        required = [(one, is_fitting) for one, is_fitting in checked if is_fitting or not is_made(one)]
+        return [*required, *((one, True) for one in optional)]
 
-    def _fits(self, change: Change) -> bool:
-        """A parallel step may have changed the place since the copy."""
-        target, action, key, _, mark = change
-        old = self.before.layers.content(target)
-        if old is None:
-            raise LookupError(f"a {type(target).__name__} is not looked into")
-        if action in ("append", "replace"):
-            return bool(min(len(old), len(target)) <= mark <= max(len(old), len(target)))
-        if mark is None or action == "table" or isinstance(target, set):
-            return True
-        return mark in (_mark(old.get(key, ABSENT)), _mark(_value_at(target, key)))
+
+def is_large(changes: bytes) -> bool:
+    """Whether these `Arguments.changes` need a blob. The rows around a note take a few bytes."""
+    return len(changes) > BYTES_MAX + 1024
 
 
 def cannot_repeat(step: str, reason: str) -> str:
@@ -205,26 +240,9 @@ def cannot_repeat(step: str, reason: str) -> str:
     return f"a rerun cannot repeat what step {step!r} does to its arguments, since {reason}"
 
 
-def _mark(value: Any) -> int | None:
-    """Tells a value from another one. None for an object, and for what differs in every run."""
-    kind = kind_of(value)
-    if kind in COLLECTIONS:
-        return len(value)
-    if value is ABSENT:
-        return -1
-    if kind is not Kind.VALUE:
-        return None
-    text = hex(value) if type(value) is int and value.bit_length() > 64 else str(value)
-    return None if _FRESH.search(text) else zlib.crc32(text.encode(errors="replace"))
+def _compressed(text: str) -> str | bytes:
+    return text if len(text) <= BYTES_MAX // 3 else zlib.compress(text.encode())
 
 
-def _value_at(target: Any, key: Any) -> Any:
-    return (target if isinstance(target, dict) else attributes_of(target)).get(key, ABSENT)
-
-
-def _is_made(change: Change) -> bool:
-    """Whether the place has the change already, as in an object that has outlived the first run."""
-    target, action, key, value, _ = change
-    if action in ("append", "replace"):
-        return bool(list(target)[key:] == value)
-    return _value_at(target, key) is ABSENT if action == "delete" else bool(_value_at(target, key) == value)
+def _text_of(stored: str | bytes) -> str:
+    return stored if isinstance(stored, str) else zlib.decompress(stored).decode()

@@ -16,9 +16,10 @@ from datetime import date, datetime, time, timedelta
 from enum import Enum
 from functools import partial
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 from zoneinfo import ZoneInfo
 
+from actonce.core.errors import storable
 from actonce.core.values.annotations import is_model, is_named_tuple
 from actonce.core.values.exact.classes import model_class
 from actonce.core.values.plain_values import is_numpy_scalar
@@ -27,6 +28,7 @@ from actonce.features.changes.objects import (
     OBJECTS,
     Kind,
     attributes_of,
+    is_client_by_name,
     is_of_app,
     is_plain,
     is_row,
@@ -61,7 +63,18 @@ def _name_of(cls: type) -> str:
 
 
 def _is_made_blank(cls: type) -> bool:
-    return kind_of_class(cls) in OBJECTS and is_plain(cls)
+    return (kind_of_class(cls) in OBJECTS or is_client_by_name(cls)) and is_plain(cls)
+
+
+def _built_in_base(cls: type) -> Any:
+    return next(base for base in cls.__mro__ if base.__module__ == "builtins")
+
+
+def _make_error(cls: type, args: Any, attributes: dict[str, Any]) -> Any:
+    made = _built_in_base(cls).__new__(cls, *args)
+    _built_in_base(cls).__init__(made, *args)
+    vars(made).update(attributes)
+    return made
 
 
 class Encoder:
@@ -69,10 +82,12 @@ class Encoder:
 
     Args:
         refer: gives the reference to an object that a replay has too, or None.
+        trusts_names: an object for which `is_client_by_name` holds is not stored.
     """
 
-    def __init__(self, refer: Callable[[object], Any] = lambda value: None) -> None:
+    def __init__(self, refer: Callable[[object], Any] = lambda value: None, *, trusts_names: bool = True) -> None:
         self._refer = refer
+        self._trusts_names = trusts_names
         self._seen: dict[int, tuple[int, object]] = {}
 
     def encode(self, value: Any) -> Any:
@@ -103,6 +118,8 @@ class Encoder:
             return ["item", self.encode(sys.modules["numpy"].asarray(value))]
         if isinstance(value, type):
             return ["class", _name_of(value)]
+        if isinstance(value, str) and cls.__module__ == "email.headerregistry":
+            return ["header", cast(Any, value).name, str(value)]
         if _is_bare_str(cls):
             return ["str", _name_of(cls), str.__str__(value)]
         return ["text", _name_of(cls), str(value)] if is_text(cls) and cls(str(value)) == value else None
@@ -110,9 +127,11 @@ class Encoder:
     def _compound(self, value: Any) -> Any:
         cls = type(value)
         kind = kind_of(value)
-        if _is_made_blank(cls) and not is_row(value):
+        if isinstance(value, Exception):
+            return self._error(value)
+        if _is_made_blank(cls) and not is_row(value) and not (kind is Kind.CLIENT and self._trusts_names):
             attributes = attributes_of(value)
-            if attributes or kind is Kind.OBJECT:  # a library knows its sentinel by identity
+            if attributes or kind is not Kind.FOREIGN:  # a library knows its sentinel by identity
                 return ["object", _name_of(cls), {name: self.encode(one) for name, one in attributes.items()}]
         if kind is Kind.TABLE:
             if tables.size_of(value) > BYTES_MAX:
@@ -127,6 +146,15 @@ class Encoder:
             pairs = [[self.encode(key), self.encode(one)] for key, one in dict(value).items()]
             return ["pairs", cls.__name__, factory, pairs]
         return ["items", cls.__name__, getattr(value, "maxlen", None), [self.encode(one) for one in list(value)]]
+
+    def _error(self, error: Exception) -> Any:
+        """Without its traceback and cause. One that holds an object, such as a request, may hold credentials."""
+        cls = type(error)
+        args = _built_in_base(cls).__reduce__(error)[1]
+        is_flat = all(kind_of(one) is Kind.VALUE for one in (*args, *vars(error).values()))
+        if not is_flat or str(_make_error(cls, args, vars(error))) != storable(str(error)):
+            raise Unstorable(f"a {cls.__name__}")
+        return ["exception", _name_of(cls), self.encode(list(args)), self.encode(vars(error))]
 
 
 class Decoder:
@@ -169,6 +197,8 @@ class Decoder:
                 return self.decode(array)[()]
             case ["class", name]:
                 return self._class(name)
+            case ["header", name, text]:
+                return importlib.import_module("email.policy").default.header_factory(name, text)
             case ["str", name, text] if _is_bare_str(self._class(name)):
                 return str.__new__(self._class(name), text)
             case ["text", name, text] if is_text(self._class(name)):
@@ -182,6 +212,8 @@ class Decoder:
                 return self._follow(reference)
             case ["object", name, attributes] if _is_made_blank(self._class(name)):
                 return self._object(self._class(name), attributes, keep)
+            case ["exception", name, args, attributes] if issubclass(self._class(name), Exception):
+                return _make_error(self._class(name), self.decode(args), self.decode(attributes))
             case ["table", "numpy" | "pandas" as package, parts]:
                 importlib.import_module(package)  # the skipped tool may have been the one to import it
                 return tables.join(self.decode(parts))

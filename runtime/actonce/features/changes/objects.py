@@ -33,6 +33,7 @@ GENERATORS = (GeneratorType, AsyncGeneratorType)
 ROW_STATES = frozenset(("_sa_instance_state", "_state"))
 
 _TEXT_MODULES = ("decimal", "fractions", "ipaddress", "pathlib", "uuid", "zoneinfo", "pydantic.networks")
+_MAIL_MODULES = ("email.message", "email.mime.", "email.charset", "email.header.")
 
 _app_distributions = {""}
 """All but those that have a `library_of`, and those of handlers."""
@@ -106,7 +107,7 @@ def kind_of_class(cls: type) -> Kind:
         return Kind.SECRET
     if _is_client(cls):
         return Kind.CLIENT
-    if is_model(cls) or cls is SimpleNamespace:
+    if is_model(cls) or cls is SimpleNamespace or is_mail(cls):
         return Kind.OBJECT
     if issubclass(cls, type) or _is_built_in(package_of(cls)):
         return Kind.OPAQUE
@@ -132,13 +133,18 @@ def is_text(cls: type) -> bool:
     return is_pandas or cls is complex or package_of(cls) in _TEXT_MODULES or cls.__module__ in _TEXT_MODULES
 
 
+def is_mail(cls: type) -> bool:
+    """Whether it is a message of the `email` package, or a part of one."""
+    return f"{cls.__module__}.".startswith(_MAIL_MODULES)
+
+
 @lru_cache(maxsize=4096)
 def is_plain(cls: type) -> bool:
     """Whether an instance is no more than its attributes: no part of it is written in C or in the standard library."""
     bases = [base for base in cls.__mro__[:-1] if package_of(base) not in ("abc", "typing", "collections")]
     members = (one for base in bases for one in vars(base).values() if _is_native_member(one, base))
     has_hidden_part = any(_is_built_in(package_of(base)) for base in bases) or any(members)
-    return is_model(cls) or cls is SimpleNamespace or not has_hidden_part
+    return is_model(cls) or cls is SimpleNamespace or is_mail(cls) or not has_hidden_part
 
 
 def _is_native_member(member: Any, cls: type) -> bool:
@@ -161,6 +167,12 @@ def _is_client(cls: type) -> bool:
 def _may_be_client(cls: type) -> bool:
     """An image, a buffer or a generator can be closed too."""
     return getattr(cls, "__hash__", None) is not None and not _defines(cls, "__next__", "__anext__")
+
+
+def is_client_by_name(cls: type) -> bool:
+    """Whether only its name makes a class of the app a client. It may as well be a customer."""
+    can_close = _defines(cls, "__enter__", "__aenter__", "aclose", "close", "dispose")
+    return kind_of_class(cls) is Kind.CLIENT and is_of_app(str(cls.__module__)) and not can_close
 
 
 def can_be_closed(value: object) -> bool:

@@ -11,13 +11,12 @@ import weakref
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cached_property
-from itertools import compress
-from operator import not_
+from itertools import pairwise
 from typing import Any
 
 from actonce.features.changes.encoding import module_name
 from actonce.features.changes.layers import Layers
-from actonce.features.changes.objects import Kind, add_app_package, is_of_app, package_of
+from actonce.features.changes.objects import COLLECTIONS, Kind, add_app_package, is_of_app, kind_of, package_of
 from actonce.features.replay.identity import captured
 
 VALUES_MAX = 5_000
@@ -71,8 +70,8 @@ class Shared:
         return self._held_by(self.variables)
 
     @cached_property
-    def _outliving(self) -> Mapping[int, object]:
-        return (self.held if self._names is None else self._held_by(self._with([]))).seen
+    def _outliving(self) -> Layers:
+        return self.held if self._names is None else self._held_by(self._with([]))
 
     def _held_by(self, variables: dict[str, Any]) -> Layers:
         state = self._state
@@ -95,11 +94,25 @@ class Shared:
         return held
 
     def __contains__(self, value: object) -> bool:
-        return id(value) in self._outliving or _users.get(id(value), self._attempt) is not self._attempt
+        is_held = id(value) in self._outliving.seen and not self.is_registered(value)
+        return is_held or _users.get(id(value), self._attempt) is not self._attempt
 
     def not_held(self, objects: list[Any]) -> list[Any]:
-        """Those that no variable holds."""
-        return list(compress(objects, map(not_, map(self._outliving.__contains__, map(id, objects)))))
+        """Those that no variable holds, or only a registry."""
+        held = self._outliving.seen
+        return [one for one in objects if id(one) not in held or self.is_registered(one)]
+
+    def is_registered(self, value: object) -> bool:
+        """Whether it may be the run's own although a variable holds it, as after `open_orders[user] = Order()`.
+
+        That is an object in a global collection which no other attempt has had, with all that is inside it.
+        """
+        way = self._outliving.node(value).way() if id(value) in self._outliving.seen else []
+        items = (one.value for holder, one in pairwise(way) if kind_of(holder.value) in COLLECTIONS)
+        entry = next((one for one in items if kind_of(one) is Kind.OBJECT), None)
+        if entry is value:
+            self.claim(entry)
+        return entry is not None and _users.get(id(entry)) is self._attempt
 
     def claim(self, value: object) -> bool:
         """The attempt has this object in its state. Returns whether it is the only one that has had it."""

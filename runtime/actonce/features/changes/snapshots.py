@@ -22,6 +22,8 @@ from actonce.features.changes.objects import (
     Kind,
     attributes_of,
     can_be_closed,
+    is_client_by_name,
+    is_mail,
     is_state_with_clients,
     kind_of,
     set_attribute,
@@ -102,7 +104,7 @@ class Snapshot:
     def _admit(self, objects: list[Any], kind: Kind, depth: int) -> list[Any]:
         if kind in (Kind.OPAQUE, Kind.SECRET):
             return []
-        if kind is Kind.CLIENT and (depth or not is_state_with_clients(type(objects[0]))):
+        if self._is_client(objects[0]) and (depth or not is_state_with_clients(type(objects[0]))):
             return []
         is_collection = kind in COLLECTIONS
         self._room -= sum(map(len, objects)) if is_collection else len(objects)
@@ -112,6 +114,9 @@ class Snapshot:
         elif self._room <= 0 or kind is Kind.TABLE:
             objects = self._shared.not_held(objects)
         return objects if is_collection or len(objects) > FEW_OBJECTS else list(filter(self._shared.claim, objects))
+
+    def _is_client(self, value: object) -> bool:
+        return kind_of(value) is Kind.CLIENT and (self._is_state or not is_client_by_name(type(value)))
 
     def changes(self) -> list[Change]:
         """Those since the copy, but for what a rerun leaves alone."""
@@ -128,6 +133,16 @@ class Snapshot:
         """Whether one of its objects outlives the run, or is reached through one that does."""
         return any(self._outlives_run(node.value) for node in self.layers.node(value).way())
 
+    def is_registered(self, change: Change) -> bool:
+        """Whether it is made in an object that may outlive the run or not: see `Shared.is_registered`."""
+        return any(self._shared.is_registered(node.value) for node in self.layers.node(change.target).way())
+
+    def is_optional(self, change: Change) -> bool:
+        """Whether release 0.5.0 lost it without a stop, so that programs may not need it."""
+        classes = [type(node.value) for node in self.layers.node(change.target).way()]
+        is_in_client = not self._is_state and any(map(is_client_by_name, (*classes, type(change.value))))
+        return is_in_client or any(map(is_mail, classes)) or self.is_registered(change)
+
     def _outlives_run(self, value: object) -> bool:
         return value in self._shared or not self._shared.claim(value)
 
@@ -143,14 +158,15 @@ class Snapshot:
         ):
             return False
         is_first = old is None or old is ABSENT
-        if kind is Kind.CLIENT or (kind is Kind.SECRET and is_first):
+        if self._is_client(value) or (kind is Kind.SECRET and is_first):
             return True
         is_cache = is_first and not isinstance(value, GENERATORS) and _is_internal(self.layers.node(target), key)
-        return (is_cache or can_be_closed(value)) and not self._can_store(value)
+        return (is_cache or kind is Kind.CLIENT or can_be_closed(value)) and not self.can_store(value)
 
-    def _can_store(self, value: object) -> bool:
+    def can_store(self, value: object) -> bool:
+        """Whether `dump` takes a change to this value, unless it is too large."""
         try:
-            Encoder(self._refer).encode(value)
+            Encoder(self._refer, trusts_names=self._is_state).encode(value)
         except Exception:
             return False
         return True
@@ -170,12 +186,12 @@ class Snapshot:
         Args:
             mark: gives the JSON data that is stored in place of `Change.old`.
         """
-        encoder = Encoder(self._refer)
+        encoder = Encoder(self._refer, trusts_names=self._is_state)
         encoded = []
         for target, action, key, value, old in changes:
             node = self.layers.node(target)
             try:
-                marks = [] if mark is None else [mark(old)]
+                marks = [] if mark is None else [mark(self._as_it_was(old))]
                 encoded.append([node.path(), action, encoder.encode(key), encoder.encode(value), *marks])
             except Exception as error:
                 what = error if isinstance(error, Unstorable) else f"a {type(value).__name__}"
@@ -185,6 +201,11 @@ class Snapshot:
         if len(text) > BYTES_MAX:
             raise Unstorable(f"the changes take over {BYTES_MAX >> 20} MiB")
         return text
+
+    def _as_it_was(self, value: object) -> object:
+        """A call may change a collection before it replaces it."""
+        content = self.layers.content(value) if kind_of(value) in COLLECTIONS else None
+        return value if content is None else content
 
     def _refer(self, value: object) -> Any:
         """An entry of a global dict or list comes with a copy, since the cache of another process may lack it."""

@@ -13,6 +13,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from actonce.features.changes.encoding import Unstorable
+from actonce.features.changes.objects import COLLECTIONS, is_of_app, kind_of
 from actonce.features.changes.paths import Node
 from actonce.features.changes.snapshots import Change, Snapshot
 from actonce.features.replay.identity import field_names, of_value
@@ -51,6 +52,20 @@ def _content(value: Any) -> Any:
     if names is None:
         return getattr(value, "__dict__", {})
     return {name: getattr(value, name, None) for name in names if name[0] != "_"}
+
+
+def ignored(before: Snapshot, change: Change) -> bool:
+    """Whether that release went on without this change, since it did not see it, or took its value for a client."""
+    target, action, key, value, _ = change
+    node = before.layers.node(target)
+    if action == "table" or not _is_seen(node) or not all(_has_content(one.value) for one in node.way()):
+        return True
+    is_client = not _has_content(value) and not of_value(value)
+    return kind_of(target) not in COLLECTIONS and (key not in _content(target) or is_client)
+
+
+def _has_content(value: object) -> bool:
+    return kind_of(value) in COLLECTIONS or field_names(value) is not None or is_of_app(str(type(value).__module__))
 
 
 def _state(target: Any, content: Any, key: Any) -> bytes | int:

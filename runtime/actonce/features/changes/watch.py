@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable
+from itertools import filterfalse
 from typing import Any, NoReturn, TypedDict
 
 from actonce.core.errors import ConfigError
 from actonce.features.changes.encoding import Unstorable
 from actonce.features.changes.layers import Layers
 from actonce.features.changes.objects import COLLECTIONS, Kind
+from actonce.features.changes.optional import dump_most, load_fitting
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.snapshots import Change, Place, Snapshot
 
@@ -23,7 +25,7 @@ NOTE_BYTES_MAX = 90 * 1024
 TOO_LARGE = {"lost": "the changes are too large"}
 
 Dumped = dict[str, str]
-"""The "changes" as text, or why they are "lost"."""
+"""The "changes" and the "optional" ones as text, or why they are "lost"."""
 
 
 class Batch(TypedDict):
@@ -107,10 +109,14 @@ class Watch:
 
     def dump(self, before: Snapshot, changes: list[Change]) -> Dumped:
         """A change that cannot be stored does no harm until a replay needs it."""
+        required = list(filterfalse(before.is_optional, changes))
         try:
-            return {"changes": before.dump(changes)}
+            dumped = {"changes": before.dump(required)}
         except Unstorable as error:
             return self.warn({"lost": str(error)})
+        if len(required) < len(changes):
+            dumped["optional"], _ = dump_most(before, list(filter(before.is_optional, changes)))
+        return dumped
 
     def warn(self, dumped: Dumped) -> Dumped:
         """Tell the operator that these changes are lost."""
@@ -138,8 +144,9 @@ class Watch:
             return []
         if "lost" in dumped:
             self._stop(self._explain(dumped["lost"]))
+        before = self.snapshot(roots)
         try:
-            return self.snapshot(roots).load(dumped["changes"])
+            return [*before.load(dumped["changes"]), *load_fitting(before, dumped.get("optional", "[]"))]
         except (LookupError, ValueError, AttributeError, TypeError) as error:
             self._stop(f"the recorded changes to {self._name} no longer fit: {error}")
 

@@ -18,7 +18,7 @@ from actonce.core.hooks import Hooks
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import has_model, unpack_typed
 from actonce.core.world import RunAsync, nothing
-from actonce.features.changes.arguments import CURE, Arguments, Recorder, cannot_repeat
+from actonce.features.changes.arguments import CURE, NOT_STORED, Arguments, Recorder, cannot_repeat, is_large
 from actonce.features.replay.identity import THREAD_BRANCH, of_plain_arguments
 from actonce.features.replay.legacy import RECORDS_VERSION
 from actonce.features.replay.operations import Divergence, Operation
@@ -60,7 +60,7 @@ from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import Barrier
 from actonce.tasks.deadline import AttemptDeadline
 from actonce.tasks.values import Hold, Values, check_reads
-from actonce_crdt import Json, Note
+from actonce_crdt import Json, Note, parse_ref
 
 log = logging.getLogger("actonce.handlers")
 
@@ -113,6 +113,9 @@ class StepRunner:
         self._is_open = False
         self.recorder = Recorder(run, mesh_version=lambda: services.values.blobs.mesh_version, warn=self.warn)
         self._restored: list[tuple[Moment, object]] = []
+        self._changes_to_store: dict[str, bytes] = {}
+        self._loaded_changes: dict[str, bytes] = {}
+        """Both hold large changes to arguments, by label."""
         self.replay = Replay(
             bridge=services,
             steps=services.steps,
@@ -305,6 +308,7 @@ class StepRunner:
         if services.values.blobs.mesh_version >= RECORDS_VERSION and not step.name.startswith(BUILT_IN):
             before += f"{DURATION_MARK}{int((self.replay.now() - step.operation.started_s) * 1000)}"
         try:
+            await self._store_changes(label)
             with Hold() as hold:
                 stored = await services.values.store(packed, self.run, self.deadline, hold=hold)
                 with self.replay.ticket(step.operation) as ticket:
@@ -476,9 +480,12 @@ class StepRunner:
             await self.open()
         await self._match(step)
         history = self.replay.history
+        if (note := history.argument_changes.get(step.label)) and parse_ref(note.result):
+            with self.replay.order.busy():
+                self._loaded_changes[step.label] = await self.services.values.load(note.result, self.run, self.deadline)
         is_skipped_unchanged = step.label in history.recorded.results and step.label not in history.argument_changes
         if not (is_skipped_unchanged or step.relayed or step.name.startswith(BUILT_IN)):  # a worker watches its own
-            step.arguments = self.recorder.watch(step.options.name, step.fn, step.args, step.kwargs)
+            step.arguments = self.recorder.watch(step.options.name, step.fn, step.args, step.kwargs, is_step=True)
         try:
             await self.errors.replay(step.operation, step.label)
         except (Exception, asyncio.CancelledError):
@@ -549,14 +556,26 @@ class StepRunner:
     def function_ended(self, step: Call) -> None:
         """Record what it has changed in its arguments."""
         if step.is_running and step.arguments and (changes := step.arguments.changes()):
-            self.replay.note(Note.CHANGED, step.label, changes)
+            self.note_changes(step.label, changes)
         step.is_running = False
+
+    def note_changes(self, label: str, changes: bytes) -> None:
+        """Write the note of a call's changes. Large ones wait for `_store_changes`. Any thread."""
+        if is_large(changes):
+            self._changes_to_store[label] = changes
+            changes = NOT_STORED
+        self.replay.note(Note.CHANGED, label, changes)
+
+    async def _store_changes(self, label: str) -> None:
+        """Put a call's changes into a blob, if they are too large for a note."""
+        if changes := self._changes_to_store.pop(label, b""):
+            self.replay.note(Note.CHANGED, label, await self.services.values.store(changes, self.run, self.deadline))
 
     def recorded_changes(self, operation: Operation) -> bytes:
         """What the call whose outcome is replayed has changed in its arguments."""
         note = self.replay.history.argument_changes.get(operation.id)
         is_current = note is not None and operation.record is not None and moment_of(note) > operation.record.ran
-        return note.result if note is not None and is_current else b""
+        return self._loaded_changes.get(operation.id, note.result) if note is not None and is_current else b""
 
     def restore_arguments(self, step: Call) -> None:
         """Make the `recorded_changes`, for a function that is not called. Raises `StepsChanged`."""
@@ -582,10 +601,11 @@ class StepRunner:
         with self.replay.checking():
             raise Divergence(cannot_repeat(label, reason))
 
-    def warn(self, text: str) -> None:
-        """Tell the operator what would stop a rerun. Any thread."""
-        self.services.watch(RERUN_WOULD_STOP, self.run, text)
-        self.services.tell(partial(self.services.steps.warn, self.run, text))
+    def warn(self, text: str, *, stops: bool = True) -> None:
+        """Tell the operator what would stop a rerun, or else what a rerun would go on without. Any thread."""
+        if stops:
+            self.services.watch(RERUN_WOULD_STOP, self.run, text)
+        self.services.tell(partial(self.services.steps.warn, self.run, text, stops=stops))
 
     # Errors
 
@@ -598,6 +618,7 @@ class StepRunner:
     async def deliver_error(self, step: Call, error: BaseException) -> None:
         """Wait until the error that a step has just raised may reach the handler."""
         if not is_control(error):
+            await self._store_changes(step.label)
             await self.replay.deliver_new(step.operation, step.label)
 
 

@@ -291,11 +291,12 @@ class Steps:
         self.write_note(run, Note.DIFFERENCE, text, b"")
         self._tell_operator(f"task {run.task}: {text}")
 
-    def warn(self, run: Run, text: str) -> None:
-        """Log what would stop a rerun, and keep it for `status`. Once, since each task of the kind comes to it."""
+    def warn(self, run: Run, text: str, *, stops: bool) -> None:
+        """Log what a rerun cannot repeat, and keep it for `status`. Once, since each task of the kind comes to it."""
         if (run.spec.kind, text) not in self._warned and len(self._warned) < WARNINGS_MAX:
             self._warned.add((run.spec.kind, text))
-            line = f"task {run.task} will fail if it is replayed, as after a long wait, and so will others: {text}"
+            outcome = "fail" if stops else "lose a change"
+            line = f"task {run.task} will {outcome} if it is replayed, as after a long wait, and so will others: {text}"
             log.warning("%s", line)
             self._tell_operator(line)
 

@@ -208,7 +208,7 @@ class WorkerBackend:
         options = name if isinstance(name, Step) else Step(name)
         returns = result_type(fn) if options.returns is None else options.returns
         what = f"the result of step {keyed_name(options)!r}"
-        changes = _ArgumentChanges(self._link, self._recorder.watch(options.name, fn, args, kwargs))
+        changes = _ArgumentChanges(self._link, self._recorder.watch(options.name, fn, args, kwargs, is_step=True))
         callback = Callback(
             fn=self._hooked("step", options.name, fn),
             args=args,
@@ -246,7 +246,8 @@ class WorkerBackend:
         returns = result_type(fn) if options.returns is None else options.returns
         pack = partial(_pack_receipt, options.name, returns)
         watch = effect_changes.get()
-        watched = watch([*args, *kwargs.values()]) if watch else self._recorder.watch(options.name, fn, args, kwargs)
+        watch_arguments = partial(self._recorder.watch, options.name, fn, args, kwargs, is_step=not inside.get())
+        watched = watch([*args, *kwargs.values()]) if watch else watch_arguments()
         changes = _ArgumentChanges(self._link, watched)
         hooked = self._hooked("effect", options.name, fn)
         main = Callback(fn=hooked, args=args, kwargs=kwargs, pack=pack, on_begin=changes.check, on_end=changes.send)

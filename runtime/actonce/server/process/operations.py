@@ -22,7 +22,7 @@ from actonce.features.steps.options import Step
 from actonce.features.steps.threads import USES_THREAD
 from actonce.features.waits.api import Until, WaitSpec
 from actonce.server.process.messages import Function
-from actonce_crdt import Json, Note, unpack_value
+from actonce_crdt import Json, unpack_value
 
 _Pending = Coroutine[Any, Any, Any]
 
@@ -95,7 +95,7 @@ class Operations:
         return self.variables[request].get(latest) if request in self.variables else None
 
     def arguments_changed(self, changes: bytes, label: str) -> None:
-        self._calls.steps.replay.note(Note.CHANGED, label, changes)
+        self._calls.steps.note_changes(label, changes)
 
     def recorded_changes(self, request: int) -> tuple[str, bytes, bool]:
         operation = self.made_by(request)

@@ -2,14 +2,20 @@
 
 import asyncio
 import io
+import operator
 import re
 import sys
 import threading
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
+from email.message import EmailMessage
+from email.mime.multipart import MIMEMultipart
+from email.mime.text import MIMEText
 from enum import Enum
 from functools import cache
+from pathlib import Path
 from random import Random
 from types import ModuleType
 
@@ -17,7 +23,7 @@ import pytest
 from pydantic import SecretStr
 from tests.simulation.replay.deploying import release
 
-from actonce import Step, TaskFailed
+from actonce import Agent, Step, TaskFailed
 from actonce.engine.status import reporting
 from actonce.testing import Harness
 
@@ -52,6 +58,20 @@ class Plain:
         vars(self).update(attributes)
 
 
+class Client(Plain):
+    """A customer."""
+
+
+class ShopClient(Plain):
+    def close(self):
+        pass
+
+
+class Chat(Plain):
+    def __call__(self, value):
+        self.said.extend(value)
+
+
 class Connection:
     def __init__(self):
         self.socket = io.BytesIO()
@@ -60,7 +80,13 @@ class Connection:
         pass
 
 
-def after_a_wait(make, change, look, *, call="step", strict=False):
+def agent_of(job, replay):
+    agent = Agent("shop", replay=replay)
+    agent.task("job")(job)
+    return agent
+
+
+def after_a_wait(make, change, look, *, call="step", strict=False, replay="lenient"):
     """What the handler sees in the first run, and in the rerun."""
     seen = []
 
@@ -73,7 +99,7 @@ def after_a_wait(make, change, look, *, call="step", strict=False):
     async def apply(value):
         change(value)
 
-    with Harness(release(job), strict=strict) as bot:
+    with Harness(agent_of(job, replay), strict=strict) as bot:
         bot.submit("job").result(within="2h")
     return seen
 
@@ -86,6 +112,25 @@ def price(order):
     order._private = {1: (2,)}
 
 
+def write(mail):
+    mail["To"] = "Änn <ann@shop.example>"
+    mail.set_content("Dear Änn")
+    mail.add_attachment(b"%PDF", maintype="application", subtype="pdf", filename="bill.pdf")
+    mail.set_boundary("part")
+
+
+def note_error(order):
+    try:
+        Path("no such file").read_text()
+    except OSError as error:
+        order.other = error
+
+
+def attach_file(order):
+    order.other = Random(1).randbytes(200_000)
+
+
+@pytest.mark.parametrize("replay", ["lenient", "exact"])
 @pytest.mark.parametrize("call", ["step", "effect"])
 @pytest.mark.parametrize(
     ("make", "change", "look"),
@@ -97,11 +142,21 @@ def price(order):
         (lambda: {"paid": 1}, lambda one: one.update(paid=True), dict),
         (lambda: {"a": 1, "b": 1}, lambda one: one.update(a=one.pop("a")), dict),
         (lambda: [{"n": n} for n in range(2000)], lambda rows: rows[7].update(n="é" * 40_000), lambda rows: rows[7]),
+        (lambda: Client(discount=0), lambda client: setattr(client, "discount", 25), vars),
+        (lambda: {"to": Client(tags=[])}, lambda one: one["to"].tags.append(1), lambda one: one["to"].tags),
+        (Order, lambda one: setattr(one, "other", Client(name="ada")), lambda one: one.other and vars(one.other)),
+        (EmailMessage, write, bytes),
+        (lambda: MIMEMultipart(boundary="part"), lambda mail: mail.attach(MIMEText("Änn", "plain", "utf-8")), bytes),
+        (Order, note_error, lambda order: (order.other, str(order.other))),
+        (Order, attach_file, lambda order: order.other),
     ],
-    ids=["typed values", "slots", "closed", "deleted", "equal value", "order of keys", "long text"],
+    ids=[
+        *("typed values", "slots", "closed", "deleted", "equal value", "order of keys", "long text"),
+        *("class named Client", "Client in a dict", "new Client", "mail", "MIME mail", "exception", "blob"),
+    ],
 )
-def test_a_change_is_made_again(make, change, look, call):
-    first, second = after_a_wait(make, change, look, call=call, strict=True)
+def test_a_change_is_made_again(make, change, look, call, replay):
+    first, second = after_a_wait(make, change, look, call=call, strict=True, replay=replay)
     assert first == second != repr(look(make()))
 
 
@@ -141,16 +196,116 @@ def test_a_row_is_left_alone():
         (None, io.BytesIO, "value.other holds a BytesIO"),
         (SecretStr("old"), lambda: SecretStr("new"), "value.other holds a SecretStr"),
         (None, lambda: Plain(_sa_instance_state=None), "value.other holds a Plain"),
-        (None, lambda: Random(1).randbytes(200_000), "over 96 KiB"),
+        (None, lambda: OSError(Plain(headers="hush")), "value.other holds a OSError"),
+        (None, lambda: "x" * 9_000_000, "over 8 MiB"),
     ],
-    ids=["buffer", "another secret", "row", "large"],
+    ids=["buffer", "another secret", "row", "error with an object", "large"],
 )
-def test_any_other_change_stops_the_rerun_and_a_strict_first_run(old, make, says):
+def test_any_other_change_stops_an_exact_rerun_and_a_strict_first_run(old, make, says):
     parts = (lambda: Order(other=old), lambda order: setattr(order, "other", make()), type)
     with pytest.raises(TaskFailed, match=f"step 'change'.*{says}.*return the value from the step"):
-        after_a_wait(*parts)
+        after_a_wait(*parts, replay="exact")
     with pytest.raises(AssertionError, match=f"would fail after a long wait.*{says}"):
+        after_a_wait(*parts, strict=True, replay="exact")
+
+
+@pytest.mark.parametrize(
+    ("name", "make"), [("other", io.BytesIO), ("_private", lambda: b"x" * 9_000_000)], ids=["buffer", "large cache"]
+)
+def test_a_lenient_rerun_goes_on_without_a_change_that_release_4_ignored(name, make, caplog):
+    def change(order):
+        setattr(order, name, make())
+        order.total += 1
+
+    seen = after_a_wait(Order, change, lambda order: (getattr(order, name) is None, int(order.total)), strict=True)
+    assert seen == ["(False, 1)", "(True, 1)"]
+    assert caplog.text.count("will lose a change if it is replayed") == 1
+
+
+def test_a_lenient_rerun_stops_for_a_lost_change_that_stopped_release_4():
+    parts = (dict, lambda report: report.update(pdf=io.BytesIO()), len)
+    with pytest.raises(TaskFailed, match="holds a BytesIO"):
+        after_a_wait(*parts)
+    with pytest.raises(AssertionError, match=r"would fail after a long wait.*holds a BytesIO"):
         after_a_wait(*parts, strict=True)
+
+
+def test_a_client_that_can_be_closed_is_left_alone():
+    seen = after_a_wait(lambda: ShopClient(token=None), lambda client: setattr(client, "token", "hush"), vars)
+    assert seen == ["{'token': 'hush'}", "{'token': None}"]
+
+
+def kept_by_its_function(make_function, make_value, replay):
+    async def job(ctx, payload):
+        said = []
+        await ctx.step("say", make_function(said), map(operator.call, [make_value]))
+        await ctx.sleep("1h")
+        return said
+
+    with Harness(agent_of(job, replay), strict=replay == "lenient") as bot:
+        return bot.submit("job").result(within="2h")
+
+
+@pytest.mark.parametrize(
+    "make_function", [lambda said: said.extend, lambda said: Chat(said=said)], ids=["list", "__call__"]
+)
+def test_a_change_to_a_list_or_a_callable_object_by_its_own_method_is_made_again(make_function):
+    assert [kept_by_its_function(make_function, int, replay) for replay in ("lenient", "exact")] == [[0], [0]]
+    assert kept_by_its_function(make_function, io.BytesIO, "lenient") == []
+    with pytest.raises(TaskFailed, match="holds a BytesIO"):
+        kept_by_its_function(make_function, io.BytesIO, "exact")
+
+
+@pytest.mark.parametrize("error", [None, ValueError()], ids=["result", "error"])
+def test_large_changes_survive_a_crash_at_every_point(error):
+    async def attach(order):
+        attach_file(order)
+        if error:
+            raise error
+
+    async def job(ctx, payload):
+        order = Order()
+        with suppress(ValueError):
+            await ctx.step("attach", attach, order)
+        await ctx.step("next", int)
+        return len(order.other)
+
+    with Harness(release(job)) as bot:
+        bot.submit("job")
+        points = bot.points
+    for point in points:
+        with Harness(release(job)) as bot:
+            bot.crash(at=point)
+            assert bot.submit("job").result() == 200_000
+
+
+OPEN_QUOTES = {}
+
+
+def registered(make, change):
+    """The cents after a wait, of a quote that a global dict holds."""
+
+    async def job(ctx, payload):
+        quote = OPEN_QUOTES["ada"] = make()
+        await ctx.step("change", change, quote)
+        await ctx.sleep("1h")
+        return quote.cents
+
+    with Harness(release(job), strict=True) as bot:
+        return bot.submit("job").result(within="2h")
+
+
+def test_an_object_that_each_run_puts_into_a_global_dict_is_the_runs():
+    assert registered(lambda: Plain(cents=[100]), lambda quote: quote.cents.append(-25)) == [100, -25]
+
+
+def test_an_object_that_stays_in_a_global_dict_is_changed_once():
+    assert registered(cache(lambda: Plain(cents=[100])), lambda quote: quote.cents.append(-25)) == [100, -25]
+
+
+def test_an_object_in_a_global_dict_never_stops_a_rerun():
+    prices = iter([100, 60, 60])
+    assert registered(lambda: Plain(cents=next(prices)), lambda quote: vars(quote).update(cents=75, pdf=iter([]))) == 60
 
 
 def test_the_first_run_warns_once_for_each_place_and_status_shows_it(caplog):

@@ -39,7 +39,7 @@ from actonce.testing import Harness
 import models
 
 logging.disable(logging.CRITICAL)
-agent = Agent("shop")
+agent = Agent("shop", replay="exact")
 
 class Till:
     def __init__(self):

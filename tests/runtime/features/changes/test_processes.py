@@ -39,11 +39,12 @@ def taken_over(folder, tasks, *, first, second, is_mixed=False):
 
 
 def test_a_restart_restores_them_in_the_replica_and_in_a_worker(tmp_path):
-    tasks = ["change/plain", "change/typed", "isolated/slots", "catch/1", "pages/1"]
-    plain, typed, slots, error, pages = taken_over(tmp_path, tasks, first=CURRENT, second=CURRENT)
+    tasks = ["change/plain", "change/typed", "isolated/slots", "catch/1", "pages/1", "change/large", "isolated/large"]
+    plain, typed, slots, error, pages, *large = taken_over(tmp_path, tasks, first=CURRENT, second=CURRENT)
     assert (plain, slots, error) == (PLAIN, "Quote([1])", ERROR % "<HTTPStatus.PAYMENT_REQUIRED: 402>, Decimal('2')")
     assert "total=Decimal('1.50')" in typed
     assert "pass a cursor" in pages
+    assert large == ["200000", "200000"]
 
 
 def test_what_the_old_release_stored_is_restored(tmp_path):

@@ -1,0 +1,36 @@
+"""Changes that a replay makes if it can, and that never stop it, since an earlier release went on without them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from actonce.features.changes.encoding import Unstorable
+from actonce.features.changes.marks import fits, mark_of
+from actonce.features.changes.snapshots import Change, Snapshot
+
+
+def dump_most(
+    before: Snapshot, changes: list[Change], may_lose: Callable[[Change], bool] = lambda change: True
+) -> tuple[str, str]:
+    """The text of the changes that can be stored, and why others are left out, or "".
+
+    Raises:
+        Unstorable: one is not stored, and may not be lost.
+    """
+    try:
+        return before.dump(changes, mark_of), ""
+    except Unstorable as error:
+        reason = str(error)
+    with suppress(Unstorable):
+        kept = [one for one in changes if not may_lose(one) or before.can_store(one.value)]
+        return before.dump(kept, mark_of), reason
+    return before.dump([one for one in changes if not may_lose(one)], mark_of), reason
+
+
+def load_fitting(before: Snapshot, text: str) -> list[Change]:
+    """The changes in a text of `dump_most` whose places hold what they held in the first run."""
+    try:
+        return [one for one in before.load(text) if fits(before, one)]
+    except (LookupError, ValueError, AttributeError, TypeError):
+        return []
