@@ -6,7 +6,7 @@ import functools
 import inspect
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypeVar, overload
@@ -21,6 +21,13 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 OnDoubt = Literal["raise", "ask", "resend", "skip"]
 
 _MARK = "__actonce_effect__"
+_RUN_CONTEXTS = {
+    ("pydantic_ai", "RunContext"),
+    ("agents", "RunContextWrapper"),
+    ("langgraph", "Runtime"),
+    ("langgraph", "ToolRuntime"),
+}
+"""The package and the name of each class in which a framework tells a tool of its run."""
 
 
 @dataclass(slots=True)
@@ -77,6 +84,24 @@ def performing(performer: Performer) -> Iterator[None]:
         yield
     finally:
         _performer.reset(token)
+
+
+def make_effect(
+    context: Context | SyncContext,
+    options: Effect,
+    function: Callable[..., Any],
+    args: tuple[Any, ...],
+    kwargs: dict[str, Any],
+) -> Any:
+    """Call `context.effect`. An input that holds a framework's run context may differ, as its ids do in each run."""
+    with context.may_differ() if any(map(_is_run_context, (*args, *kwargs.values()))) else nullcontext():
+        return context.effect(options, function, *args, **kwargs)
+
+
+def _is_run_context(value: object) -> bool:
+    is_config = isinstance(value, dict) and "configurable" in value  # LangGraph's
+    classes = ((one.__module__.partition(".")[0], one.__name__) for one in type(value).__mro__)
+    return is_config or not _RUN_CONTEXTS.isdisjoint(classes)
 
 
 def is_effect(function: object) -> bool:
@@ -161,8 +186,8 @@ class _Marked:
             return run_blocking(functools.partial(performer, self._describe(self.function, args, kwargs)))
         options = self._next_options()
         if isinstance(context, SyncContext):
-            return context.effect(options, self.function, *args, **kwargs)
-        return run_blocking(lambda ctx: ctx.effect(options, self.function, *args, **kwargs))
+            return make_effect(context, options, self.function, args, kwargs)
+        return run_blocking(lambda ctx: make_effect(ctx, options, self.function, args, kwargs))
 
     async def call_async(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         context = current_context()
@@ -172,7 +197,7 @@ class _Marked:
         if performer := _performer.get():
             return await run_async(functools.partial(performer, self._describe(function, args, kwargs)))
         options = self._next_options()
-        return await run_async(lambda ctx: ctx.effect(options, function, *args, **kwargs))
+        return await run_async(lambda ctx: make_effect(ctx, options, function, args, kwargs))
 
     def _describe(self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> EffectCall:
         return EffectCall(name=self.name, options=self.options, function=function, args=args, kwargs=kwargs)

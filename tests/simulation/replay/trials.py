@@ -23,6 +23,8 @@ OF_RESTARTS = re.compile("drawn again|both paths|posted the order|is missing")
 """What an operator's retry may cause: it runs the steps again, and counts an action in doubt as done."""
 VARYING_INPUT = re.compile("was recorded (with other input|for the step)|would show other data")
 """After any edit, other input may stop a task, since it cannot be told from another amount or item."""
+VARYING = re.compile(r'world\.tick\(\)|world\.runs|ctx\.memory\.counter\("children"\)\.value')
+"""What a program reads outside its steps."""
 ORDERS = list(itertools.permutations(range(3)))
 
 
@@ -114,12 +116,12 @@ class World:
         return is_new
 
 
-def make_agent(text, world):
+def make_agent(text, world, replay):
     namespace = {"world": world, "__name__": "generated"}
     file = f"generated-{hash(text)}.py"
     linecache.cache[file] = (len(text), None, text.splitlines(keepends=True), file)
     exec(compile(text, file, "exec"), namespace)
-    agent = Agent("generated")
+    agent = Agent("generated", replay=replay)
     for name in ("a", "b", "hang", "refuse"):
         agent.sink(name, CallableSink(world.hang, lookup=world.was_sent))
 
@@ -215,6 +217,8 @@ class Trial:
                 self.answered.discard(turn.id.rpartition(" ")[2])
         self.was_retried = True
         self.task.retry()
+        if self.task.state == "failed":  # an exact agent may need both
+            self.task.retry(accept_differences=True)
 
     def outcome(self, error):
         self.bot.skip(0)
@@ -228,14 +232,14 @@ class Trial:
         return Outcome(actions, memory, error, list(world.wrong), set(world.patches), points, world.is_reordered)
 
 
-def run(text, *, point=None, then=None):
+def run(text, replay, *, point=None, then=None):
     """The outcome, and for a task that has stopped also that after an operator's retry."""
     world = World()
     sinks = {name: CallableSink(getattr(world, name), lookup=world.was_sent) for name in ("hang", "refuse")}
-    bot = Harness(make_agent(text, world), sinks=sinks, settings=SETTINGS, start="2027-01-04T09:00:00Z")
+    bot = Harness(make_agent(text, world, replay), sinks=sinks, settings=SETTINGS, start="2027-01-04T09:00:00Z")
     try:
         if point is not None:
-            bot.deploy(make_agent(then, world), at=point)
+            bot.deploy(make_agent(then, world, replay), at=point)
         trial = Trial(bot, world)
         outcome = trial.finish()
         if "StepsChanged" not in outcome.error:
@@ -247,14 +251,14 @@ def run(text, *, point=None, then=None):
             bot.__exit__(None, None, None)
 
 
-def judge(outcome, *, old, new, edit):
+def judge(outcome, *, old, new, edit, may_stop=False):
     """What is wrong with an interrupted run, given the uninterrupted ones of the old and the new code."""
     yield from outcome.problems
     doubled = outcome.actions - (old.actions | new.actions)
     yield from (f"{name} was done {outcome.actions[name]} times" for name in doubled)
     if outcome.error:
         is_unconfirmed = edit == "patch" and VARYING_INPUT.search(outcome.error)
-        must_go_on = edit in ("same", "patch") and not outcome.is_reordered and not is_unconfirmed
+        must_go_on = edit in ("same", "patch") and not (outcome.is_reordered or is_unconfirmed or may_stop)
         if "StepsChanged" not in outcome.error or must_go_on:
             yield f"it stopped: {outcome.error}"
         return
@@ -264,26 +268,37 @@ def judge(outcome, *, old, new, edit):
         yield f"memory is {outcome.memory}, not {wanted.memory}"
 
 
-def check(seed, totals=None, points_max=math.inf):
-    """The findings of one program. Every point is tried, in turn with the same code and with an edit."""
+def steady(text):
+    """The program as the guide would have it: nothing that varies is read outside a step."""
+    return VARYING.sub("0", text).replace("world.as_set", "list")
+
+
+def check(seed, totals=None, points_max=math.inf, replay="lenient"):
+    """The findings of one program. Every point is tried, in turn with the same code and with an edit.
+
+    An exact agent may stop a program whose input varies. Every other seed is made steady, and must then go on.
+    """
     totals = Counter() if totals is None else totals
     generator = Generator(seed)
     program = generator.program()
+    edited, kind = generator.edit(program)
     text = source(program)
-    old, _ = run(text.replace("world.as_set", "list"))
+    if replay == "exact" and seed % 2:
+        text, edited = steady(text), steady(edited)
+    may_stop = replay == "exact" and (text, edited) != (steady(text), steady(edited))
+    old, _ = run(text.replace("world.as_set", "list"), "lenient" if may_stop else replay)
     yield from (f"seed {seed}, uninterrupted: {one}" for one in judge(old, old=old, new=old, edit="same"))
     if len(old.points) > points_max:
         return
     totals["programs"] += 1
-    edited, kind = generator.edit(program)
-    new, _ = run(edited.replace("world.as_set", "list"))
+    new, _ = run(edited.replace("world.as_set", "list"), "lenient")
     for index, point in enumerate(old.points):
         if OF_CHILDREN.match(point):  # perhaps after the handler has ended
             continue
         edit = "same" if (seed + index) % 2 else kind
-        outcome, retried = run(text, point=point, then=text if edit == "same" else edited)
+        outcome, retried = run(text, replay, point=point, then=text if edit == "same" else edited)
         totals[f"{'same' if edit == 'same' else 'edited'} code, {'stopped' if outcome.error else 'finished'}"] += 1
-        findings = list(judge(outcome, old=old, new=old if edit == "same" else new, edit=edit))
+        findings = list(judge(outcome, old=old, new=old if edit == "same" else new, edit=edit, may_stop=may_stop))
         if retried is not None:
             after = judge(retried, old=old, new=old if edit == "same" else new, edit="retry")
             findings += [f"after a retry, {one}" for one in after if not OF_RESTARTS.search(one)]

@@ -14,7 +14,7 @@ import msgspec
 from langgraph.errors import GraphInterrupt
 
 from actonce import ConfigError, Context
-from actonce.integrations.effects import EffectCall
+from actonce.integrations.effects import EffectCall, make_effect
 from actonce.integrations.langgraph.calls import NodeCall, current_node, put_in_store
 from actonce.integrations.langgraph.records import StorePut
 from actonce.integrations.langgraph.run import Run
@@ -45,7 +45,7 @@ async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCal
     envelope = _Envelope(call, run)
     with call.running(), call.keeping_doubt():
         try:
-            outcome = await context.effect(options, envelope.around(effect.function), *effect.args, **effect.kwargs)
+            outcome = await make_effect(context, options, envelope.around(effect.function), effect.args, effect.kwargs)
         except Exception:
             for changes in run.notes.recovered(call.key)[-1:]:
                 envelope.restore(changes)
