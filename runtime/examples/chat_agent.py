@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from actonce import Agent, Context, FileSink, WaitTimeout
 
-agent = Agent("companion")
+agent = Agent("companion", replay="exact")
 agent.sink("chat", FileSink("replies.jsonl"))
 
 

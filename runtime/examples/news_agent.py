@@ -35,7 +35,7 @@ SEEN_MAX = 900
 AT_FIRST = 3
 """Of the entries that are there at the first look at a feed so many are new."""
 
-agent = Agent("news")
+agent = Agent("news", replay="exact")
 agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}"))
 
 

@@ -4,7 +4,7 @@ from actonce import Agent, Context, HttpSink
 
 FEED = "http://127.0.0.1:7430/posts"
 
-agent = Agent("kevin")
+agent = Agent("kevin", replay="exact")
 agent.sink("room", HttpSink(FEED, lookup_url=FEED + "/by-key/{key}"))
 
 

@@ -9,7 +9,7 @@ from pydantic import create_model
 
 from actonce import Agent, Context, FileSink
 
-agent = Agent("shop")
+agent = Agent("shop", replay="exact")
 agent.chat("reply", history="client")
 agent.sink("orders", FileSink("orders.jsonl"))
 agent.task("remind")(lambda ctx, text: f"Reminder: {text}")
