@@ -47,6 +47,10 @@ RELEASES = {
         commit="00536a92d4bd763cb20d7adbeef63a042244fb7b",
         digest="afa689411853413e7983724febde863af833be7a3d7c1f0fd79412de45e0c06f",
     ),
+    "0.5.0": Release(
+        commit="38795f062406b678f1bd1add56897cace4216033",
+        digest="f91a8da9740e30402714e996d2d67d8023e5fb2f6674bd294c9b7b1c47ca8517",
+    ),
 }
 
 

@@ -20,7 +20,7 @@ from actonce.mesh.wire.bootstrap_messages import Candidacy, Proposal
 from actonce.mesh.wire.compatibility import VERSION_1_FIELDS, encode_for_version_1
 from actonce.mesh.wire.copy_messages import CopyAsk, CopyKept, CopyState
 
-RELEASED = (1, 2, 3, 4)
+RELEASED = (1, 2, 3, 4, 5)
 DIGEST = bytes(range(16))
 CONTACT = overlay_messages.Contact("b", "host:1", True)
 METADATA = PeerMetadata("kit", "journal", 3, 4, {"reply": "spread"}, "host:1", 1.0, ProcessId("host", 5, 6))

@@ -42,6 +42,7 @@ STATEMENTS = {
     "0.2.0": EVERY_RELEASE + FROM_0_2 + ONLY_0_2,
     "0.3.0": EVERY_RELEASE + FROM_0_2 + FROM_0_3,
     "0.4.0": EVERY_RELEASE + FROM_0_2 + FROM_0_3 + FROM_0_4,
+    "0.5.0": EVERY_RELEASE + FROM_0_2 + FROM_0_3 + FROM_0_4,
 }
 LOOPS = (
     "for turn in range(3):",
