@@ -1,8 +1,8 @@
 """Calls from an event loop that a sync handler has started for itself."""
 
 import asyncio
-import threading
 
+import anyio.from_thread
 import anyio.to_thread
 
 from actonce import Agent
@@ -14,8 +14,8 @@ def test_threads_of_the_handler_loop_report_to_that_loop(run_agent):
     agent = Agent("app")
 
     async def work(ctx):
-        worker = await anyio.to_thread.run_sync(threading.current_thread)
-        return worker.loop is asyncio.get_running_loop()
+        reported_to = await anyio.to_thread.run_sync(anyio.from_thread.run_sync, asyncio.get_running_loop)
+        return reported_to is asyncio.get_running_loop()
 
     @agent.task("nested")
     def nested(ctx, _):
