@@ -247,9 +247,9 @@ def _pack_field(name: str, value: object) -> bytes:
         return without_notes(value.data)
     if isinstance(value, timedelta):
         value = value.total_seconds()
-    if isinstance(value, datetime) and value.tzinfo is not None and value.tzinfo.utcoffset(None) is None:
+    if isinstance(value, datetime) and value.utcoffset() is not None:
         with suppress(OverflowError):
-            value = value.astimezone(UTC)  # text keeps only the zone's offset, which might contradict `tz`
+            value = value.astimezone(UTC)  # as text, any other offset might contradict `tz`
     return pack_payload(f"the {name}", value.isoformat() if isinstance(value, datetime) else value)
 
 

@@ -96,9 +96,11 @@ def read_time_s(value: object, tz: object = None) -> float:
     """The unix seconds of a number, a datetime, or text that states either. One without a zone is in `tz`.
 
     Raises:
-        ValueError: it is none of these, has no zone, or has the offset that `tz` has in another season. The message
-            says why and what to write.
+        ValueError: it is none of these, has no zone, or is text with the offset that `tz` has in another season. The
+            message says why and what to write.
     """
+    if isinstance(value, datetime) and value.utcoffset() is not None:
+        tz = None  # it is an instant: only text, as a model writes it, may contradict its zone
     if isinstance(value, int | float) and 2e11 < value < 2.1e13:  # perhaps the digits of a date and a time
         value = str(value)
     if isinstance(value, str):

@@ -50,6 +50,7 @@ async def attempt(ctx, **given):
         ({"at": "2026-10-20 09:00", "tz": "Asia/Tokyo"}, ["10-20 00:00"]),
         ({"at": datetime.fromisoformat("2026-10-20T09:00"), "tz": "+02:00"}, ["10-20 07:00"]),
         ({"at": "2026-10-20T09:00Z", "tz": "Asia/Tokyo"}, ["10-20 09:00"]),
+        ({"at": datetime.fromisoformat("2026-10-27T09:00+02:00"), "tz": "Europe/Berlin"}, ["10-27 07:00"]),
         ({"at": START}, ["10-14 12:00"]),
     ],
 )

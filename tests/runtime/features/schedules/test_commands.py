@@ -1,6 +1,7 @@
 """Schedules from outside a real replica: `Replica`, both clients, the command line, and the tools for deploys."""
 
 import asyncio
+import contextlib
 import inspect
 import json
 import runpy
@@ -42,6 +43,16 @@ async def replica(tmp_path):
     agent = runpy.run_path(str(tmp_path / "bot.py"))["agent"]
     async with Replica(agent, name="a", data=tmp_path / "a", listen="127.0.0.1:0", new=True) as replica:
         yield replica
+
+
+@pytest.mark.parametrize("through", [Replica, Client])
+async def test_an_aware_datetime_is_an_instant_even_with_the_offset_of_another_season(replica, through):
+    winter_offset = "2999-07-01T09:00-05:00"
+    async with contextlib.nullcontext(replica) if through is Replica else Client(replica.address) as caller:
+        created = await caller.schedule("x", "remind", at=datetime.fromisoformat(winter_offset), tz="America/New_York")
+        assert created["next"] == "2999-07-01T14:00:00Z"
+        with pytest.raises(ScheduleInvalid, match="has another offset"):
+            await caller.schedule("x", "remind", at=winter_offset, tz="America/New_York")
 
 
 @pytest.mark.parametrize("through", [Replica, Client, SyncClient])
