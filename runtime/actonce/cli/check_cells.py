@@ -13,7 +13,7 @@ from actonce.engine.dry_run.cell_data import stored_refusals
 from actonce.engine.engine import Engine
 from actonce.features.quotas.division import indivisible
 from actonce.model.agent import Agent
-from actonce.model.cell_refusals import Refusal, declared_refusals
+from actonce.model.cell_refusals import Refusal, declared_refusals, split_refusals
 
 
 @dataclass(slots=True)
@@ -35,6 +35,8 @@ class CellCheck:
     def run(self, addresses: list[str], at: str, secret_file: Path | None) -> None:
         """Judge the declarations, and what the members of the meshes at these addresses have seen."""
         self.refusals += declared_refusals(self.agent, per_cell_limits=self.per_cell_limits)
+        if self.cells > 1:
+            self.refusals += split_refusals(self.agent)
         self.refusals += indivisible(self.agent.quotas, self._parts)
         uses: dict[tuple[str, str], dict[str, str]] = {}
         largest: dict[str, int] = {}

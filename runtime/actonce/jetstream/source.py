@@ -72,7 +72,7 @@ class JetStreamSource:
             url: `nats://HOST:4222/STREAM`, with commas between the hosts of a cluster. A missing stream is created.
             kind: of the tasks.
             partitions: fixed when the stream is created. Each submits one message at a time.
-            mesh, meshes: this mesh's number, from 0, and how many share the stream. A cell refuses several.
+            mesh, meshes: this mesh's number, from 0, and how many share the stream. Several rule out a split.
             take_over: read partitions that another mesh has read so far. Their conversations' memory stays there.
             copies: of a stream that is created. By default 3, or one on each node if there are fewer.
             decode: makes the payload from a message's bytes. If it raises, the message becomes a dead letter.
@@ -108,7 +108,7 @@ class JetStreamSource:
         agent.source(name=name)(self._listen)
         if meshes > 1:
             why = f"source {name!r} reads one share of {meshes}, and only the home cell runs sources"
-            agent.sources[name] = replace(agent.sources[name], cell_refusal=f"{why}: leave out mesh= and meshes=")
+            agent.sources[name] = replace(agent.sources[name], split_refusal=f"{why}: leave out mesh= and meshes=")
 
     async def _listen(self, ctx: SourceContext) -> None:
         """Connect again and again. Fail, so that `status` reports it, when that takes longer than an election."""

@@ -20,12 +20,16 @@ class Refusal:
         return f"{self.what}: {self.cure}"
 
 
+def split_refusals(agent: Agent) -> Iterator[Refusal]:
+    """The declarations with which a cell runs, but takes no part in a split."""
+    for source in agent.sources.values():
+        if source.split_refusal:
+            what, _, cure = source.split_refusal.rpartition(": ")
+            yield Refusal(what, cure)
+
+
 def declared_refusals(agent: Agent, *, per_cell_limits: bool) -> Iterator[Refusal]:
     """A replica with any of these does not start as a cell."""
-    for source in agent.sources.values():
-        if source.cell_refusal:
-            what, _, cure = source.cell_refusal.rpartition(": ")
-            yield Refusal(what, cure)
     for kind, spec in agent.tasks.items():
         if spec.guard == "fenced":
             yield Refusal(f"the locks of {kind!r} cannot move between cells", "use guard='majority'")

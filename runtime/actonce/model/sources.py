@@ -29,8 +29,8 @@ class Source:
     listen: Callable[..., Any]
     in_every_cell: bool = False
     """It receives nothing, and serves its replica's runs. Any other runs only in the home cell."""
-    cell_refusal: str = ""
-    """Why no cell may run it, with the cure."""
+    split_refusal: str = ""
+    """Why a cell that has it cannot be split, with the cure."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,8 @@ from tests.nats_cluster import WAIT_S
 from tests.real_cells import RealCells, moving
 from tests.runtime.jetstream.streams import connected, pause, publish
 
-from actonce import Agent, ConfigError, Replica
+from actonce import Agent, WrongState
+from actonce.cli.check_cells import CellCheck
 from actonce.jetstream import JetStreamSource
 
 pytestmark = pytest.mark.slow
@@ -50,9 +51,31 @@ def test_a_stream_is_handled_once_and_in_order_during_a_split(tmp_path):
     assert cells.holders("private-") == ["two"]
 
 
-def test_a_cell_refuses_a_source_that_reads_a_share_of_its_stream(tmp_path):
+def test_a_home_cell_reads_its_share_of_a_stream_and_refuses_only_a_split(tmp_path):
+    heard = queue.Queue()
+
+    def bot(cells):
+        agent = Agent("bot")
+        agent.task("chat")(lambda ctx, text: heard.put(text))
+        JetStreamSource(agent, cells.nats.url("inbox"), kind="chat", partitions=2, meshes=2)
+        return agent
+
+    async def greet():
+        async with connected(cells.nats) as jetstream:
+            for number in range(16):  # some of these chats are in each partition
+                await publish(jetstream, f"inbox.chat{number}", "hello", f"m{number}")
+
+    with RealCells(bot, tmp_path) as cells:
+        with pytest.raises(WrongState, match="leave out mesh= and meshes="):
+            cells.split()
+        cells.call(greet)
+        assert heard.get(timeout=WAIT_S) == "hello"
+
+
+@pytest.mark.parametrize(("cells", "cures"), [(1, []), (2, ["leave out mesh= and meshes="])])
+def test_the_check_names_a_shared_stream_if_there_is_to_be_a_split(cells, cures):
     agent = Agent("bot")
-    agent.task("chat")(lambda ctx, text: None)
     JetStreamSource(agent, "nats://127.0.0.1/inbox", kind="chat", meshes=2)
-    with pytest.raises(ConfigError, match="leave out mesh= and meshes="):
-        Replica(agent, data=tmp_path, cell="home", directory="nats://127.0.0.1")
+    check = CellCheck(agent, cells, per_cell_limits=False)
+    check.run([], "", None)
+    assert [refusal.cure for refusal in check.refusals] == cures

@@ -28,6 +28,7 @@ from actonce.mesh.blobs.uploads import Quorum, UploadTerms
 from actonce.mesh.membership import Membership
 from actonce.mesh.texts import Texts
 from actonce.model.agent import Agent
+from actonce.model.cell_refusals import split_refusals
 from actonce.storage.archive_rows import subject
 from actonce.storage.eraser import FOREIGN
 from actonce.storage.ledger import Ledger
@@ -142,7 +143,7 @@ class Transfer:
                 return f"{describe(switch)}, and a new cell would not be: run `actonce resume` first"
         if self._ledger.unreadable.headers:
             return "it has entries that it cannot read: see `actonce status`"
-        if why := self._quotas.split_obstacle():
+        if why := "; ".join(map(str, split_refusals(self._agent))) or self._quotas.split_obstacle():
             return why
         slots = self._ledger.slots
         if slots.layout is None or slots.layout.move is None or not (slots.is_copying and slots.owned):
