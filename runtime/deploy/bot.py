@@ -1,4 +1,4 @@
-"""The agent that the systemd unit runs. Replace it with yours."""
+"""The agent that the files in this folder deploy. Replace it with yours."""
 
 from actonce import Agent, Context
 

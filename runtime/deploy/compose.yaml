@@ -1,0 +1,55 @@
+# Three replicas on one host. See runtime/docs/operations/deploy.md.
+#
+#   AGENT_SECRET=$(cat agent.secret) docker compose -f runtime/deploy/compose.yaml up --build --wait
+name: actonce
+
+x-replica: &replica
+  build:
+    context: ../..
+    dockerfile: runtime/deploy/Dockerfile
+  environment:
+    ACTONCE_BOOTSTRAP_EXPECT: "3"
+    ACTONCE_JOIN: a:7420,b:7420,c:7420
+    ACTONCE_SECRET_FILE: /run/secrets/agent
+    ACTONCE_SLOTS: auto
+  secrets:
+    - source: agent
+      uid: "10001"
+      gid: "10001"
+      mode: 0400
+  healthcheck:
+    test: [CMD, actonce, healthcheck]
+    interval: 10s
+    timeout: 10s
+    start_period: 2m
+  init: true
+  restart: unless-stopped
+  stop_grace_period: 60s
+
+# The host name is the replica's name.
+services:
+  a:
+    <<: *replica
+    hostname: a
+    ports: ["127.0.0.1:7420:7420"]
+    volumes: ["data-a:/var/lib/actonce"]
+  b:
+    <<: *replica
+    hostname: b
+    ports: ["127.0.0.1:7421:7420"]
+    volumes: ["data-b:/var/lib/actonce"]
+  c:
+    <<: *replica
+    hostname: c
+    ports: ["127.0.0.1:7422:7420"]
+    volumes: ["data-c:/var/lib/actonce"]
+
+volumes:
+  data-a:
+  data-b:
+  data-c:
+
+# From a variable, because Compose can set the owner and mode only of such a secret.
+secrets:
+  agent:
+    environment: AGENT_SECRET
