@@ -1,10 +1,11 @@
-"""Run the latest release's own tests and guide examples, unedited, against the current code.
+"""Run the own tests and guide examples of releases, unedited, against the current code.
 
-    python -m tests.release.old_tests
+    python -m tests.release.old_tests [RELEASE...]
 
-It needs the extras `dev` and `integration-tests`, and the release's source as `old_release.py` finds it.
+It needs the extras `dev` and `integration-tests`, and the releases' source as `old_release.py` finds it.
 """
 
+import argparse
 import json
 import os
 import shutil
@@ -19,25 +20,14 @@ from tests.release.program import ROOT, SOURCE_ROOTS, Program
 
 HERE = Path(__file__).parent
 TAKEN = ("tests", "benchmarks", "runtime", "pyproject.toml", "README.md")
-SELECTED = (
-    "tests/docs/test_guides.py",
-    "tests/integrations",
-    "tests/runtime/features/endings",
-    "tests/runtime/features/schedules",
-    "tests/runtime/features/steps",
-    "tests/runtime/testing",
-    "tests/simulation/chats",
-    "tests/simulation/replay",
-)
-"""The quick tests of what programs can see, and all tests of the guides."""
 REPEATED_MAX = 10
 """Up to this many failures are tried again, since some tests run in real time."""
 
 
-def assemble(folder):
+def assemble(release, folder):
     """The release's tests, manual and examples around the current packages."""
     origin = Path(os.environ.get(SOURCE_VARIABLE) or ROOT).resolve()
-    copy_of_release(origin, DIFFERENCES["release"], paths=TAKEN, target=folder)
+    copy_of_release(origin, release, paths=TAKEN, target=folder)
     for package, root in SOURCE_ROOTS.items():
         shutil.rmtree(folder / root / package, ignore_errors=True)
         shutil.copytree(ROOT / root / package, folder / root / package)
@@ -56,25 +46,40 @@ def run(folder, tests):
     return json.loads(report.read_text())
 
 
-def main():
+def check(release):
+    """Run the release's tests, print the verdict, and return whether it is good."""
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch) / "release"
         try:
-            assemble(folder)
+            assemble(release, folder)
         except ReleaseUnavailable as error:
-            sys.exit(f"The tests of {DIFFERENCES['release']} are not available: {error}. Set {SOURCE_VARIABLE}.")
-        outcomes = run(folder, SELECTED)
-        failed_tests = [test for test in judge(outcomes).failed if "::" in test]
+            sys.exit(f"The tests of {release} are not available: {error}. Set {SOURCE_VARIABLE}.")
+        outcomes = run(folder, DIFFERENCES["releases"][release]["selected"])
+        failed_tests = [test for test in judge(release, outcomes).failed if "::" in test]
         if 0 < len(failed_tests) <= REPEATED_MAX:
             outcomes |= run(folder, failed_tests)
-    verdict = judge(outcomes)
+    verdict = judge(release, outcomes)
     for label, errors in (("excused", verdict.excused), ("FAILED", verdict.failed)):
         for test, error in errors.items():
             print(f"{label} {test}\n    {error.splitlines()[0][:200]}")
     for fault in verdict.faults:
         print(f"FAILED: {fault}")
-    print(f"{verdict.passed} passed, {len(verdict.excused)} excused by differences.toml, {len(verdict.failed)} failed")
-    sys.exit(bool(verdict.failed or verdict.faults))
+    counts = (
+        f"{verdict.passed} passed, {len(verdict.excused)} excused by differences.toml, {len(verdict.failed)} failed"
+    )
+    print(f"{release}: {counts}", flush=True)
+    return not (verdict.failed or verdict.faults)
+
+
+def main(arguments=None):
+    known = list(DIFFERENCES["releases"])
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("releases", nargs="*", default=known, metavar="RELEASE", help=f"default: {' '.join(known)}")
+    releases = parser.parse_args(arguments).releases
+    if unknown := [release for release in releases if release not in known]:
+        parser.error(f"differences.toml selects no tests of {unknown[0]}: name {' or '.join(known)}")
+    failing = [release for release in releases if not check(release)]
+    sys.exit(f"The tests of {' and '.join(failing)} fail." if failing else 0)
 
 
 if __name__ == "__main__":

@@ -6,8 +6,9 @@ from tests.release.old_tests import __main__ as command
 from tests.release.old_tests.verdict import DIFFERENCES, judge
 from tests.release.program import ROOT
 
-NONE = DIFFERENCES | {"passing": 10, "waivers": [], "internals": []}
-WAIVED = NONE | {"waivers": [{"change": "It asks again.", "tests": ["asks"]}]}
+LATEST = list(RELEASES)[-1]
+NONE = {"releases": {release: {"passing": 10} for release in RELEASES}, "waivers": [], "internals": []}
+WAIVED = NONE | {"waivers": [{"change": "It asks again.", "tests": {LATEST: ["asks"]}}]}
 PASSED = {f"test {number}": {"passed": True} for number in range(10)}
 
 
@@ -16,7 +17,7 @@ def failure(missing=None):
 
 
 def test_the_latest_release_is_checked():
-    assert DIFFERENCES["release"] == list(RELEASES)[-1]
+    assert LATEST in DIFFERENCES["releases"]
 
 
 def test_the_upgrade_page_says_what_to_do_about_each_waiver():
@@ -29,37 +30,41 @@ def test_the_upgrade_page_says_what_to_do_about_each_waiver():
 
 
 def test_only_a_listed_test_may_fail():
-    verdict = judge(PASSED | {"asks": failure(), "pays": failure()}, WAIVED)
+    verdict = judge(LATEST, PASSED | {"asks": failure(), "pays": failure()}, WAIVED)
     assert (list(verdict.excused), list(verdict.failed), verdict.faults) == (["asks"], ["pays"], [])
 
 
+def test_a_test_is_excused_only_in_the_release_for_which_it_is_listed():
+    assert list(judge("0.4.0", PASSED | {"asks": failure()}, WAIVED).failed) == ["asks"]
+
+
 def test_a_listed_test_must_fail():
-    assert judge(PASSED | {"asks": {"passed": True}}, WAIVED).faults == ["asks is listed, and does not fail"]
+    assert judge(LATEST, PASSED | {"asks": {"passed": True}}, WAIVED).faults == ["asks is listed, and does not fail"]
 
 
 @pytest.mark.parametrize("module", ["actonce", "actonce_crdt", "actonce.testing", "actonce.integrations", "langgraph"])
 def test_a_missing_public_module_or_library_is_a_failure(module):
-    assert list(judge(PASSED | {"file": failure(module)}, NONE).failed) == ["file"]
+    assert list(judge(LATEST, PASSED | {"file": failure(module)}, NONE).failed) == ["file"]
 
 
 def test_a_missing_internal_module_is_excused_while_most_tests_run():
     moved = {"file": failure("actonce.features.replay.matching")}
-    verdict = judge(PASSED | moved, NONE)
+    verdict = judge(LATEST, PASSED | moved, NONE)
     assert (verdict.failed, verdict.faults) == ({}, [])
-    assert "only 0 of the release's 10 tests pass" in judge(moved, NONE).faults[0]
+    assert "only 0 of the release's 10 tests pass" in judge(LATEST, moved, NONE).faults[0]
 
 
 @pytest.mark.slow
 def test_a_planted_change_is_caught_by_the_releases_own_test(monkeypatch, capsys):
-    def assemble(folder, assemble=command.assemble):
-        assemble(folder)
+    def assemble(release, folder, assemble=command.assemble):
+        assemble(release, folder)
         with open(folder / "runtime/actonce/server/http/chats/agui_runs.py", "a") as file:
             file.write("\n_approves = lambda entry: True\n")
 
-    old_release(DIFFERENCES["release"])  # which skips without its source
+    old_release(LATEST)  # which skips without its source
     monkeypatch.setattr(command, "assemble", assemble)
-    monkeypatch.setattr(command, "SELECTED", ["tests/simulation/chats/test_agui.py"])
+    monkeypatch.setitem(DIFFERENCES["releases"][LATEST], "selected", ["tests/simulation/chats/test_agui.py"])
     with pytest.raises(SystemExit) as stopped:
-        command.main()
+        command.main([LATEST])
     assert stopped.value.code
     assert "FAILED tests/simulation/chats/test_agui.py::test_an_interrupt_takes_one_clear" in capsys.readouterr().out

@@ -33,10 +33,17 @@ def is_internal(module, public):
     return module.startswith("actonce") and not any(f"{name}.".startswith(f"{module}.") for name in public)
 
 
-def judge(outcomes, differences=DIFFERENCES):
-    public = public_modules(differences["release"])
-    listed = {test: f"waived: {one['change']}" for one in differences["waivers"] for test in one.get("tests", ())}
-    listed |= {test: f"internal: {one['reason']}" for one in differences["internals"] for test in one["tests"]}
+def listed_tests(release, differences):
+    """Why each listed test of the release may fail."""
+    entries = [(one, f"waived: {one['change']}") for one in differences["waivers"]]
+    entries += [(one, f"internal: {one['reason']}") for one in differences["internals"]]
+    return {test: excuse for one, excuse in entries for test in one.get("tests", {}).get(release, ())}
+
+
+def judge(release, outcomes, differences=DIFFERENCES):
+    public = public_modules(release)
+    listed = listed_tests(release, differences)
+    passing = differences["releases"][release]["passing"]
     verdict = Verdict()
     for test, outcome in outcomes.items():
         if outcome["passed"]:
@@ -48,9 +55,9 @@ def judge(outcomes, differences=DIFFERENCES):
         else:
             verdict.failed[test] = outcome["error"]
     verdict.faults += [f"{test} is listed, and does not fail" for test in listed if test not in verdict.excused]
-    if verdict.passed < PASSING_SHARE_MIN * differences["passing"]:
+    if verdict.passed < PASSING_SHARE_MIN * passing:
         verdict.faults.append(
-            f"only {verdict.passed} of the release's {differences['passing']} tests pass: "
+            f"only {verdict.passed} of the release's {passing} tests pass: "
             "install the extras dev and integration-tests, and list the modules that have moved"
         )
     return verdict
