@@ -65,7 +65,7 @@ take_copy() {
 }
 
 # readme NAME: runs the code fence after `<!-- ci:NAME -->` in README.md as it is written, each line a command of its own.
-# Only the versions are ours: constraints.txt, so that a new release of a dependency cannot turn this checkout red.
+# It pins nothing: a command gets the versions that a reader gets.
 readme() {
     local commands command
     mapfile -t commands < <(awk -v mark="<!-- ci:$1 -->" '
@@ -78,7 +78,7 @@ readme() {
     fi
     for command in "${commands[@]}"; do
         printf '$ %s\n' "$command"
-        PIP_CONSTRAINT=$copy/constraints.txt bash -euo pipefail -c "$command"
+        bash -euo pipefail -c "$command"
     done
 }
 
