@@ -1,6 +1,8 @@
 import pytest
 from tests.release.rig import FORMATS, Rig
 
+collect_ignore_glob = ["release-*"]  # a released project has tests of its own
+
 
 @pytest.fixture(params=FORMATS, ids=lambda folder: folder.name)
 def fixtures(request):

@@ -23,7 +23,9 @@ RELEASE_0_3 = HERE / "release-0.3.0"
 """The same for that release and format 3. Its agent imports that of 0.2.0 as `earlier`."""
 RELEASE_0_4 = HERE / "release-0.4.0"
 """The same for that release and format 4. Its agent also imports that of 0.3.0 as `previous`."""
-RELEASE_FOLDERS = (RELEASE_0_2, RELEASE_0_3, RELEASE_0_4)
+RELEASE_0_5 = HERE / "release-0.5.0"
+"""The same for that release and format 5. Its agent also imports that of 0.4.0 as `fourth`."""
+RELEASE_FOLDERS = (RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5)
 NAMES = ("a", "b", "c")
 MEMORY = ("register", "expiring", "counter", "set", "map", "list", "text", "answered")
 LARGE_VALUE = "blob " * 3400
@@ -34,6 +36,7 @@ POLL_S = 0.1
 
 def is_free(port):
     with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as a replica does: TIME_WAIT is no obstacle
         try:
             probe.bind(("127.0.0.1", port))
         except OSError:
@@ -48,12 +51,18 @@ def table(rows, key, *fields):
 class Rig:
     """Up to three replicas of `fixtures/agent.py`, with their data and logs in `folder`."""
 
+    target = "agent.py:agent"
+
     def __init__(self, *, fixtures, folder):
         self.fixtures = fixtures
         self.folder = folder
         self.processes = {}
         self.ports = {name: free_port() for name in NAMES}
-        shutil.copy(fixtures / "agent.py", folder)
+        self.variables = {}
+        """For the environment of every replica and command."""
+        self.token = None
+        """For requests that name no token."""
+        self.copy_program()
         (folder / "trace").touch()
 
     def __enter__(self):
@@ -64,8 +73,12 @@ class Rig:
         for log in sorted(self.folder.glob("*.log")):  # pytest shows them if the test failed
             print(f"--- {log.name}\n{log.read_text()[-3000:]}")
 
-    def unpack_data(self):
-        with tarfile.open(self.fixtures / "data.tar.gz") as archive:
+    def copy_program(self):
+        shutil.copy(self.fixtures / "agent.py", self.folder)
+
+    def unpack_data(self, name="data"):
+        [file] = self.fixtures.glob(f"{name}.tar.*")
+        with tarfile.open(file) as archive:
             archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
             archive.extractall(self.folder)
 
@@ -81,7 +94,7 @@ class Rig:
         command = [
             *program.command,
             "run",
-            "agent.py:agent",
+            self.target,
             f"--name={name}",
             f"--data={name}",
             "--forget-after=7300d",
@@ -90,16 +103,17 @@ class Rig:
             *flags,
             *(f"--join=127.0.0.1:{self.ports[other]}" for other in join if other != name),
         ]
+        self.spawn(name, command, program.environment(**self.variables | variables))
+
+    def spawn(self, name, command, environment):
         with open(self.folder / f"{name}.log", "a") as log:
-            self.processes[name] = subprocess.Popen(
-                command, cwd=self.folder, env=program.environment(**variables), stdout=log, stderr=log
-            )
+            self.processes[name] = subprocess.Popen(command, cwd=self.folder, env=environment, stdout=log, stderr=log)
 
     def cli(self, *arguments, program=CURRENT, status=0):
         done = subprocess.run(
             [*program.command, *arguments],
             cwd=self.folder,
-            env=program.environment(),
+            env=program.environment(**self.variables),
             capture_output=True,
             text=True,
             timeout=WAIT_S,
@@ -109,20 +123,21 @@ class Rig:
         return done.stdout
 
     @contextmanager
-    def request(self, name, method, path, body=None, *, token=None):
+    def request(self, name, method, path, body=None, *, token=None, headers=None):
         """The response, with its body still unread."""
-        headers = {"Content-Type": "application/cloudevents+json" if path.startswith("/hook/") else "application/json"}
-        if token is not None:
+        content_type = "application/cloudevents+json" if path.startswith("/hook/") else "application/json"
+        headers = {"Content-Type": content_type, **(headers or {})}
+        if token := token or self.token:
             headers["Authorization"] = f"Bearer {token}"
         with closing(http.client.HTTPConnection("127.0.0.1", self.ports[name], timeout=30)) as connection:
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             with connection.getresponse() as response:
                 yield response
 
-    def call(self, name, path, body=None):
+    def call(self, name, path, body=None, *, token=None):
         """The status and body of the response; status 0 if there is none. A request with a body is a POST."""
         try:
-            with self.request(name, "GET" if body is None else "POST", path, body) as response:
+            with self.request(name, "GET" if body is None else "POST", path, body, token=token) as response:
                 text = response.read().decode()
         except (OSError, http.client.HTTPException):
             return 0, None

@@ -109,6 +109,13 @@ CHAT_REQUESTS = [
     ("POST", "/user-erasures/reply/ada", {}),
     ("GET", "/user-erasures/reply/ada", None),
 ]
+USER_REQUESTS = [
+    ("POST", "/user-tokens", {"kind": "reply", "user": "ada", "expires_in": "15m"}),
+    ("GET", "/chat/reply?user=ada&limit=10", None),
+    ("DELETE", "/user-tokens/reply/ada", None),
+    ("POST", "/user-erasures/reply/ada", {}),
+    ("GET", "/user-erasures/reply/ada", None),
+]
 
 
 def resolve(name):
@@ -247,6 +254,32 @@ def chat_routes(folder):
             facts = {key for row in rows for key in row} | {f"type {row['type']}" for row in rows if "type" in row}
             content_type = response.getheader("Content-Type", "").partition(";")[0]
             found[f"{method} {path} of a chat"] = [f"status {response.status}", content_type, *sorted(facts)]
+        return found | user_routes(rig) | declared_routes(rig)
+
+
+def user_routes(rig):
+    """The JSON keys of the routes for users, of whom one has a chat."""
+    token = rig.post("a", "/user-tokens", {"kind": "reply", "user": "ada"})["token"]
+    rig.call("a", "/ai-sdk/reply", {"id": "trip", "messages": [HELLO_IN_PARTS]}, token=token)
+    found = {
+        "GET /ai-sdk/reply/trip/messages": sorted(rig.call("a", "/ai-sdk/reply/trip/messages", token=token)[1]),
+        "a row of GET /chat/reply": sorted(rig.call("a", "/chat/reply", token=token)[1]["chats"][0]),
+    }
+    for method, path, body in USER_REQUESTS:
+        with rig.request("a", method, path, body) as response:
+            found[f"{method} {path}"] = [f"status {response.status}", *sorted(json.load(response))]
+    return found
+
+
+def declared_routes(rig):
+    """The exports of the browser module, and the parameters of each operation in the OpenAPI document."""
+    module = rig.get("a", "/actonce-chat.js")
+    found = {"GET /actonce-chat.js": re.findall(r"^export (?:async )?\w+ (\w+)", module, re.MULTILINE)}
+    for path, operations in rig.get("a", "/openapi.json")["paths"].items():
+        pattern = re.sub(r"\{[^}]*\}", "*", path)
+        for method, operation in operations.items():
+            parameters = sorted(one["name"] for one in operation.get("parameters", ()) if one["in"] != "path")
+            found[f"{method.upper()} {pattern} in /openapi.json"] = parameters
     return found
 
 

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 from tests.release import record
-from tests.release.rig import HERE
+from tests.release.rig import HERE, RELEASE_FOLDERS
 
 DIGESTS = dict(reversed(line.split()) for line in (HERE / "frozen.sha256").read_text().splitlines())
 
@@ -17,8 +17,17 @@ def test_a_released_fixture_is_unchanged(name):
 
 
 @pytest.mark.parametrize("folder", record.RELEASED)
+def test_every_fixture_of_a_release_is_frozen(folder):
+    if HERE / folder in RELEASE_FOLDERS:
+        files = [file for file in (HERE / folder).rglob("*") if file.is_file() and file.suffix != ".pyc"]
+    else:
+        files = [HERE / folder / name for name in record.RECORDED]
+    assert len(files) >= len(record.RECORDED)
+    assert {file.relative_to(HERE).as_posix() for file in files} <= DIGESTS.keys()
+
+
+@pytest.mark.parametrize("folder", record.RELEASED)
 def test_the_recorder_refuses_a_release(folder, tmp_path, monkeypatch, capsys):
-    assert {f"{folder}/{name}" for name in record.RECORDED} <= DIGESTS.keys()
     kept = tmp_path / folder / "expected.json"
     kept.parent.mkdir()
     kept.touch()

@@ -1,12 +1,15 @@
 """A release refuses a data folder of a later mesh version and says why, and still opens one of its own version."""
 
+import json
+from collections import Counter
+
 import pytest
 from tests.release.old_release import old_release
-from tests.release.rig import FORMATS, WAIT_S, Rig
+from tests.release.rig import FORMATS, HERE, WAIT_S, Rig
 
 from actonce_crdt import VERSION
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
@@ -20,6 +23,7 @@ def run_a_task(rig, key):
     assert rig.outcome(rig.submit(f"reply/{key}", key)["task"])["ok"]
 
 
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
 def test_the_folders_of_a_founder_a_joiner_and_an_import_are_refused(rig, release):
     rig.start("a", "--new")
     rig.start("b", join="a")
@@ -33,6 +37,7 @@ def test_the_folders_of_a_founder_a_joiner_and_an_import_are_refused(rig, releas
         assert f"has format {VERSION}" in (rig.folder / f"{name}.log").read_text()
 
 
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0"])
 def test_a_folder_that_joined_an_old_mesh_can_be_rolled_back(rig, release):
     rig.start("a", "--new", program=old_release(release))
     rig.start("b", join="a")
@@ -42,3 +47,40 @@ def test_a_folder_that_joined_an_old_mesh_can_be_rolled_back(rig, release):
     assert upgraded.wait(WAIT_S) == 0
     rig.start("b", join="a", program=old_release(release))
     run_a_task(rig, "2")
+
+
+@pytest.mark.parametrize("source", ["folder", "export"])
+def test_the_release_of_this_mesh_version_continues_a_waiting_turn_of_a_new_mesh(source, tmp_path):
+    release = old_release(f"0.{VERSION}.0")
+    with Rig(fixtures=HERE / "turns", folder=tmp_path) as rig:
+
+        def answer(value):
+            rig.wait_for_route("/readyz")
+            rig.post("a", "/signal", {"task": "order/1", "name": "answer", "value": value})
+
+        def is_at_rest():
+            posts = rig.get("a", "/posts")
+            return len(posts) == 6 and all(post["state"] == "sent" for post in posts)
+
+        rig.start("a", "--new")
+        rig.wait_for_route("/readyz")
+        rig.submit("order/1", {"number": 1, "price": "19.90"})
+        answer("1.1")
+        rig.until("the second question and two parcels", is_at_rest)
+        rig.processes["a"].terminate()
+        assert rig.processes.pop("a").wait(WAIT_S) == 0
+        if source == "export":
+            rig.cli("journal", "export", "export.actonce", "--data=a")
+            (tmp_path / "a").rename(tmp_path / "lost")
+            rig.cli("journal", "import", "export.actonce", "--data=a", "--agent=kit", "--name=a", program=release)
+        rig.start("a", "--new", program=release)
+        answer("1.2")
+        result = rig.outcome("order/1")["result"]
+        _, actions, tokens, versions = zip(*map(json.loads, rig.trace()), strict=True)
+
+    assert result == ["about herons", "about swifts", "39.80", "1.1", "1.2", "parcel 1", "parcel 2", "parcel 3"]
+    assert Counter(actions) == Counter(
+        ["working", "working", "question 1", "question 2", "charge", "done", *result[5:]]
+    )
+    assert len(set(tokens) - {None}) == 1, "the turn got a second draft"
+    assert len(set(versions)) == 2

@@ -1,4 +1,4 @@
-"""Cells of release 0.4.0 and of this one share a directory, which wants a password. Then a cell is lost."""
+"""Cells of an earlier release and of this one share a directory, which wants a password. Then a cell is lost."""
 
 import re
 import shutil
@@ -16,8 +16,9 @@ CELLS = {"a": "home", "b": "two"}
 
 
 @pytest.mark.slow
-def test_cells_are_upgraded_one_at_a_time_and_a_lost_one_is_founded_again(tmp_path):
-    old = old_release("0.4.0")
+@pytest.mark.parametrize(("release", "signing"), [("0.4.0", ["home"]), ("0.5.0", ["home", "two"])])
+def test_cells_are_upgraded_one_at_a_time_and_a_lost_one_is_founded_again(release, signing, tmp_path):
+    old = old_release(release)
     config = f"authorization {{ user: cells, password: {PASSWORD} }}"
     with (
         NatsCluster(tmp_path, jetstream=True, config=config) as nats,
@@ -48,7 +49,7 @@ def test_cells_are_upgraded_one_at_a_time_and_a_lost_one_is_founded_again(tmp_pa
         rig.cli("cells", "split", f"--at={address('a')}", f"--to={address('b')}", directory, program=old)
 
         start("a")
-        rig.until("home to sign", lambda: layout().get("signing") == ["home"])
+        rig.until("home to sign", lambda: sorted(layout().get("signing", ())) == signing)
         rig.ports["b"] = free_port()
         start("b", program=old)
         rig.until("the new address", lambda: layout()["cells"]["two"] == {"b": address("b")})

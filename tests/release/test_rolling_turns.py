@@ -115,7 +115,7 @@ def ran_on_both_releases(actions):
     return len({version for _, token, version in actions if token}) == 2
 
 
-@pytest.mark.parametrize("release", ["0.2.0", "0.3.0", "0.4.0"])
+@pytest.mark.parametrize("release", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
 def test_no_action_of_a_waiting_turn_is_lost_or_doubled(release, tmp_path):
     with Rig(fixtures=HERE / "turns", folder=tmp_path) as rig:
         for name in NAMES:
@@ -136,8 +136,11 @@ def test_no_action_of_a_waiting_turn_is_lost_or_doubled(release, tmp_path):
         assert rig.get("a", "/dead") == []
         rig.kill()
         rig.start("a", *FLAGS, program=old_release(release))
-        assert rig.processes["a"].wait(WAIT_S) != 0
-        assert f"has format {VERSION}" in (tmp_path / "a.log").read_text()
+        if release == f"0.{VERSION}.0":
+            assert rig.until("the rollback", lambda: rig.get("a", "/memory/finished"))["value"] == finished
+        else:
+            assert rig.processes["a"].wait(WAIT_S) != 0
+            assert f"has format {VERSION}" in (tmp_path / "a.log").read_text()
 
     done = {turn.number: Counter(action for action, *_ in actions[turn.number]) for turn in people.turns}
     lost = {number: ACTIONS - found for number, found in done.items() if ACTIONS - found}

@@ -1,10 +1,12 @@
-"""What releases 0.2.0 to 0.4.0 stored goes on, and nothing runs again.
+"""What releases 0.2.0 to 0.5.0 stored goes on, and nothing runs again.
 
 The data of 0.2.0 has conversations, blobs, typed steps, sleeping and waiting tasks, and a token. That of 0.3.0 has
 dormant tasks, merged and interrupted turns, a failure hook, schedules made at run time, an erased conversation and a
 chat's open question. That of 0.4.0 adds tasks that wait in a loop, after a caught error, after a timeout, and after
 changes to a step's arguments or to `deps`. It also has held tasks, revoked tokens, reminders beside a wait, and an open
-approval in a chat whose client keeps the history.
+approval in a chat whose client keeps the history. That of 0.5.0 adds users' chats, with photos and a history of over
+1 MiB, revoked and erased users, approvals that were asked again, a task that has adapted, and packed digests. One of
+its prices has changed since: by an edit for the mesh, and by `ACTONCE_APP_VERSION` for the export.
 
 In all, a turn of each agent framework waits for an approval. Replica a was closed, and b and c were killed.
 """
@@ -16,7 +18,8 @@ import shutil
 import pytest
 from tests.marks import require
 from tests.nats_cluster import NatsCluster
-from tests.release.rig import NAMES, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_FOLDERS
+from tests.release.page import Page, message, renewed, without_additions
+from tests.release.rig import NAMES, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_FOLDERS
 
 from actonce import Agent, Replica
 from actonce.lab.processes import free_port
@@ -24,8 +27,11 @@ from actonce_crdt import VERSION
 
 APPROVALS = {"langgraph": "yes", "pydantic": True, "openai": True}
 """The kind of each framework's turns, and the value that approves one."""
-WAITING_TASKS = {RELEASE_0_2: 6, RELEASE_0_3: 5, RELEASE_0_4: 17}
+WAITING_TASKS = {RELEASE_0_2: 6, RELEASE_0_3: 5, RELEASE_0_4: 17, RELEASE_0_5: 27}
 WAITING_FOR_GO = ("caught/1", "hotel/timer", "hotel/option", "basket/1", "tier/1", "trip/1")
+USER_CHATS = (("ada", "trip"), ("ada", "notes"), ("bob~%", "trip"), ("eve", "diary"), ("gone", "papers"))
+OLDER = [message(f"old{one}", f"note {one} ü " * 160, role=("user", "assistant")[one % 2]) for one in range(700)]
+"""The messages of Ada's trip that only her client has."""
 
 
 @pytest.fixture(params=RELEASE_FOLDERS, ids=lambda folder: folder.name)
@@ -37,7 +43,15 @@ def fixtures(request, tmp_path):
     deployed = (RELEASE_0_4 / "deployed.py").read_text()  # an added step has held a task of each of these modules
     (tmp_path / "healed.py").write_text(deployed)
     (tmp_path / "stuck.py").write_text(deployed.replace("# await", "await"))
+    shutil.copy(RELEASE_0_4 / "agent.py", tmp_path / "fourth.py")
+    shutil.copy(RELEASE_0_5 / "shop.py", tmp_path)
+    (tmp_path / "adapted.py").write_text((RELEASE_0_5 / "adapted.py").read_text().replace("# await", "await"))
+    set_deposit(tmp_path, 40)
     return request.param
+
+
+def set_deposit(folder, euros):
+    (folder / "pricing.py").write_text(f"FEE = 15\nDEPOSIT = {euros}\n")
 
 
 def expected(rig, opened):
@@ -155,10 +169,67 @@ def continue_0_4(rig):
     return found | continue_0_3(rig)
 
 
+def page_of(rig, user, chat, *, kind="album", at="a"):
+    token = rig.post("a", "/user-tokens", {"kind": kind, "user": user})["token"]
+    return Page(rig, token=token, kind=kind, chat=chat, at=at)
+
+
+def user_chats(rig, at):
+    pages = {f"{user} {chat}": page_of(rig, user, chat, at=at) for user, chat in USER_CHATS}
+    pages["till"] = page_of(rig, "ada", "lunch", kind="till", at=at)
+    return {name: {"list": page.chats(), "messages": page.shown()} for name, page in pages.items()}
+
+
+def continue_user_chats(rig):
+    made = json.loads((rig.fixtures / "made.json").read_text())
+    for name in rig.processes:
+        assert without_additions(user_chats(rig, name), made["shown"]) == made["shown"]
+    tokens = {name: renewed(token) for name, token in made["users"].items()}
+    statuses = {name: rig.call("a", "/chat/album", token=token)[0] for name, token in tokens.items()}
+    rig.until("the erasure, which is confirmed anew", lambda: not rig.get("a", "/user-erasures/album/gone")["pending"])
+    trip = Page(rig, token=tokens["ada"], kind="album", chat="trip", older=OLDER)
+    return {
+        "changed chats": [],
+        "user erasure pending": [],
+        "user tokens": statuses,
+        "trip": [trip.answer(True, held=made["open tab"]), trip.say("m9", "and now?")],
+        "sent again": page_of(rig, "bob~%", "trip").send([message("m1", "Bob's trip")]),
+        "till": page_of(rig, "ada", "lunch", kind="till").answer(True),
+    }
+
+
+def continue_0_5(rig):
+    def click(task, value=True):
+        """Always with one key, which a void answer frees."""
+        rig.call("a", "/signal", {"task": task, "name": "approval", "value": value, "key": "click"})
+
+    def is_rented():
+        """An answer right behind the new question may be void too."""
+        if "desk Leave 45 euros?" in rig.trace():
+            click("rent/1")
+        return rig.get("a", "/result/rent/1")
+
+    found = continue_user_chats(rig)
+    answers = {"book/Rome": True, "book/Oslo": False, "plain/1": True, "rent/1": True}
+    for task, answer in answers.items():
+        click(task, answer)
+    waiting = ("invoice/1", "long/1", "output/1", "adapted/1")
+    for task in waiting:
+        rig.post("a", "/signal", {"task": task, "name": "go", "value": True})
+    rig.until("the answer to the new question", is_rented)
+    for task in (*answers, *waiting):
+        outcome = rig.outcome(task)
+        found[task] = outcome.get("result") or outcome.get("error")
+    return found | continue_0_4(rig)
+
+
+CONTINUE = {RELEASE_0_2: continue_0_2, RELEASE_0_3: continue_0_3, RELEASE_0_4: continue_0_4, RELEASE_0_5: continue_0_5}
+
+
 def continue_work(rig):
     """Answer every waiting task, begin a further turn of each conversation, and return what came of it."""
     rig.wait_for_route("/readyz")
-    found = {RELEASE_0_2: continue_0_2, RELEASE_0_3: continue_0_3, RELEASE_0_4: continue_0_4}[rig.fixtures](rig)
+    found = CONTINUE[rig.fixtures](rig)
     for kind, approval in APPROVALS.items():
         waiting, later = f"{kind}/2", f"{kind}/3"
         rig.post("a", "/signal", {"task": waiting, "name": waits_of(rig, waiting)[0]["name"], "value": approval})
@@ -170,20 +241,29 @@ def continue_work(rig):
 @pytest.mark.slow
 def test_the_folders_continue_as_a_mesh(rig):
     rig.unpack_data()
+    if rig.fixtures == RELEASE_0_5:
+        rig.variables["ACTONCE_APP_VERSION"] = "1"
+        set_deposit(rig.folder, 45)
     for name in NAMES:
         rig.start(name, "--preset=wan", join=NAMES)  # on a busy machine, a stall must not pass for a partition
     rig.wait_for_route("/readyz")
     held = expected(rig, "mesh").get("held", [])
     at = f"--at=127.0.0.1:{rig.ports['a']}"
     report = json.loads(rig.cli("check", "agent.py:agent", "--json", at, status=1 if held else 0))
-    assert [one["task"] for one in report["findings"] if one["task"] != "rounds/1"] == held  # its posts have the time
+    findings = {one["task"] for one in report["findings"]} - {"rounds/1"}  # its posts have the time
+    assert findings == {*held, *["rent/1"] * (rig.fixtures == RELEASE_0_5)}
     assert report["checked"] >= WAITING_TASKS[rig.fixtures]  # a held task or a reminder may have ended by now
     assert continue_work(rig) == expected(rig, "mesh")
 
 
 @pytest.mark.slow
 def test_a_new_mesh_continues_from_the_export(rig):
-    rig.cli("journal", "import", str(rig.fixtures / "export.actonce"), "--data=a", "--agent=kit", "--name=a")
+    export = rig.fixtures / "export.actonce"
+    if rig.fixtures == RELEASE_0_5:
+        rig.variables |= {"ACTONCE_APP_VERSION": "2", "KIT_SURCHARGE": "5"}
+        rig.unpack_data("export")
+        export = rig.folder / export.name
+    rig.cli("journal", "import", str(export), "--data=a", "--agent=kit", "--name=a")
     rig.start("a", "--new")
     assert continue_work(rig) == expected(rig, "export")
 
