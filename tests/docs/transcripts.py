@@ -39,9 +39,11 @@ from uuid import uuid4
 import actonce
 from actonce import *
 
-agent = Agent("shop")
+agent = Agent("shop", replay={replay!r})
 agent.sink("desk", FileSink("desk.jsonl"))
 """
+EXACT_PAGES = ("resume", "deploys")
+"""Their programs belong to an exact agent."""
 STAND_IN = "async def {0}(*args, **kwargs):\n    return outside({0!r}, args, kwargs)\n"
 CALL = re.compile(r"(\w+)\(.*\)(?: -> (.+)| raises (\w+))?")
 AT_POINT = re.compile(r"> (?:crash|deploy) (.+)")
@@ -57,6 +59,7 @@ class Example:
     language: str
     program: str
     transcript: str
+    replay: str = "lenient"
 
     def source(self, *, deployed: bool) -> str:
         if self.language != "diff":
@@ -72,7 +75,8 @@ def examples(page: Path) -> list[Example]:
         if language in ("python", "diff"):
             program = (language, content)
         elif language == "text" and content.startswith("> "):
-            found.append(Example(f"{page.stem}-{len(found) + 1}-{content.split()[2]}", *program, content))
+            replay = "exact" if page.stem in EXACT_PAGES else "lenient"
+            found.append(Example(f"{page.stem}-{len(found) + 1}-{content.split()[2]}", *program, content, replay))
     return found
 
 
@@ -133,7 +137,11 @@ class Session:
             case ["dead", "retry", *options]:
                 self.outcomes_shown.discard(self.tasks[0].id)
                 step = options[options.index("--from") + 1] if "--from" in options else None
-                self.tasks[0].retry(from_step=step, void_answers="--void-answers" in options)
+                self.tasks[0].retry(
+                    from_step=step,
+                    void_answers="--void-answers" in options,
+                    accept_differences="--accept-differences" in options,
+                )
             case ["doubts", "resolve", answer]:
                 self.tasks[0].resolve(answer.removeprefix("--"))
             case ["cancel"]:
@@ -165,8 +173,9 @@ class Session:
         self.forget_modules()
         first, *named = re.split(r"^# (\w+)\.py\n", self.example.source(deployed=self.is_deployed), flags=re.MULTILINE)
         files = {"bot": first, **dict(zip(named[::2], named[1::2], strict=True))}
-        stand_ins = [STAND_IN.format(name) for name in undefined_names(PRELUDE + files["bot"])]
-        files["bot"] = "\n".join([PRELUDE, *stand_ins, files["bot"]])
+        prelude = PRELUDE.format(replay=self.example.replay)
+        stand_ins = [STAND_IN.format(name) for name in undefined_names(prelude + files["bot"])]
+        files["bot"] = "\n".join([prelude, *stand_ins, files["bot"]])
         folder = self.folder / str(len(list(self.folder.iterdir())))
         folder.mkdir()
         for name, source in files.items():

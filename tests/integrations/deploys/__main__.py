@@ -1,11 +1,12 @@
 """Three apps on real processes: what a week's edits do to a waiting user, and whether the install matters.
 
-    python -m tests.integrations.deploys [edits] [installs] [--policy default|adapt] [--only TEXT] [--folder DIR]
+    python -m tests.integrations.deploys [edits] [installs] [--policy default|adapt] [--exact] [--only TEXT]
 
 It tries the Actonce that this Python imports. Exit status: 1 if a run is WRONG, or if unchanged code harms a task.
 """
 
 import argparse
+import os
 import sys
 import tempfile
 from collections import Counter
@@ -84,12 +85,15 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.integrations.deploys", description=__doc__.split("\n")[0])
     parser.add_argument("trials", nargs="*", metavar="edits|installs", help="by default both")
     parser.add_argument("--policy", choices=POLICIES, help="by default both")
+    parser.add_argument("--exact", action="store_true", help='declare the agents with replay="exact"')
     parser.add_argument("--only", default="", help="only the rows whose app and name hold this text")
     parser.add_argument("--folder", type=Path, help="a new folder in which journals and logs stay")
     options = parser.parse_args()
     if not set(options.trials) <= set(TRIALS):
         parser.error(f"the trials are {' and '.join(TRIALS)}")
 
+    if options.exact:
+        os.environ["REPLAY"] = "exact"
     print(f"Actonce {actonce.__version__} in {Path(actonce.__file__).parent}")
     passed = []
     with tempfile.TemporaryDirectory() as temporary:

@@ -1,37 +1,14 @@
 """`Agent(replay="exact")`: a rerun makes each recorded action with the same input, or the task stops."""
 
 import asyncio
-import itertools
 
 import pytest
 from tests.simulation.replay.deploying import release
+from tests.simulation.replay.outside import World, say_yes
 
 from actonce import Effect, Step, TaskFailed, WaitTimeout
-from actonce.core.app import VERSION_VARIABLE
 from actonce.features.replay.exact import Exactness
 from actonce.testing import Harness
-
-
-class World:
-    """What lies outside the handler's file: a value that differs in each call, and settings that a deploy changes."""
-
-    def __init__(self, monkeypatch):
-        self._monkeypatch = monkeypatch
-        self.done = []
-        self.settings = {"price": 585, "text": "One moment", "users": ["ann", "bob"]}
-        self.fresh = map("code-{}".format, itertools.count(1)).__next__
-
-    async def act(self, *what):
-        self.done.append(" ".join(map(str, what)))
-
-    def __getitem__(self, name):
-        return self.settings[name]
-
-    def deploy(self, bot, **settings):
-        bot.skip("1m")
-        self.settings |= settings
-        self._monkeypatch.setenv(VERSION_VARIABLE, str(self.settings))
-        bot.crash()
 
 
 @pytest.fixture
@@ -380,9 +357,13 @@ def test_the_flag_does_not_cover_later_actions(world):
         assert "'second'" in failure_of(task)
 
 
-def test_a_plain_retry_does_not_make_a_renamed_effect_again(world):
+@pytest.mark.parametrize("renamed", ["effect", "enclosing step"])
+def test_a_plain_retry_does_not_make_a_renamed_effect_again(world, renamed):
     async def job(ctx, payload):
-        await ctx.effect(world["text"], world.act, "charge")
+        async def charge(name):
+            await ctx.effect(name, world.act, "charge")
+
+        await (charge(world["text"]) if renamed == "effect" else ctx.step(world["text"], charge, "charge"))
         await ctx.sleep("1h")
 
     with exact(job) as bot:
@@ -421,11 +402,6 @@ def asking(world, how):
         return await ctx.wait_for(signal, **options)
 
     return ask
-
-
-def say_yes(bot, task, signal="approval"):
-    bot.skip("1m")
-    task.signal(signal, True)
 
 
 @pytest.mark.parametrize("how", ["post", "event"])

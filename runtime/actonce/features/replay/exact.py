@@ -114,8 +114,12 @@ class Exactness:
     # Actions that are left out
 
     def _is_owed(self, record: Record) -> bool:
-        """Whether the run must come to it. A replay has time for fewer of a heartbeat's equal rounds."""
-        is_action = record.group.type in (EFFECT, CHILD) and record.has_acted
+        """Whether the run must come to it. After a deploy, that includes a step that has made an action.
+
+        A replay has time for fewer of a heartbeat's equal rounds.
+        """
+        may_be_renamed = record.group.type == STEP and self._matcher.is_deployed(record) and not record.is_provisional
+        is_action = record.has_acted and (record.group.type in (EFFECT, CHILD) or may_be_renamed)
         if not is_action or record.has_key or record.is_skippable or not self.judges(record):
             return False
         return not (self._matcher.is_spare(record) and self._matcher.has_used_input_of(record))
@@ -125,7 +129,8 @@ class Exactness:
 
         What followed a released error comes after the work that now succeeds, unless it was made to handle that error.
         """
-        if action.group.type not in ACTIONS or action.record is not None or action.group.scope:
+        is_in_old_step = action.group.scope in self._history.records
+        if action.group.type not in ACTIONS or action.record is not None or is_in_old_step:
             return None
         for record in filter(self._is_owed, self._matcher.unused):
             is_undoing = record.handles_error and not action.handles_error

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 
 from actonce.features.replay.contents import digest_of_words, is_amount, values_in, wording
@@ -323,8 +323,10 @@ class Questions:
             change = self._change_of(approval)
             if change is not None:
                 self._check_change(change, answer)
-            seen = [post.body for post in approval.posts if post not in differing]
-            self._unapproved.granted(self._unseen_of(approval, change), seen, "" if change else approval.wait.shown)
+            unchanged = (post for post in approval.posts if post not in differing)
+            seen = [value for post in unchanged for value in post.values] + ([] if change else [approval.wait.shown])
+            self._unapproved.granted(self._unseen_of(approval, change), seen)
+            self._differences = [replace(one, sent=one.sent + wording(seen)) for one in self._differences]
             del self._approvals[label]
         for post in differing:
             self.answered_otherwise.append(post.id)

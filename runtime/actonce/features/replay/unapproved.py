@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from actonce.features.replay.contents import figures_in, values_in, without_scale
+from actonce.features.replay.contents import figures_in, without_scale
 from actonce.features.replay.operations import Divergence, Operation
 
 
@@ -44,13 +44,11 @@ class Unapproved:
         """An approval has timed out, or has got a no."""
         self._not_granted += unseen
 
-    def granted(self, unseen: list[Unseen], bodies: Iterable[bytes], event: str) -> None:
-        """An approval has got a yes. The person has seen the posts with these bodies, and this event."""
+    def granted(self, unseen: list[Unseen], seen: list[object]) -> None:
+        """An approval has got a yes, from a person who has seen these values."""
         self._granted += [*self._not_granted, *unseen]
         self._not_granted = []
-        if self._granted:
-            seen = _amounts([event, *(value for body in bodies for value in values_in(body))])
-            self._granted = [_without(one, seen) for one in self._granted]
+        self._granted = [_without(one, _amounts(seen)) for one in self._granted]
 
     def check(self, action: Operation) -> None:
         """Raise `Divergence` if this new action may rely on a difference. A post to the question's sink does not."""
