@@ -30,6 +30,7 @@ from actonce.features.effects.doubts import Doubts
 from actonce.features.effects.endpoints import EndpointPool, EndpointPools
 from actonce.features.effects.outbox import EffectLog, Plan, Publish, Refuse, Replay, Settle
 from actonce.features.effects.stalls import Stalls
+from actonce.features.steps.functions import may_differ
 from actonce.features.telemetry.api import ObservedPost
 from actonce.features.telemetry.meters import Outcome
 from actonce.features.telemetry.service import Telemetry
@@ -120,7 +121,7 @@ class Effect:
                         raise error
                     case Replay(receipt, recorded):
                         differs = recorded is not None and not same_value(recorded, self._stored)
-                        if differs:
+                        if differs and not may_differ.get():
                             self._warn_of_other_body()
                         if receipt is None:
                             return None
