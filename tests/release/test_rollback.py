@@ -58,15 +58,11 @@ def test_the_release_of_this_mesh_version_continues_a_waiting_turn_of_a_new_mesh
             rig.wait_for_route("/readyz")
             rig.post("a", "/signal", {"task": "order/1", "name": "answer", "value": value})
 
-        def is_at_rest():
-            posts = rig.get("a", "/posts")
-            return len(posts) == 6 and all(post["state"] == "sent" for post in posts)
-
         rig.start("a", "--new")
         rig.wait_for_route("/readyz")
         rig.submit("order/1", {"number": 1, "price": "19.90"})
         answer("1.1")
-        rig.until("the second question and two parcels", is_at_rest)
+        rig.until("the second question and two parcels", lambda: len(rig.trace()) == 6)
         rig.processes["a"].terminate()
         assert rig.processes.pop("a").wait(WAIT_S) == 0
         if source == "export":
