@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from actonce.core.errors import ActonceError
+from actonce.lab.dropping import set_dropping
 
 NAMES = string.ascii_lowercase
 PORTS = (25_000, 32_000)
@@ -318,15 +319,18 @@ class Network:
             if other != name and (other, name) not in self._proxies
         ]
 
-    def cut(self, far_side: Collection[str] | None = None) -> None:
-        """Separate these replicas from the others, in place of any earlier partition; by default the cuttable ones."""
+    def cut(self, far_side: Collection[str] | None = None, *, drop: bool = False) -> None:
+        """Separate these replicas from the others, in place of any earlier partition; by default the cuttable ones.
+
+        With `drop`, packets are dropped instead of held: see `Proxy`.
+        """
         far_side = set(self.cuttable if far_side is None else far_side)
         self.cut_off = far_side if len(far_side) < len(self.addresses) else set()  # else all are together
         for (one, other), proxy in self._proxies.items():
             if (one in self.cut_off) == (other in self.cut_off):
                 proxy.heal()
             else:
-                proxy.cut()
+                proxy.cut(drop=drop)
 
     def heal(self) -> None:
         """End the partition. Everything that it held back arrives."""
@@ -338,6 +342,7 @@ class Proxy:
 
     During a partition, bytes are held in both directions. Connections stay up, new ones are accepted and held too, and
     a close waits behind its bytes. Both sides see a silent network. After healing, everything arrives in order.
+    A cut with `drop` discards packets instead, so that after healing both sides' TCP must first retransmit.
 
     It differs from a direct connection in one way: a target that refuses connections looks like one that accepts and
     immediately resets them.
@@ -350,6 +355,8 @@ class Proxy:
         self._flowing.set()
         self._server: asyncio.Server | None = None
         self._connections: set[asyncio.Task[None]] = set()
+        self._writers: set[asyncio.StreamWriter] = set()
+        self._is_dropping = False
 
     async def start(self) -> int:
         """Listen on 127.0.0.1; returns the port."""
@@ -357,13 +364,31 @@ class Proxy:
         port: int = self._server.sockets[0].getsockname()[1]
         return port
 
-    def cut(self) -> None:
-        """From now on nothing passes. Cutting twice is cutting once."""
+    def cut(self, *, drop: bool = False) -> None:
+        """From now on nothing passes. Cutting twice is cutting once. `drop` needs Linux: see `check_dropping`."""
         self._flowing.clear()
+        self._set_dropping(drop)
 
     def heal(self) -> None:
         """All that waited goes on its way."""
+        self._set_dropping(False)
         self._flowing.set()
+
+    def _set_dropping(self, is_dropping: bool) -> None:
+        if is_dropping == self._is_dropping:
+            return
+        assert self._server is not None
+        self._is_dropping = is_dropping
+        connected = (writer.get_extra_info("socket") for writer in self._writers if not writer.is_closing())
+        for sock in (*self._server.sockets, *connected):
+            set_dropping(sock, is_dropping)
+
+    def _track(self, writer: asyncio.StreamWriter) -> asyncio.StreamWriter:
+        """Put a connection under the present cut and later ones."""
+        self._writers.add(writer)
+        if self._is_dropping and not writer.is_closing():
+            set_dropping(writer.get_extra_info("socket"), True)
+        return writer
 
     async def stop(self) -> None:
         """Close the listener and reset all connections; what waited is lost."""
@@ -379,11 +404,11 @@ class Proxy:
         task.add_done_callback(self._connections.discard)
 
     async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writers = [writer]
+        writers = [self._track(writer)]
         try:
             await self._flowing.wait()
             far_reader, far_writer = await asyncio.open_connection(*self._target)
-            writers.append(far_writer)
+            writers.append(self._track(far_writer))
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._pump(reader, far_writer))
                 group.create_task(self._pump(far_reader, writer))
@@ -392,6 +417,7 @@ class Proxy:
         except* OSError:  # a reset, or nobody there: pass it on
             pass
         finally:
+            self._writers.difference_update(writers)
             for each in writers:
                 if not each.is_closing():
                     each.transport.abort()
