@@ -47,6 +47,7 @@ class Hub:
         nonce: gives n random bytes.
         timings: waits.
         link_ended: called after each `link_down`, for the dialers.
+        link_stalled: called again and again while the packets of a link that we dialed are lost.
         other_secrets: accepted too, while the secret is rotated.
         tls: the options.
     """
@@ -60,6 +61,7 @@ class Hub:
         nonce: Callable[[int], bytes],
         timings: Timings,
         link_ended: Callable[[], None],
+        link_stalled: Callable[["Connection"], None] = lambda link: None,
         other_secrets: Sequence[bytes] = (),
         tls: Tls | None = None,
     ) -> None:
@@ -71,6 +73,7 @@ class Hub:
         self.nonce = nonce
         self.timings = timings
         self.link_ended = link_ended
+        self.link_stalled = link_stalled
         self.loop = asyncio.get_running_loop()
         self.table: LinkTable[Connection] = LinkTable(me.name)
         self.connections: set[Connection] = set()  # all that are not gone, links or not
@@ -100,8 +103,8 @@ class Connection(Candidate):
     """One websocket to one peer. Implements `contract.Link` from `link_up` to `link_down`, and MessageSocket's Owner.
 
     `settled` is done when the handshake is over; `gone_event` is set when the TCP connection is gone.
-    With `others` it is given up if there is a link with the peer already. `verified` tells that its TLS
-    checks the certificate against the dialed host name.
+    With `others` it is given up if there is a link with the peer already, unless that `is_replaceable`.
+    `verified` tells that its TLS checks the certificate against the dialed host name.
     """
 
     def __init__(
@@ -120,6 +123,7 @@ class Connection(Candidate):
         self.settled: asyncio.Future[Outcome] = hub.loop.create_future()
         self.gone_event = asyncio.Event()
         self.timed_out = False
+        self.is_replaceable = False
         self._hub = hub
         self._others = others
         self._verified = verified
@@ -129,6 +133,7 @@ class Connection(Candidate):
         self._announced = False  # the receiver has had `link_up`, and not yet `link_down`
         self._deadline = hub.loop.call_later(hub.timings.handshake_s, self._too_slow)
         self._keepalive: asyncio.TimerHandle | None = None
+        self._stall_check: asyncio.TimerHandle | None = None
         hub.connections.add(self)
 
     # The Link.
@@ -284,6 +289,8 @@ class Connection(Candidate):
         assert self._handshake.peer is not None
         self.peer = self._handshake.peer
         linked = self._hub.table.link(self.peer.name) if self._others else None
+        if linked is not None and linked.is_replaceable:
+            linked = None
         if self.peer in (self._hub.me, linked and linked.peer):  # by a name that leads to others, too: not worth a word
             self._fold()
             return
@@ -334,6 +341,8 @@ class Connection(Candidate):
         self._settle(Outcome(Reach.OPEN))
         if self._hub.timings.keepalive_s is not None:
             self._listen_in(self._hub.timings.keepalive_s, 0, self.socket.received_bytes)
+        if self.dialed:  # the leader always lets the side that dialed replace its link: see links.py
+            self._check_stall()
         logger.info("link with %s: up (%s)", self.peer.name, "dialed" if self.dialed else "accepted")
         try:
             self._hub.receiver.link_up(self)
@@ -397,14 +406,20 @@ class Connection(Candidate):
             return
         self._announced = False
         self._hub.table.drop(self)
-        if self._keepalive is not None:
-            self._keepalive.cancel()
+        for timer in (self._keepalive, self._stall_check):
+            if timer is not None:
+                timer.cancel()
         logger.info("link with %s: %s %s", self.peer.name, end.value, reason)
         try:
             self._hub.receiver.link_down(self, end)
         except Exception as exc:
             self._hub.report(exc)
         self._hub.link_ended()
+
+    def _check_stall(self) -> None:
+        self._stall_check = self._hub.loop.call_later(self._hub.timings.redial_s, self._check_stall)
+        if self.socket.is_stalled:
+            self._hub.link_stalled(self)
 
     def _listen_in(self, keepalive_s: float, silences: int, heard_bytes: int) -> None:
         """Keepalive: any bytes count as life; a ping asks for some."""

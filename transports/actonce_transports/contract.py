@@ -154,7 +154,7 @@ class Transport(Protocol):
 
         Failed attempts are repeated with exponential backoff and jitter; after the end of a link the first attempt is
         immediate. While a link to the same peer exists, whoever dialed it, no attempt is made, except to find others
-        where `address` is a name that leads to several.
+        where `address` is a name that leads to several, or to replace a link whose packets are being lost.
         Where `address` leads to this transport itself, that is no failure: a name may lead to others, too.
         Raises AddressInvalid, SecretNeeded or NotRunning.
         """

@@ -18,12 +18,18 @@ from .handshake import DOWNGRADE
 from .tls import certificate_refusal
 from .websocket_messages import client_protocol
 
-__all__ = ["Dialer", "Unreached", "connect"]
+__all__ = ["Dialer", "Unreached", "close_in_forks", "connect"]
 
 # This host cannot speak to that family of addresses at all: no evidence about the other end.
 NO_SUCH_FAMILY = {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.ENETUNREACH}
 
 _open = WeakSet[asyncio.BaseTransport]()
+
+
+def close_in_forks(transport: object) -> None:
+    """Keep a forked child from holding this transport's connection open."""
+    if isinstance(transport, asyncio.BaseTransport):
+        _open.add(transport)
 
 
 def _let_go() -> None:
@@ -74,8 +80,7 @@ async def connect(
                 try:
                     async with asyncio.timeout(within_s / len(hosts)):  # a silent one must leave time for the others
                         made, _ = await asyncio.get_running_loop().create_connection(factory, host, address.port)
-                        if isinstance(made, asyncio.BaseTransport):
-                            _open.add(made)
+                        close_in_forks(made)
                         return made
                 except OSError as exc:
                     failures.append(exc if exc.errno else TimeoutError(f"{host} did not answer"))

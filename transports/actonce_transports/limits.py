@@ -105,6 +105,9 @@ class Timings:
     others_s: float = 5.0
     """Between two looks for others at an address that leads to several, while there is a link with one of them."""
 
+    redial_s: float = 0.2
+    """Between two checks whether a link is stalled, and between two connections that try to replace it."""
+
     def backoff_s(self, failures: int, jitter: float) -> float:
         """Pause before the next attempt after `failures` in a row; `jitter` in [0, 1) spreads it over [half, whole).
 

@@ -9,9 +9,10 @@ from os import urandom
 from socket import SOCK_STREAM, socket
 
 from .address import Address, check_secret, is_loopback, other_family, parse_address
-from .connection import Hub
+from .connection import Connection, Hub
 from .contract import Identity, Reach, Receiver
 from .dialer import Dialer, Unreached, connect
+from .dialer_stalls import Redialer
 from .errors import AddressBusy, AddressInvalid, NotRunning, SecretNeeded
 from .http import HttpGuard, HttpHandler, HttpRequest, HttpResponse
 from .limits import HTTP_BODY_BYTES_MAX, SECRETS_MAX, Timings
@@ -91,6 +92,7 @@ class WebsocketTransport:
         self._bound: list[socket] = []  # from bind to start
         self._started = False
         self._dialers: dict[str, Dialer] = {}
+        self._redialers: dict[Connection, Redialer] = {}  # by the stalled link
         self._tasks: set[asyncio.Task[None]] = set()  # dialers on their way out, and probes
 
     @property
@@ -114,6 +116,7 @@ class WebsocketTransport:
             nonce=self._nonce,
             timings=self._timings,
             link_ended=self._link_ended,
+            link_stalled=self._link_stalled,
             other_secrets=self._other_secrets,
             tls=self._tls,
         )
@@ -162,8 +165,8 @@ class WebsocketTransport:
 
     def undial(self, address: str) -> None:
         """See `Transport.undial`."""
-        dialer = self._dialers.pop(address, None)
-        if dialer is not None:
+        redialers = [redialer for link, redialer in self._redialers.items() if link.address == address]
+        for dialer in filter(None, (self._dialers.pop(address, None), *redialers)):
             dialer.stop()
             self._keep(dialer.task)
 
@@ -245,6 +248,12 @@ class WebsocketTransport:
     def _link_ended(self) -> None:
         for dialer in self._dialers.values():
             dialer.link_ended()
+
+    def _link_stalled(self, link: Connection) -> None:
+        if self._hub is None or link.address not in self._dialers or link in self._redialers:
+            return
+        redialer = self._redialers[link] = Redialer(self._hub, link, parse_address(link.address), self._jitter)
+        redialer.task.add_done_callback(lambda _: self._redialers.pop(link))
 
     def _keep(self, task: asyncio.Task[None]) -> None:
         """Hold a task until it is done: the loop itself holds it only weakly."""

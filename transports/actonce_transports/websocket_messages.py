@@ -29,7 +29,7 @@ from .connection_tls import TlsStream
 from .contract import End
 from .handshake import MAC_BYTES, cut_reason
 from .limits import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, QUEUE_BYTES_MAX
-from .tcp import half_close, is_silence, tune
+from .tcp import half_close, is_silence, is_stalled, tune
 
 __all__ = ["LINK_PATH", "CloseCode", "MessageSocket", "Owner", "client_protocol", "server_protocol"]
 
@@ -137,6 +137,12 @@ class MessageSocket(asyncio.Protocol):
         """The IP address of the other end, or ""."""
         peername = self._transport.get_extra_info("peername") if self._transport is not None else None
         return str(peername[0]) if peername else ""
+
+    @property
+    def is_stalled(self) -> bool:
+        """See `tcp.is_stalled`."""
+        sock = self._transport.get_extra_info("socket") if self._transport is not None else None
+        return sock is not None and is_stalled(sock)
 
     def fits(self, message_bytes: int) -> bool:
         """True if the connection lives and its queue has room for a message of this size."""
