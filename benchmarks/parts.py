@@ -260,25 +260,46 @@ def failover(options: Options) -> list[str]:
     return [_repeat(f"actonce bench {' '.join(command)}", where), "", *made, "", f"Counts: {counts}."]
 
 
-def convergence(options: Options) -> list[str]:
-    """`actonce bench convergence`: simulated, large, real."""
+def partition(options: Options) -> list[str]:
+    """`actonce bench convergence`: what dropped packets cost real processes, with and without a guard."""
     where = conditions(1)
-    sweep = ["convergence", "--replicas", "2,3,5,10", "--partition", "4s", "--seeds", "3"]
-    plot, picture = _picture(options, PLOT, "time to heal, and traffic")
-    shapes = [
-        (sweep, _actonce(options, *sweep, *plot)["sweep"]),
-        *(
-            (command, [_actonce(options, *command)])
-            for command in (
-                ["convergence", "--entries", "100000", "--seeds", "1"],
-                ["convergence", "--real", "--partition", "4s", "--seeds", "2"],
-            )
-        ),
+    command = ["convergence", "--real", "--cut", "drop", "--partition", "5s"]
+    to_all, to_one = [*command, "--seeds", "5"], [*command, "--seeds", "3", "--deliver", "one"]
+    plot, picture = _picture(options, PLOT, "tasks doubled, tasks delayed and the time to converge, for each guard")
+    rows = []
+    for sent_to, found in (("all replicas", _actonce(options, *to_all, *plot)), ("one", _actonce(options, *to_one))):
+        for guard, [row] in found["guards"].items():
+            delayed = f"{row['delayed']:,} ({row['delayed_everywhere']:,})"
+            heal = f"{row['heal_p50_s']:.2f} / {row['heal_max_s']:.2f}"
+            rows.append((sent_to, guard, f"{row['tasks']:,}", f"{row['doubled']:,}", delayed, str(row["lost"]), heal))
+    heads = (
+        "each task is sent to",
+        "guard",
+        "tasks",
+        "doubled",
+        "delayed (ran on neither side)",
+        "lost",
+        "time to converge, median / largest s",
+    )
+    commands = "; ".join(f"actonce bench {' '.join(command)}" for command in (to_all, to_one))
+    return [_repeat(commands, where), "", *table(heads, rows), *picture]
+
+
+def convergence(options: Options) -> list[str]:
+    """`actonce bench convergence` with cuts that hold bytes: simulated, large, real."""
+    where = conditions(1)
+    commands = [
+        ["convergence", "--guard", "available", *more]
+        for more in (
+            ["--replicas", "2,3,5,10", "--partition", "4s", "--seeds", "3"],
+            ["--entries", "100000", "--seeds", "1"],
+            ["--real", "--partition", "4s", "--seeds", "2"],
+        )
     ]
     rows = []
-    for command, found in shapes:
+    for command in commands:
         sort = "real" if "--real" in command else "simulated"
-        for row in found:
+        for row in _actonce(options, *command)["sweep"]:
             heal = f"{row['heal_p50_s'] * 1000:.1f} / {row['heal_p99_s'] * 1000:.1f}"
             limit = f"{row['limit_s'] * 1000:.2f} ({row['ratio_p50']:.1f} x)"
             wire = f"{row['idle_bytes_per_s_per_link']:,}", f"{row['bytes_per_task']:,} ({row['facts_per_task']:,})"
@@ -292,8 +313,7 @@ def convergence(options: Options) -> list[str]:
         "a task, bytes to each other replica (its facts)",
         "lost, doubled (allowed)",
     )
-    commands = "; ".join(f"actonce bench {' '.join(command)}" for command, _ in shapes)
-    return [_repeat(commands, where), "", *table(heads, rows), *picture]
+    return [_repeat("; ".join(f"actonce bench {' '.join(one)}" for one in commands), where), "", *table(heads, rows)]
 
 
 def _counts(row: Mapping[str, Any]) -> str:
@@ -379,6 +399,7 @@ PARTS: dict[str, Callable[[Options], list[str]]] = {
     "takeover": takeover,
     "own": own_speed,
     "failover": failover,
+    "partition": partition,
     "convergence": convergence,
     "archives": archives,
     "growth": growth,

@@ -102,7 +102,7 @@ def found_by(command: Sequence[str]) -> list[dict[str, Any]]:
         case "convergence":
             ones: dict[str, Any] = {field.name: 1 for field in fields(Healed)} | {"problems": ()}
             row = {"replicas": 3, **summary([Healed(**ones)])}
-            return [{**row, "sweep": [row, row]}]
+            return [{**row, "sweep": [row, row], "guards": {"available": [row], "majority": [row]}}]
         case "growth":
             weights = [Footprint(n, 10, 10, 1, 1, 10, n / 10) for n in range(1, 9)]
             real = {field.name: 1 for kind in (Checked, Performance, Recovery) for field in fields(kind)}
@@ -111,7 +111,7 @@ def found_by(command: Sequence[str]) -> list[dict[str, Any]]:
             return [{"run": "with", "taken": 5}, {"run": "without", "taken": 9}]
 
 
-@pytest.mark.parametrize("name", ["own", "failover", "convergence", "growth", "quota"])
+@pytest.mark.parametrize("name", ["own", "failover", "partition", "convergence", "growth", "quota"])
 def test_what_a_measurement_prints_becomes_a_table(name: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(parts, "_run", found_by)
     lines = PARTS[name](Options(2, tmp_path, lambda sentence: None))

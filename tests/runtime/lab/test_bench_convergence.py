@@ -9,10 +9,11 @@ import pytest
 
 from actonce.cli.main import commands
 from actonce.core.errors import ConfigError
+from actonce.lab import dropping
 from actonce.lab.bench import convergence, plot
 from actonce.lab.bench.convergence import Setup, run_trial
 from actonce.lab.bench.floor import measure_missing
-from actonce.lab.bench.healing import rows, summary
+from actonce.lab.bench.healing import count_delayed, rows, summary
 from actonce.lab.bench.shapes import SHAPES, make_cut
 from actonce.lab.sim.feed import FeedSink
 from actonce.mesh.gossip import Gossip
@@ -141,6 +142,80 @@ def test_an_agent_of_the_user_that_needs_a_majority_may_not_double_at_all(tmp_pa
     assert (found["lost"], found["doubled"], found["doubled_bound"]) == (0, 0, 0)
 
 
+ASKING = """
+from actonce import Agent
+
+agent = Agent("desk")
+
+@agent.task("refund", example=5)
+async def refund(ctx, euros):
+    return await ctx.wait_for("approval", timeout="2d")
+
+@agent.task("chat", example={"chat": "ada"}, conversation=lambda message: message["chat"])
+async def chat(ctx, message):
+    return await ctx.wait_for("approval")
+
+@agent.task("parent", example=5)
+async def parent(ctx, euros):
+    return await ctx.gather(await ctx.spawn("refund", euros))
+"""
+HANGING = """
+import asyncio
+
+@agent.task("hang", example=1, timeout="1h")
+async def hang(ctx, _):
+    await asyncio.Event().wait()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hangs", [False, True])
+def test_tasks_that_await_an_approval_are_not_lost_but_hanging_tasks_are(
+    hangs: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(convergence, "HEAL_S", 3.0)
+    monkeypatch.setattr(convergence, "QUIET_S", 1.0)
+    file = tmp_path / f"asking_{hangs}.py"
+    file.write_text(ASKING + HANGING * hangs)
+    done = run("--agent", f"{file}:agent", "--partition", "4s", "--load", "3/s", "--seeds", "1", "--json")
+    found = json.loads(done.stdout)
+    assert (done.exit_code, found["lost"]) == ((1, found["tasks"] // 4) if hangs else (0, 0)), done.output
+    assert found["waiting"] > found["tasks"] - found["lost"], "each parent has a child, which waits too"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("deliver", ["all", "one"])
+def test_a_guard_delays_tasks_instead_of_doubling_them(deliver: str) -> None:
+    done = run("--partition", "4s", "--load", "5/s", "--deliver", deliver, "--seeds", "1", "--json")
+    assert done.exit_code == 0, done.output
+    found = json.loads(done.stdout)
+    [available], [majority] = found["guards"]["available"], found["guards"]["majority"]
+    assert found["sweep"] == [available]
+    assert available.items() <= found.items()
+    assert available["delayed"] == majority["doubled"] == 0
+    assert majority["delayed"] > 0
+    if deliver == "all":
+        assert available["doubled"] > 0
+        assert majority["delayed_everywhere"] == 0
+    else:
+        assert majority["delayed_everywhere"] > 0
+
+
+def test_a_task_is_delayed_if_a_replica_that_knew_it_got_through_only_after_the_heal() -> None:
+    majority = {"both": True, "elsewhere": True, "queued": False}
+    minority = {"both": True, "elsewhere": False, "nowhere": False, "queued": False}
+    in_the_end = {"both": True, "elsewhere": True, "nowhere": True, "queued": False}
+    assert count_delayed([majority, minority], in_the_end) == (2, 1)
+
+
+def test_a_system_that_ignores_the_option_to_drop_packets_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dropping, "set_dropping", lambda sock, is_dropping: None)
+    done = run("--real", "--cut", "drop")
+    assert done.exit_code == 1
+    assert "cannot drop packets here" in done.stderr
+    assert "Use --cut hold" in done.stderr
+
+
 @pytest.mark.parametrize(
     ("arguments", "sentence"),
     [
@@ -148,6 +223,10 @@ def test_an_agent_of_the_user_that_needs_a_majority_may_not_double_at_all(tmp_pa
         (("--replicas", "2", "--shape", "bridge"), "2 replicas cannot be cut as 'bridge'"),
         (("--delay", "2s"), "--delay is above 0 and at most 1s"),
         (("--payload", "reply={}"), "--payload is for --agent"),
+        (("--entries", "9", "--guard", "both"), "leave out --entries"),
+        (("--cut", "drop"), "--cut drop needs --real"),
+        (("--replicas", "65", "--guard", "majority"), "a roster has at most 64 voters"),
+        (("--agent", "actonce.lab.demo.agent:agent", "--guard", "majority"), "--agent runs with its own guards"),
         (("--plot", "nowhere/x.png"), "there is no folder"),
         (("--plot", "x.bmp"), "a picture ends in .png"),
     ],

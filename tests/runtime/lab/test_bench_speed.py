@@ -1,6 +1,7 @@
 """`actonce bench throughput` and `convergence --real`: what the workers answer becomes figures; one small run."""
 
 import json
+import sys
 
 import anyio
 import click.testing
@@ -74,6 +75,17 @@ def test_a_real_cut_heals_and_is_counted(monkeypatch: pytest.MonkeyPatch) -> Non
     assert (found.lost, found.doubled_bound) == (0, 0)
     assert found.tasks > 3
     assert 0 < found.trips_s < found.heal_s < 30
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux drops packets")
+def test_a_guarded_mesh_doubles_nothing_while_packets_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("IDLE_S", "WHOLE_S", "BEFORE_S"):
+        monkeypatch.setattr(partition, name, 0.3)
+    found = anyio.run(run_real, 1, Real(partition_s=4.0, drop=True, guarded=True))
+    assert found.ok
+    assert found.doubled == 0
+    assert found.delayed > 0
 
 
 def test_options_of_the_simulation_are_refused_for_real_processes() -> None:

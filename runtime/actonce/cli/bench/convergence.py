@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import asdict, replace
+from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -23,17 +25,27 @@ from actonce.lab.bench.healing import Healed, rows, summary
 from actonce.lab.bench.partition import Real, run_real
 from actonce.lab.bench.plot import check_plot, plot_convergence
 from actonce.lab.bench.shapes import SHAPES, make_cut
+from actonce.lab.dropping import check_dropping
 from actonce.lab.sim.adopt import Adopted, work_of
 from actonce.lab.sim.run import MakeAgent
 from actonce.model.loading import load_agent
+from actonce_crdt import VOTERS_MAX
 
 REPLICAS_MAX = 100
 REAL_MAX = 16
+COMPARED_MAX = 10
+"""Above so many replicas, voting makes a trial slow, so it is measured only on request."""
 SHOWN_MAX = 5
-SIMULATED_ONLY = ("shape", "delay", "loss", "deliver", "first", "target", "payloads")
+SIMULATED_ONLY = ("shape", "delay", "loss", "first", "target", "payloads")
+GUARDS = ("available", "majority")
+DECLARED = "declared"
+"""Stands for the guards of --agent."""
+
+Sweeps = dict[str, list[dict[str, Any]]]
+"""For each guard, a summary for each number of replicas."""
 
 
-@click.command(epilog="Example: actonce bench convergence --replicas 2,3,5,10 --partition 10s --plot heal.png")
+@click.command(epilog="Example: actonce bench convergence --real --cut drop --seeds 3 --plot heal.png")
 @click.option(
     "--replicas", default="3", show_default=True, metavar="N[,N...]", help="From 2 to 100; several to compare."
 )
@@ -80,6 +92,19 @@ SIMULATED_ONLY = ("shape", "delay", "loss", "deliver", "first", "target", "paylo
 )
 @click.option("--real", is_flag=True, help="Real processes; the last one is cut off. --seeds is how many heals.")
 @click.option(
+    "--cut",
+    type=click.Choice(["hold", "drop"]),
+    default="hold",
+    show_default=True,
+    help="Hold bytes until the heal, or drop packets as a broken network does. `drop` needs --real and Linux.",
+)
+@click.option(
+    "--guard",
+    type=click.Choice([*GUARDS, "both"]),
+    help=f"The guard of all tasks. Default: `both`, side by side; with --entries or over {COMPARED_MAX} replicas, "
+    "`available`.",
+)
+@click.option(
     "--plot", type=click.Path(path_type=Path), metavar="FILE.png", help="Write a chart (`actonce install bench`)."
 )
 @click.option("--json", "as_json", is_flag=True, help="End with one line of JSON on stdout.")
@@ -93,11 +118,13 @@ def convergence(
     plot: Path | None,
     as_json: bool,
     real: bool,
+    cut: str,
+    guard: str | None,
     seeds: int,
     first: int,
     **options: Any,
 ) -> None:
-    """Measure how fast replicas agree after a partition.
+    """Measure what a partition costs, with and without a guard.
 
     It partitions a mesh, lets the sides work alone, heals it, and measures the time until all replicas hold the same
     document. The unchanged runtime runs in virtual time on simulated links, and the measured CPU time of the busiest
@@ -106,14 +133,18 @@ def convergence(
 
     A partition longer than the takeover grace (1.6 s, or 1.36 s after the safety margin) lets each side act once,
     unless a guard forbids it. "doubled" counts the posts beyond the first, and the bound is how many that allows.
+    "delayed" counts the tasks that a replica had accepted, but could not finish or report until the heal. A task that
+    awaits a signal or a time in the end is "still waiting", not lost.
 
-    With --real, replicas are processes with journals on this host, and the last one is behind proxies that hold all
-    bytes during the partition. The heal is then in real time, the round trip is one through a proxy, and the
-    transfer counts as zero. One heal takes about 20 s.
+    With --real, replicas are processes with journals on this host, and the last one is behind proxies. The heal is
+    then in real time, the round trip is one through a proxy, and the transfer counts as zero. One heal takes about
+    20 s. Only --cut drop includes the time that TCP needs to notice the heal. It needs no root, and makes each
+    partition up to 1 s longer, at random.
 
     Exit status 1 if something was lost, duplicated beyond the bound, or never healed.
     """
     sizes = parse_sizes(replicas)
+    guards = choose_guards(guard, target, sizes, options["entries"])
     setup, make_agent = make_setup(target, payloads, options)
     for size in sizes:
         make_cut(setup.shape, replace(setup, replicas=size).names)
@@ -121,49 +152,83 @@ def convergence(
         check_plot(plot)
     if real:
         check_real(context, sizes)
-
-    def heal(size: int, seed: int) -> Healed:
+    if cut == "drop":
         if not real:
-            return run_trial(seed, replace(setup, replicas=size), make_agent)
-        return anyio.run(run_real, seed, Real(size, setup.partition_s, setup.rate, setup.entries))
+            raise ConfigError("--cut drop needs --real: the simulation has no TCP that could retransmit")
+        check_dropping()
+
+    def heal(guard: str, size: int, seed: int) -> Healed:
+        guarded = guard == "majority"
+        if real:
+            shared = (setup.partition_s, setup.rate, setup.entries, setup.to_all)
+            return anyio.run(run_real, seed, Real(size, *shared, drop=cut == "drop", guarded=guarded))
+        if guarded:
+            return run_trial(seed, replace(setup, replicas=size, voting=True), partial(own_agent, guard="majority"))
+        return run_trial(seed, replace(setup, replicas=size), make_agent)
 
     before = machine()
-    trials = {size: list[Healed]() for size in sizes}
+    trials = {case: list[Healed]() for case in product(guards, sizes)}
     with make_narrator(as_json, "heals") as narrator:
-        for done, (size, seed) in enumerate((size, seed) for size in sizes for seed in range(first, first + seeds)):
-            narrator.progress(done, len(sizes) * seeds)
-            trials[size].append(heal(size, seed))
-    sweep = [{"replicas": size, **summary(found)} for size, found in trials.items()]
-    _print(sweep, {**described(setup, real), "seeds": seeds, "first": first, "machine": before}, as_json)
+        for done, (size, seed, guard) in enumerate(product(sizes, range(first, first + seeds), guards)):
+            narrator.progress(done, len(trials) * seeds)
+            trials[guard, size].append(heal(guard, size, seed))
+    sweeps = {
+        guard: [{"replicas": size, "guard": guard, **summary(trials[guard, size])} for size in sizes]
+        for guard in guards
+    }
+    _print(sweeps, {**described(setup, real), "cut": cut, "seeds": seeds, "first": first, "machine": before}, as_json)
     if plot is not None:
-        where = "real processes" if real else f"{setup.shape}, {setup.delay_s[1] * 1000:g} ms one way"
-        title = f"a cut of {setup.partition_s:g} s ({where}), {setup.rate:g} tasks/s"
-        plot_convergence(plot, sweep, [trial.heal_s for trial in trials[sizes[-1]]], title)
+        where = "real processes" if real else f"simulated, {setup.shape}, {setup.delay_s[1] * 1000:g} ms one way"
+        how = "drop packets" if cut == "drop" else "hold bytes"
+        load = f"{setup.rate:g} tasks/s, each sent to {'all replicas' if setup.to_all else 'one replica'}"
+        plot_convergence(plot, sweeps, f"Cuts of {setup.partition_s:g} s that {how} ({where}); {load}")
     _judge(trials)
 
 
-def _print(sweep: list[dict[str, Any]], settings: dict[str, Any], as_json: bool) -> None:
+def choose_guards(guard: str | None, target: str | None, sizes: list[int], entries: int) -> tuple[str, ...]:
+    """The guards to measure.
+
+    Raises:
+        ConfigError: --guard contradicts --agent or --entries, or needs too many voters.
+    """
+    if target is not None:
+        if guard is not None:
+            raise ConfigError("--agent runs with its own guards: leave out --guard, and write Agent(guard=...)")
+        return (DECLARED,)
+    if guard is None:
+        guard = "available" if entries or sizes[-1] > COMPARED_MAX else "both"
+    if guard != "available" and sizes[-1] > VOTERS_MAX:
+        raise ConfigError(f"--guard {guard}: a roster has at most {VOTERS_MAX} voters, so lower --replicas")
+    if guard != "available" and entries:
+        raise ConfigError(f"--guard {guard}: a minority finishes no tasks, so leave out --entries")
+    return GUARDS if guard == "both" else (guard,)
+
+
+def _print(sweeps: Sweeps, settings: dict[str, Any], as_json: bool) -> None:
     if as_json:
-        print_json({**sweep[-1], "sweep": sweep, **settings})
+        sweep = next(iter(sweeps.values()))
+        print_json({**sweep[-1], "sweep": sweep, "guards": sweeps, **settings})
         return
-    heads = [name for name, _ in rows(sweep[0])]
-    columns = [[value for _, value in rows(row)] for row in sweep]
-    if on_terminal() and len(sweep) > 1:
-        names = ("", *(f"{row['replicas']} replicas" for row in sweep))
-        print_rendered(table(names, zip(heads, *columns, strict=True)))
-    elif on_terminal():
-        print_rendered(table(("", ""), rows(sweep[0])))
-    else:
-        for row, column in zip(sweep, columns, strict=True):
-            print_lines([f"replicas: {row['replicas']}", *(f"{a}: {b}" for a, b in zip(heads, column, strict=True))])
+    for number, summaries in enumerate(zip(*sweeps.values(), strict=True)):
+        heads = ["guard", *(name for name, _ in rows(summaries[0]))]
+        columns = [[found["guard"], *(value for _, value in rows(found))] for found in summaries]
+        replicas = summaries[0]["replicas"]
+        if on_terminal():
+            _, *lines = zip(heads, *columns, strict=True)
+            print_lines([""] if number else [])
+            print_rendered(table((f"{replicas} replicas", *(f"guard: {guard}" for guard in sweeps)), lines))
+            continue
+        for column in columns:
+            print_lines([f"replicas: {replicas}", *(f"{a}: {b}" for a, b in zip(heads, column, strict=True))])
 
 
-def _judge(trials: dict[int, list[Healed]]) -> None:
-    wrong = [(size, trial) for size, found in trials.items() for trial in found if not trial.ok]
-    for size, trial in wrong[:SHOWN_MAX]:
+def _judge(trials: dict[tuple[str, int], list[Healed]]) -> None:
+    wrong = [(*case, trial) for case, found in trials.items() for trial in found if not trial.ok]
+    for guard, size, trial in wrong[:SHOWN_MAX]:
         counts = f"{trial.lost} lost, {trial.doubled} doubled of {trial.doubled_bound} allowed"
         what = "; ".join((*trial.problems, counts))
-        click.echo(f"{size} replicas, --first {trial.seed} --seeds 1: {what}", err=True)
+        flag = "" if guard == DECLARED else f" --guard {guard}"
+        click.echo(f"{size} replicas,{flag} --first {trial.seed} --seeds 1: {what}", err=True)
     if wrong:
         raise Failure(f"{len(wrong)} of {sum(map(len, trials.values()))} heals went wrong; see above")
 
@@ -214,9 +279,9 @@ def check_real(context: click.Context, sizes: list[int]) -> None:
 
 def described(setup: Setup, real: bool) -> dict[str, Any]:
     """A setup for JSON."""
-    if real:
-        return {"real": True, "partition_s": setup.partition_s, "rate": setup.rate, "entries": setup.entries}
     fields = asdict(replace(setup, work=()))
+    if real:
+        return {"real": True, **{name: fields[name] for name in ("partition_s", "rate", "to_all", "entries")}}
     names = ("shape", "partition_s", "loss", "rate", "to_all", "entries")
     return {"real": False, **{name: fields[name] for name in names}, "delay_s": setup.delay_s[1]}
 

@@ -20,9 +20,10 @@ from itertools import count
 from actonce.core.settings import LAN, Settings
 from actonce.engine.context import Context
 from actonce.engine.engine import Engine
+from actonce.engine.status.reporting import task_state
 from actonce.lab.bench.floor import ROUND_TRIPS, Missing, measure_missing
-from actonce.lab.bench.healing import Healed
-from actonce.lab.bench.holdings import entry_bytes, known_tasks
+from actonce.lab.bench.healing import Healed, count_delayed
+from actonce.lab.bench.holdings import entry_bytes, known_tasks, tasks_through
 from actonce.lab.bench.meter import Meter, Traffic
 from actonce.lab.bench.shapes import Cut, make_cut, outlasts
 from actonce.lab.sim.archive_checkers import whole_state
@@ -31,7 +32,7 @@ from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.feed import Feed, FeedSink
 from actonce.lab.sim.run import MakeAgent, Work
 from actonce.lab.sim.world import SimWorld
-from actonce.model.agent import Agent
+from actonce.model.agent import Agent, GuardName
 from actonce.tasks.inbox import task_id
 from actonce_crdt import Claim, Done, Json, Task, pack_value
 
@@ -86,9 +87,9 @@ class Setup:
         return outlasts(self.settings, self.partition_s + slack_s)
 
 
-def own_agent(world: SimWorld, feed: Feed) -> Agent:
+def own_agent(world: SimWorld, feed: Feed, guard: GuardName = "available") -> Agent:
     """Posts once for each message, to a feed that takes everything and can be asked."""
-    agent = Agent("bench")
+    agent = Agent("bench", guard=guard)
     agent.sink("room", FeedSink(feed, world))
 
     @agent.task("reply")
@@ -171,10 +172,12 @@ class Trial:
         missing = self._missing()
         healing = self.meter.traffic()
         self._count_sides()
+        at_heal = [tasks_through(engine) for engine in self.engines.values()]
         heal_s, cpu_s, healed = await self._heal()
         if not await self.cluster.until(self._finished, HEAL_S):
             self.problems.append(f"not everything was done {HEAL_S:g} s after the heal")
         self.problems += self.cluster.failures
+        delayed, delayed_everywhere = count_delayed(at_heal, tasks_through(self.cluster.live()[0]))
         links = len(self.setup.names) * (len(self.setup.names) - 1) / 2
         seconds_idle = idle.at - before.at
         beats = (whole.at - idle.at) * (idle.size - before.size) / seconds_idle
@@ -197,6 +200,9 @@ class Trial:
             doubled=self._doubled(),
             doubled_bound=self._bound(),
             lost=self._lost(),
+            delayed=delayed,
+            delayed_everywhere=delayed_everywhere,
+            waiting=len(self._waiting()),
             problems=tuple(self.problems),
         )
 
@@ -307,8 +313,21 @@ class Trial:
     # What came of it
 
     def _finished(self) -> bool:
+        if not self.cluster.converged():
+            return False
+        waiting = self._waiting()
+        return all(task in waiting for engine in self.engines.values() for task in engine.claims.open)
+
+    def _waiting(self) -> set[str]:
+        """The tasks that wait for a signal or a time, and those behind them: queued turns, and parents that gather."""
         engines = self.engines.values()
-        return all(not engine.claims.open for engine in engines) and self.cluster.converged()
+        first = self.cluster.live()[0]
+        states = {task: first.ledger.task(task) for task in first.ledger.tasks.open()}
+        if not any(state.current_wait for state in states.values()):
+            return set()
+        runs = ((engine.executor, run) for engine in engines for run in engine.executor.running.values())
+        parked = {run.task for executor, run in runs if executor.idle_waits(run)}
+        return parked | {task for task, state in states.items() if task_state(first, task, state) == "held"}
 
     def _facts(self) -> int:
         """Bytes of all entries, as msgpack: in one copy, from a replica that has them all once all agree."""
@@ -345,10 +364,10 @@ class Trial:
         return sum(times - 1 for times in self._posted.values())
 
     def _lost(self) -> int:
-        """Tasks that were acknowledged and have no outcome somewhere, and effects with a receipt that never arrived."""
+        """Acknowledged tasks that neither wait nor have an outcome everywhere, and receipts without a post."""
         posted = self._posted
         engines = list(self.engines.values())
         done = set.intersection(*(self._done(engine) for engine in engines))
-        lost = set(self.cluster.acknowledged) - done
+        lost = set(self.cluster.acknowledged) - done - self._waiting()
         effects = whole_state(engines[0]).effects.items()
         return len(lost) + sum(effect.receipt is not None and key not in posted for key, effect in effects)

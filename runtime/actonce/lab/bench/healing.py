@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -40,6 +40,12 @@ class Healed:
     doubled_bound: int
     """How many the guarantees allow."""
     lost: int
+    delayed: int = 0
+    """Tasks that a replica had accepted, and could neither finish nor report as finished before the heal."""
+    delayed_everywhere: int = 0
+    """The delayed tasks that no replica had finished."""
+    waiting: int = 0
+    """Tasks that in the end wait for a signal or a time, or for a task that does. They are not lost."""
     problems: tuple[str, ...] = ()
 
     @property
@@ -55,6 +61,15 @@ class Healed:
     def ok(self) -> bool:
         """Healed, nothing lost, nothing doubled beyond what the guarantees allow. Says nothing of speed."""
         return not self.problems and not self.lost and self.doubled <= self.doubled_bound
+
+
+def count_delayed(at_heal: Sequence[Mapping[str, bool]], in_the_end: Mapping[str, bool]) -> tuple[int, int]:
+    """The counts `delayed` and `delayed_everywhere`, from whether each task that a replica knew had got through.
+
+    A task that never gets through, such as a turn behind an open approval, was not delayed by the cut.
+    """
+    delayed = {task for tasks in at_heal for task, through in tasks.items() if not through and in_the_end.get(task)}
+    return len(delayed), sum(not any(tasks.get(task) for tasks in at_heal) for task in delayed)
 
 
 def summary(trials: Sequence[Healed]) -> dict[str, Any]:
@@ -88,14 +103,24 @@ def summary(trials: Sequence[Healed]) -> dict[str, Any]:
         "doubled": sum(trial.doubled for trial in trials),
         "doubled_bound": sum(trial.doubled_bound for trial in trials),
         "lost": sum(trial.lost for trial in trials),
+        "delayed": sum(trial.delayed for trial in trials),
+        "delayed_everywhere": sum(trial.delayed_everywhere for trial in trials),
+        "waiting": sum(trial.waiting for trial in trials),
+        "heals_s": [round(heal, 6) for heal in heals],
     }
 
 
 def rows(found: dict[str, Any]) -> list[tuple[str, str]]:
     """A summary as rows of the printed table."""
     trips, transfer, apply = (found[f"limit_{part}_s"] * 1000 for part in ("trips", "transfer", "apply"))
+    cpu = f", of which CPU {ms(found['cpu_p50_s'])}" if found["cpu_p50_s"] else ""
     return [
-        ("heal to equal digests, p50", f"{ms(found['heal_p50_s'])}, of which CPU {ms(found['cpu_p50_s'])}"),
+        ("tasks", f"{found['tasks']:,}"),
+        ("doubled", f"{found['doubled']:,} (allowed: {found['doubled_bound']:,})"),
+        ("delayed until the heal", f"{found['delayed']:,} ({found['delayed_everywhere']:,} ran on neither side)"),
+        ("still waiting", f"{found['waiting']:,}"),
+        ("lost", f"{found['lost']:,}"),
+        ("heal to equal digests, p50", f"{ms(found['heal_p50_s'])}{cpu}"),
         ("... p99, largest", f"{ms(found['heal_p99_s'])}, {ms(found['heal_max_s'])} ({found['trials']} heals)"),
         ("limit", f"{ms(found['limit_s'])}: round trips {trips:.1f}, transfer {transfer:.1f}, bare apply {apply:.1f}"),
         ("heal / limit", f"{found['ratio_p50']:.2f}"),
@@ -112,9 +137,6 @@ def rows(found: dict[str, Any]) -> list[tuple[str, str]]:
             "a task, to each other replica",
             f"{found['bytes_per_task']:,} bytes; its facts alone are {found['facts_per_task']:,}",
         ),
-        ("tasks", f"{found['tasks']:,}"),
-        ("lost", f"{found['lost']:,}"),
-        ("doubled", f"{found['doubled']:,} (allowed where a cut outlasts the grace: {found['doubled_bound']:,})"),
     ]
 
 

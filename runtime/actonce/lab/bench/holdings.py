@@ -12,6 +12,12 @@ def known_tasks(engine: Engine) -> dict[str, bool]:
     return {task: state.done is not None for task, state in whole_state(engine).tasks.items()}
 
 
+def tasks_through(engine: Engine) -> dict[str, bool]:
+    """Every known task, and whether it has got to its outcome or to a wait of its own. Reads the whole archive."""
+    states = whole_state(engine).tasks.items()
+    return {task: state.done is not None or state.current_wait is not None for task, state in states}
+
+
 def entry_bytes(engine: Engine) -> int:
     """The size of all distinct entries as msgpack. Reads the whole archive."""
     return sum(map(len, {encode(record) for record in all_records(engine)}))

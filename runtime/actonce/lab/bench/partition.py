@@ -1,4 +1,4 @@
-"""Healing on real processes: the last replica is reached through proxies only, which hold all bytes while it is cut.
+"""Healing on real processes: the last replica is reached only through proxies, which hold bytes or drop packets.
 
 Two sides, then: the last replica and the others. The time runs from the moment when the proxies let go to the first
 moment when the same digest stands at all replicas; each looks every 2 ms, on one clock. The round trip of the limit is
@@ -8,6 +8,7 @@ a bare one through such a proxy; the transfer is charged as if it took no time o
 from __future__ import annotations
 
 import asyncio
+import random
 import tempfile
 import time
 from collections import Counter
@@ -19,7 +20,7 @@ from typing import Any
 from actonce.core.settings import LAN
 from actonce.lab.bench.figures import rank
 from actonce.lab.bench.floor import ROUND_TRIPS, Missing, measure_missing
-from actonce.lab.bench.healing import Healed
+from actonce.lab.bench.healing import Healed, count_delayed
 from actonce.lab.bench.meter import Traffic
 from actonce.lab.bench.pool import WorkerFailed, WorkerPool
 from actonce.lab.bench.shapes import outlasts
@@ -35,6 +36,8 @@ HEAL_S = 60.0
 QUIET_S = 60.0
 ECHOES = 200
 POLL_INTERVAL_S = 0.05
+SPREAD_S = 1.0
+"""A cut that drops lasts up to this much longer, so that heals fall at different points between retransmissions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,9 +47,15 @@ class Real:
     replicas: int = 3
     partition_s: float = 8.0
     rate: float = 20.0
-    """Tasks a second, each submitted at all replicas."""
+    """Tasks a second."""
     entries: int = 0
     """Further entries that each side writes while it is alone, by doing tasks that do nothing."""
+    to_all: bool = True
+    """Each task is submitted at all replicas; else at one, in turn."""
+    drop: bool = False
+    """The cut drops packets; else it holds bytes."""
+    guarded: bool = False
+    """Tasks have the guard "majority"."""
 
 
 async def run_real(number: int, setup: Real) -> Healed:
@@ -56,7 +65,7 @@ async def run_real(number: int, setup: Real) -> Healed:
         ActonceError: a process ended on its own, or the mesh fell apart for good.
     """
     with tempfile.TemporaryDirectory(prefix="actonce-convergence-") as folder:
-        async with WorkerPool(Path(folder), setup.replicas, cuttable=True) as pool:
+        async with WorkerPool(Path(folder), setup.replicas, cuttable=True, guarded=setup.guarded) as pool:
             return await Partition(pool, setup).heal(number)
 
 
@@ -66,6 +75,7 @@ class Partition:
     def __init__(self, pool: WorkerPool, setup: Real) -> None:
         self._crew = pool
         self._setup = setup
+        self._cut_s = setup.partition_s
         self._over: set[str] = set()
         """Tasks that every replica knew to be over when the cut began."""
         self._knowing: Counter[str] = Counter()
@@ -80,7 +90,7 @@ class Partition:
         tasks = await self._work_whole()
         whole = await self._traffic()
         facts = await pool.workers[0].send("size") - known
-        await self._work_apart()
+        at_heal = await self._work_apart(number)
         missing = await self._missing()
         round_trip_s = await measure_round_trip()
         healing = await self._traffic()
@@ -89,6 +99,7 @@ class Partition:
         submitted = {task for tasks in await pool.all("rest") for task in tasks}
         posted = Counter(pool.posts.read_text().split())
         done = set.intersection(*({task for task, over in state.items() if over} for state in states))
+        delayed, delayed_everywhere = count_delayed(at_heal, states[0])
         links = len(pool.workers) * (len(pool.workers) - 1) / 2
         others = len(pool.workers) - 1
         idle_s = idle.at - before.at
@@ -112,6 +123,8 @@ class Partition:
             doubled=sum(times - 1 for times in posted.values()),
             doubled_bound=self._bound(posted),
             lost=len(submitted - done | submitted - {task_of(key) for key in posted}),
+            delayed=delayed,
+            delayed_everywhere=delayed_everywhere,
         )
 
     async def _traffic(self) -> Traffic:
@@ -129,22 +142,30 @@ class Partition:
         states: list[dict[str, bool]] = await self._crew.all("tasks")
         return states
 
+    async def _start_load(self, prefix: str) -> None:
+        workers = self._crew.workers
+        shares = [{} if self._setup.to_all else {"first": index, "step": len(workers)} for index in range(len(workers))]
+        loads = zip(workers, shares, strict=True)
+        await asyncio.gather(*(one.send("load", rate=self._setup.rate, prefix=prefix, **share) for one, share in loads))
+
     async def _work_whole(self) -> int:
-        await self._crew.all("load", rate=self._setup.rate, prefix="w")
+        await self._start_load("w")
         await asyncio.sleep(WHOLE_S)
         submitted = await self._crew.all("rest")
         await self._quiet()
         return len({task for tasks in submitted for task in tasks})
 
-    async def _work_apart(self) -> None:
+    async def _work_apart(self, seed: int) -> list[dict[str, bool]]:
+        """Cut the mesh under load. Returns the tasks that each replica knows at the end, and whether they are over."""
         pool = self._crew
         setup = self._setup
-        await pool.all("load", rate=setup.rate, prefix="c")
+        await self._start_load("c")
         await asyncio.sleep(BEFORE_S)
         states: list[dict[str, bool]] = await pool.all("tasks")
         self._over = set.intersection(*({task for task, over in state.items() if over} for state in states))
-        ends = time.monotonic() + setup.partition_s
-        pool.network.cut()
+        self._cut_s += random.Random(seed).uniform(0, SPREAD_S) if setup.drop else 0.0
+        ends = time.monotonic() + self._cut_s
+        pool.network.cut(drop=setup.drop)
         await asyncio.sleep(max(setup.partition_s - REST_S, setup.partition_s / 2))
         await pool.all("rest")
         if setup.entries:
@@ -157,6 +178,7 @@ class Partition:
         states = await pool.all("tasks")
         self._knowing.update(set().union(*states[:-1]))
         self._knowing.update(set(states[-1]))
+        return states
 
     async def _missing(self) -> Missing:
         documents = []
@@ -181,7 +203,8 @@ class Partition:
 
     def _bound(self, posted: Counter[str]) -> int:
         """See `actonce.lab.bench.convergence`: a post more for each further side that knew a task that was not over."""
-        if not outlasts(LAN, self._setup.partition_s):
+        silence_s = self._cut_s + (SPREAD_S if self._setup.drop else 0.0)  # a link may take as long to carry again
+        if self._setup.guarded or not outlasts(LAN, silence_s):
             return 0
         tasks = map(task_of, posted)
         return sum(max(0, self._knowing[task] - 1) for task in tasks if task not in self._over)

@@ -29,43 +29,44 @@ def check_plot(path: Path) -> None:
         raise ConfigError(f"--plot {path}: there is no folder {path.absolute().parent}")
 
 
-def plot_convergence(path: Path, sweep: Sequence[Mapping[str, Any]], heals_s: Sequence[float], title: str) -> None:
-    """Left: time to heal beside its limit; right: what a link carries. By the number of replicas, where there are
-    several; else each heal by itself.
+def plot_convergence(path: Path, sweeps: Mapping[str, Sequence[Mapping[str, Any]]], title: str) -> None:
+    """Draw tasks doubled, tasks delayed and the time to converge, with a bar for each guard and number of replicas.
 
     Raises:
         ConfigError: see `check_plot`; or the file could not be written.
     """
     check_plot(path)
     from matplotlib.figure import Figure
+    from matplotlib.lines import Line2D
+    from matplotlib.patches import Patch
 
     figure = Figure(figsize=SIZE_INCHES, layout="constrained")
-    left, right = figure.subplots(1, 2)
-    if len(sweep) > 1:
-        replicas = [row["replicas"] for row in sweep]
-        for key, label in (("heal_p50_s", "p50"), ("heal_p99_s", "p99"), ("limit_s", "limit")):
-            style = "k--" if key == "limit_s" else "o-"
-            left.plot(replicas, [row[key] * 1000 for row in sweep], style, label=label)
-        left.set(xlabel="replicas", xticks=replicas, ylim=(0, None))
-    else:
-        ranked = sorted(heals_s)
-        shares = [(number + 1) / len(ranked) * 100 for number in range(len(ranked))]
-        left.plot(shares, [value * 1000 for value in ranked], "o-", label="each heal")
-        left.axhline(sweep[0]["limit_s"] * 1000, color="k", linestyle="--", label="limit")
-        left.set(xlabel="share of the heals, %", ylim=(0, None))
-    left.set(ylabel="ms from the heal to equal digests")
-    left.legend()
-    names = [str(row["replicas"]) for row in sweep]
-    places = range(len(names))
-    bars = (
-        ("idle_bytes_per_s_per_link", "a link, idle, bytes/s"),
-        ("bytes_per_task", "a task, bytes to each other replica"),
-    )
-    for number, (key, label) in enumerate(bars):
-        offsets = [place + (number - 0.5) * 0.4 for place in places]
-        right.bar(offsets, [row[key] for row in sweep], 0.4, label=label)
-    right.set(xlabel="replicas", ylabel="bytes", xticks=list(places), xticklabels=names)
-    right.legend(loc="lower center")
+    doubled, delayed, heals = figure.subplots(1, 3)
+    width = 0.8 / len(sweeps)
+    legend: list[Any] = []
+    for number, (guard, sweep) in enumerate(sweeps.items()):
+        places = [place + (number - (len(sweeps) - 1) / 2) * width for place in range(len(sweep))]
+        style = {"width": width, "color": f"C{number}"}
+        legend.append(Patch(color=f"C{number}", label=f"guard: {guard}"))
+        for axes, key in ((doubled, "doubled"), (delayed, "delayed")):
+            axes.bar_label(axes.bar(places, [row[key] for row in sweep], **style), fmt="{:,.0f}", color=f"C{number}")
+        everywhere = [row["delayed_everywhere"] for row in sweep]
+        delayed.bar(places, everywhere, width, fill=False, hatch="//", linewidth=0)
+        heals.bar(places, [row["heal_p50_s"] * 1000 for row in sweep], **style)
+        for place, row in zip(places, sweep, strict=True):
+            heals.plot([place] * row["trials"], [heal * 1000 for heal in row["heals_s"]], "k.")
+    rows = [row for sweep in sweeps.values() for row in sweep]
+    if any(row["delayed_everywhere"] for row in rows):
+        legend.append(Patch(fill=False, hatch="//", label="ran on neither side"))
+    legend.append(Line2D([], [], color="k", marker=".", linestyle="", label="one heal"))
+    counts = (0, 1.1 * max(1, *(row[key] for row in rows for key in ("tasks", "doubled", "delayed"))))
+    doubled.set(title="Tasks doubled", ylabel=f"of {max(row['tasks'] for row in rows):,} tasks", ylim=counts)
+    delayed.set(title="Tasks delayed until the heal", ylim=counts)
+    heals.set(title="Time to converge, median", ylabel="ms from the heal to equal digests", ylim=(0, None))
+    sizes = [row["replicas"] for row in next(iter(sweeps.values()))]
+    for axes in (doubled, delayed, heals):
+        axes.set(xlabel="replicas", xticks=range(len(sizes)), xticklabels=sizes, xlim=(-0.7, len(sizes) - 0.3))
+    figure.legend(handles=legend, loc="outside lower center", ncols=len(legend), frameon=False)
     _save(figure, path, title)
 
 

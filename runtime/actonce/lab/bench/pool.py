@@ -115,16 +115,24 @@ class WorkerPool(Workers):
     """A pool of caught-up replicas, one per process: `async with WorkerPool(folder, 3) as pool`."""
 
     def __init__(
-        self, folder: Path, replicas: int, *, cuttable: bool = False, module: str = "actonce.lab.bench.worker"
+        self,
+        folder: Path,
+        replicas: int,
+        *,
+        cuttable: bool = False,
+        guarded: bool = False,
+        module: str = "actonce.lab.bench.worker",
     ) -> None:
         """
         Args:
             folder: of the journals, must exist.
             cuttable: whether `network.cut()` cuts the last replica off from the others.
+            guarded: whether all tasks need a majority of the replicas.
             module: what the processes run.
         """
         super().__init__(folder)
         self.network = Network.local(replicas, int(cuttable))
+        self._roster = list(self.network.addresses) if guarded else []
         self._module = module
         self.posts = folder / "posts"
         self.posts.touch()
@@ -135,6 +143,8 @@ class WorkerPool(Workers):
             self.add_replica(name, is_founder=name == NAMES[0])
         await super().launch()
         await self.until_whole()
+        if self._roster:
+            await self.until_facts("become voters", lambda facts: all(one["votes"] for one in facts))
 
     def add_replica(self, name: str, *, is_founder: bool = False) -> WorkerProcess:
         """Declare the worker of a replica that has an address in the network."""
@@ -145,6 +155,7 @@ class WorkerPool(Workers):
             data=str(self.folder / name),
             new=is_founder,
             posts=str(self.posts),
+            roster=self._roster,
         )
         return self.add_worker(name, (sys.executable, "-m", self._module, start.encode()))
 

@@ -17,13 +17,15 @@ import os
 import sys
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
+from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 from actonce.engine.context import Context
 from actonce.lab.bench.holdings import entry_bytes, known_tasks
-from actonce.model.agent import Agent
+from actonce.model.agent import Agent, GuardName
 from actonce.server.handle import Handle
 from actonce.server.replica import Replica
 from actonce.sinks.sink import CallableSink
@@ -49,15 +51,17 @@ class Start:
     new: bool
     posts: str = os.devnull
     """File that gets a line for each post: its key."""
+    roster: list[str] = field(default_factory=list)
+    """The voters. If there are any, the agent has the guard "majority"."""
 
     def encode(self) -> str:
         return json.dumps(asdict(self))
 
 
-def make_agent(posts: Path) -> Agent:
+def make_agent(posts: Path, guard: GuardName = "available") -> Agent:
     """`noop` does nothing and returns the seconds since its payload was made, `heard` where and when it began; `post`
     posts once."""
-    agent = Agent("bench")
+    agent = Agent("bench", guard=guard)
     file = os.open(posts, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
 
     async def publish(body: Json, key: str) -> None:
@@ -173,17 +177,15 @@ class Worker:
 
     # Convergence
 
-    async def _load(self, rate: float, prefix: str) -> None:
-        """From now on submit `post` tasks at this rate, each known by a number that all workers count alike."""
+    async def _load(self, rate: float, prefix: str, first: int = 0, step: int = 1) -> None:
+        """From now on submit every `step`-th of a series of `post` tasks, which all workers count alike."""
 
         async def run() -> None:
             begin = time.monotonic()
-            number = 0
-            while True:
+            for number in count(first, step):
                 await asyncio.sleep(max(0.0, begin + number / rate - time.monotonic()))
                 handle = await self._replica.submit("post", {"n": number}, key=f"{prefix}{number}")
                 self._submitted.append(handle.id)
-                number += 1
 
         self._loading = asyncio.get_running_loop().create_task(run())
 
@@ -201,6 +203,7 @@ class Worker:
                 "members": len(engine.membership.view.members),
                 "digest": engine.ledger.digest.hex(),
                 "entries": engine.ledger.document.entry_count,
+                "votes": engine.electorate.votes,
                 "open": len(engine.claims.open),
                 "sent": [engine.gossip.counts["frames_sent"], engine.gossip.counts["bytes_sent"]],
             }
@@ -255,11 +258,12 @@ async def work(
     """Start the replica, wait until it has caught up, then execute commands."""
     agent = agent_for(Path(start.posts))
     options = {"name": start.name, "data": start.data, "listen": start.listen, "join": start.join, "new": start.new}
-    async with Replica(agent, advertise="", **options) as replica:  # type: ignore[arg-type]
+    async with Replica(agent, advertise="", roster=start.roster, **options) as replica:  # type: ignore[arg-type]
         gc.freeze()  # as `actonce run` does
         await replica.settled()
         await make(start, replica).serve()
 
 
 if __name__ == "__main__":
-    asyncio.run(work(Start(**json.loads(sys.argv[1]))))
+    given = Start(**json.loads(sys.argv[1]))
+    asyncio.run(work(given, agent_for=partial(make_agent, guard="majority" if given.roster else "available")))
