@@ -1,0 +1,413 @@
+"""A program for each guess of replay, in which that guess is wrong: see the table in `internals/replay.md`.
+
+These tests pin known limits. `outcomes` says what the task does in the default mode, and in an exact agent.
+"""
+
+import asyncio
+import importlib
+import sys
+import threading
+from dataclasses import dataclass
+
+import pytest
+from tests.simulation.replay.deploying import deployed, release
+from tests.simulation.replay.outside import World, say_yes
+
+from actonce import TaskFailed
+from actonce.testing import Harness
+
+STOPS = "stops"
+ASKS_AGAIN = "asks again"
+
+
+def outcomes(*, default, exact):
+    return pytest.mark.parametrize(("replay", "expected"), [("lenient", default), ("exact", exact)])
+
+
+@pytest.fixture
+def world(monkeypatch):
+    return World(monkeypatch)
+
+
+def outcome_of(task):
+    if task.state == "held":
+        return ASKS_AGAIN
+    try:
+        return task.result()
+    except TaskFailed as failure:
+        if "StepsChanged" not in str(failure):
+            raise
+        return STOPS
+
+
+def replayed(job, replay, payload=None, meanwhile=lambda bot: None):
+    """The outcome of a handler that sleeps for an hour, and so runs twice."""
+    with Harness(release(job, replay=replay)) as bot:
+        task = bot.submit("job", payload)
+        meanwhile(bot)
+        bot.skip("2h")
+        return outcome_of(task)
+
+
+def approved(job, replay, meanwhile, signal="approval"):
+    """The outcome of a handler that gets one yes, after something has happened."""
+    with Harness(release(job, replay=replay)) as bot:
+        task = bot.submit("job")
+        meanwhile(bot)
+        say_yes(bot, task, signal)
+        return outcome_of(task)
+
+
+# Which record belongs to a call
+
+
+@outcomes(default="sent code-2", exact=STOPS)
+def test_other_input_in_the_same_place_is_taken_for_the_same_call(world, replay, expected):
+    async def job(ctx, payload):
+        code = world.fresh()
+        await ctx.effect("mail", world.act, code)
+        await ctx.sleep("1h")
+        return f"sent {code}"
+
+    assert replayed(job, replay) == expected
+    assert world.done == ["code-1"]
+
+
+def quoting_the_first_open_order(world):
+    async def quote(order):
+        return f"quote for {order}"
+
+    async def job(ctx, orders):
+        order = next(one for one in orders if one not in world.done)
+        text = await ctx.step("quote", quote, order)
+        await ctx.sleep("1h")
+        return [order, text]
+
+    return job
+
+
+@outcomes(default=[8, "quote for 7"], exact=[8, "quote for 7"])
+def test_a_number_below_100_is_not_taken_for_an_id(world, replay, expected):
+    job = quoting_the_first_open_order(world)
+    assert replayed(job, replay, [107, 108], lambda bot: world.done.append(107)) == STOPS
+    assert replayed(job, replay, [7, 8], lambda bot: world.done.append(7)) == expected
+
+
+LONG = ["x" * 80 + "a", "x" * 80 + "b"]
+
+
+@outcomes(default=[LONG[1], f"quote for {LONG[0]}"], exact=[LONG[1], f"quote for {LONG[0]}"])
+def test_a_text_of_over_80_characters_is_not_taken_for_a_name(world, replay, expected):
+    job = quoting_the_first_open_order(world)
+    assert replayed(job, replay, ["a", "b"], lambda bot: world.done.append("a")) == STOPS
+    assert replayed(job, replay, LONG, lambda bot: world.done.append(LONG[0])) == expected
+
+
+@outcomes(default={"bob": "ANN"}, exact={"bob": "ANN"})
+def test_a_while_loop_is_taken_to_have_no_items(world, replay, expected):
+    world.settings["users"] = ["ann"]
+
+    async def job(ctx, payload):
+        users, greetings = list(world["users"]), {}
+        while users:
+            user = users.pop()
+            greetings[user] = await ctx.step("greet", str.upper, user)
+        await ctx.sleep("1h")
+        return greetings
+
+    assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(users=["bob"])) == expected
+
+
+class Voucher:
+    def __init__(self, code):
+        self.code = code
+
+
+def nested(code):
+    for _ in range(12):
+        code = [code]
+    return code
+
+
+@pytest.mark.parametrize("wrap", [Voucher, nested])
+@outcomes(default="sent code-2", exact="sent code-2")
+def test_data_in_a_plain_object_or_12_levels_deep_is_not_taken_for_input(world, wrap, replay, expected):
+    async def job(ctx, payload):
+        code = world.fresh()
+        await ctx.effect("mail", world.act, wrap(code))
+        await ctx.sleep("1h")
+        return f"sent {code}"
+
+    assert replayed(job, replay) == expected
+    assert len(world.done) == 1
+
+
+@outcomes(default="sent code-2", exact="sent code-2")
+def test_a_dict_that_a_lambda_uses_is_not_taken_for_input(world, replay, expected):
+    async def job(ctx, payload):
+        voucher = {"code": world.fresh()}
+        await ctx.effect("mail", lambda: world.done.append(voucher["code"]))
+        await ctx.sleep("1h")
+        return f"sent {voucher['code']}"
+
+    assert replayed(job, replay) == expected
+    assert world.done == ["code-1"]
+
+
+@outcomes(default="booked 1", exact="booked 1")
+def test_equal_calls_in_a_parallel_loop_are_taken_for_a_heartbeat(world, replay, expected):
+    world.settings["seats"] = 3
+
+    async def book(ctx):
+        for _ in range(world["seats"]):
+            await ctx.effect("book", world.act, "seat")
+
+    async def job(ctx, payload):
+        await asyncio.gather(book(ctx), ctx.step("look", asyncio.sleep, 1))
+        await ctx.sleep("1h")
+        return f"booked {world['seats']}"
+
+    assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(seats=1)) == expected
+    assert world.done == ["seat"] * 3
+
+
+# Whether a post still says the same
+
+
+@outcomes(default="told: refused", exact="told: refused")
+def test_a_deployed_text_with_the_same_numbers_is_taken_for_a_rewording(world, replay, expected):
+    world.settings["text"] = "granted"
+
+    async def job(ctx, payload):
+        await ctx.post("out", f"Your claim is {world['text']}.")
+        await ctx.sleep("1h")
+        return f"told: {world['text']}"
+
+    assert replayed(job, replay, meanwhile=lambda bot: world.deploy(bot, text="refused")) == expected
+
+
+@outcomes(default="1.950.000", exact=STOPS)
+def test_an_amount_with_two_dots_is_taken_for_a_date_in_an_edited_post(replay, expected):
+    async def old(ctx, payload):
+        await ctx.post("out", "That costs Rp 1.250.000.")
+        await ctx.wait_for("confirm")
+        return "1.250.000"
+
+    async def new(ctx, payload):
+        await ctx.post("out", "That costs Rp 1.950.000.")
+        await ctx.wait_for("confirm")
+        return "1.950.000"
+
+    bot, task = deployed(old, new, at="during wait_for confirm", replay=replay)
+    with bot:
+        if task.state == "held":
+            say_yes(bot, task, "confirm")
+        assert outcome_of(task) == expected
+
+
+def asking(world, signal="approval"):
+    async def job(ctx, payload):
+        await ctx.post("out", f"Book for {world['price']}?")
+        await ctx.wait_for(signal)
+        await ctx.effect("book", world.act, "book")
+        return world["price"]
+
+    return job
+
+
+@outcomes(default=950, exact=STOPS)
+def test_a_signal_is_taken_for_an_approval_only_by_its_name(world, replay, expected):
+    assert approved(asking(world), replay, lambda bot: world.deploy(bot, price=700)) == ASKS_AGAIN
+    assert approved(asking(world, "confirm"), replay, lambda bot: world.deploy(bot, price=950), "confirm") == expected
+
+
+@outcomes(default="a year", exact=ASKS_AGAIN)
+def test_other_words_in_a_deployed_approval_are_taken_for_a_rewording(world, replay, expected):
+    world.settings["price"] = "a month"
+    assert approved(asking(world), replay, lambda bot: world.deploy(bot, price="a year")) == expected
+
+
+@outcomes(default="2031-05-02", exact=ASKS_AGAIN)
+def test_a_date_that_has_moved_as_far_as_the_clock_is_taken_for_today(world, replay, expected):
+    world.settings["price"] = "2031-05-01"
+
+    def a_day_later(bot):
+        bot.skip("1d")
+        world.deploy(bot, price="2031-05-02")
+
+    assert approved(asking(world), replay, a_day_later) == expected
+
+
+@outcomes(default=45, exact=ASKS_AGAIN)
+def test_a_value_of_two_characters_is_taken_for_a_coincidence(world, replay, expected):
+    world.settings["price"] = 40
+
+    async def job(ctx, payload):
+        await ctx.post("out", f"Book for {world['price']}?")
+        await ctx.wait_for("approval")
+        await ctx.effect("charge", world.act, world["price"])
+        return world["price"]
+
+    assert approved(job, replay, lambda bot: world.settings.update(price=45)) == expected
+    assert approved(job, replay, lambda bot: world.settings.update(price=450)) in (STOPS, ASKS_AGAIN)
+
+
+@outcomes(default=1900, exact=STOPS)
+def test_an_action_is_taken_to_rely_only_on_numbers_that_it_holds(world, replay, expected):
+    async def job(ctx, payload):
+        await ctx.post("out", f"Each night costs {world['price']}.")
+        await ctx.post("out", "Book two nights?")
+        await ctx.wait_for("approval")
+        await ctx.effect("charge", world.act, 2 * world["price"])
+        return 2 * world["price"]
+
+    assert approved(job, replay, lambda bot: world.deploy(bot, price=950)) == expected
+
+
+@outcomes(default="bob", exact="bob")
+def test_only_the_last_line_of_a_chats_text_is_taken_for_its_question(world, replay, expected):
+    world.settings["text"] = "ann"
+
+    async def job(ctx, message):
+        ctx.emit(f"I will delete the account of {world['text']}.\nShall I?")
+        await ctx.wait_for("approval")
+        await ctx.effect("delete", world.act, world["text"])
+        return world["text"]
+
+    agent = release(job, replay=replay, conversation=lambda message: "ada")
+    agent.chat("job")
+    with Harness(agent) as bot:
+        task = bot.submit("job", {"chat": "ada", "text": "hello"})
+        world.deploy(bot, text="bob")
+        say_yes(bot, task)
+        assert outcome_of(task) == expected
+
+
+# Which changes of a step are made again
+
+
+def changing(make, change, read):
+    async def job(ctx, payload):
+        target = make()
+        await ctx.step("change", change, target)
+        await ctx.sleep("1h")
+        return read(target)
+
+    return job
+
+
+def pay(account):
+    account.is_paid = True
+
+
+ACCOUNTS = """
+import threading
+
+class Account:
+    def __init__(self):
+        self.is_paid = False
+        self.lock = threading.Lock()
+"""
+
+
+@outcomes(default=False, exact=False)
+def test_a_package_with_a_licence_is_taken_for_a_library(tmp_path, monkeypatch, replay, expected):
+    def is_paid_after_a_replay(package, metadata):
+        site = tmp_path / package
+        (site / f"{package}-1.0.dist-info").mkdir(parents=True)
+        (site / f"{package}-1.0.dist-info/RECORD").write_text(f"{package}.py,sha256=0,1\n")
+        (site / f"{package}-1.0.dist-info/METADATA").write_text(metadata)
+        (site / f"{package}.py").write_text(ACCOUNTS)
+        monkeypatch.syspath_prepend(site)
+        try:
+            return replayed(changing(importlib.import_module(package).Account, pay, lambda one: one.is_paid), replay)
+        finally:
+            del sys.modules[package]
+
+    assert is_paid_after_a_replay("guessed_own_accounts", "") is True
+    assert is_paid_after_a_replay("guessed_licensed_accounts", "License: MIT\n") == expected
+
+
+class LawFirmClient:
+    is_paid = False
+
+    def close(self):
+        """Close the client's file."""
+
+
+class Booking:
+    is_paid = False
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        pass
+
+
+@pytest.mark.parametrize("cls", [LawFirmClient, Booking])
+@outcomes(default=False, exact=False)
+def test_a_context_manager_or_a_client_that_closes_is_taken_for_a_connection(cls, replay, expected):
+    job = changing(lambda: [cls()], lambda accounts: pay(accounts[0]), lambda accounts: accounts[0].is_paid)
+    assert replayed(job, replay) == expected
+
+
+class Secret:
+    """Of a party game."""
+
+    is_paid = False
+
+
+@outcomes(default=False, exact=False)
+def test_a_class_named_secret_is_taken_for_a_credential(replay, expected):
+    assert replayed(changing(Secret, pay, lambda secret: secret.is_paid), replay) == expected
+
+
+@dataclass
+class Account:
+    balance: int = 0
+    _hold: object = None
+
+    def deposit(self):
+        self.balance += 5
+
+
+def put_on_hold(account):
+    account._hold = threading.Event()
+
+
+@outcomes(default="free", exact="free")
+def test_a_private_attribute_that_cannot_be_stored_is_taken_for_a_cache(replay, expected):
+    assert replayed(changing(Account, put_on_hold, lambda one: "held" if one._hold else "free"), replay) == expected
+
+
+@outcomes(default=1_000_000_005, exact=1_000_000_005)
+def test_a_number_of_ten_digits_is_taken_for_a_time_that_a_change_may_overwrite(world, replay, expected):
+    job = changing(lambda: Account(world["price"]), Account.deposit, lambda account: account.balance)
+    assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(price=1_000_000_000)) == STOPS
+    assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(price=2_000_000_000)) == expected
+
+
+@outcomes(default=700, exact=700)
+def test_a_methods_object_with_another_value_is_taken_to_be_shared(world, replay, expected):
+    async def job(ctx, payload):
+        account = Account(world["price"])
+        await ctx.step("deposit", account.deposit)
+        await ctx.sleep("1h")
+        return account.balance
+
+    assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(price=700)) == expected
+
+
+BASKET = []
+
+
+@outcomes(default=[], exact=[])
+def test_a_global_is_taken_to_outlive_the_process(replay, expected):
+    def restart(bot):
+        assert BASKET == ["tea"]
+        BASKET.clear()
+        bot.crash()
+
+    job = changing(lambda: BASKET, lambda basket: basket.append("tea"), list)
+    assert replayed(job, replay, meanwhile=restart) == expected
