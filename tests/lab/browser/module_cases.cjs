@@ -178,6 +178,53 @@ test("after an outage the message is still there, and runs once", async () => {
   assert.deepEqual([texts(chat).length, await states(chat)], [2, ["done"]]);
 });
 
+/** Until the returned function is called, every request meets this fault. */
+function outage(fault) {
+  globalThis.fetch = fault;
+  return () => (globalThis.fetch = realFetch);
+}
+
+for (const name of ["draining", "frozen"]) {
+  test(`a long outage is announced, and the message is answered after it: ${name}`, async () => {
+    const patient = bot({ patienceMs: Infinity });
+    const heard = [];
+    closers.push(patient.onAvailabilityChange((isAvailable) => heard.push(isAvailable)));
+    const chat = patient.chat(sdk, { id: randomUUID(), onError: assert.fail });
+    const end = outage(FAULTS[name]);
+    const sending = chat.sendMessage({ text: "hi" });
+    await until(patient.isAvailable, false);
+    assert.deepEqual([texts(chat), chat.status], [["hi"], "submitted"]);
+    end();
+    await sending;
+    assert.deepEqual([texts(chat), heard, await states(chat)], [["hi", "You said: hi"], [false, true], ["done"]]);
+  });
+}
+
+test("a failover is no outage", async () => {
+  const failing = bot();
+  closers.push(failing.onAvailabilityChange(assert.fail));
+  const chat = failing.chat(sdk, { id: randomUUID() });
+  inject(FAULTS.closed, FAULTS.draining, FAULTS.badGateway);
+  await chat.sendMessage({ text: "hi" });
+  assert.deepEqual([texts(chat).at(-1), failing.isAvailable()], ["You said: hi", true]);
+});
+
+test("a stop that is delayed by an outage spares the next message", async () => {
+  const chat = open();
+  const paths = [];
+  let isDown = true;
+  globalThis.fetch = (url, init) => {
+    if (isDown && url.includes("/stop")) return FAULTS.draining();
+    paths.push(new URL(url).pathname.split("/").at(-1));
+    return realFetch(url, init);
+  };
+  const requests = [chat.stop(), chat.sendMessage({ text: "hi" })];
+  await sleep(200);
+  isDown = false;
+  await Promise.all(requests);
+  assert.deepEqual([paths[0], texts(chat).at(-1)], ["stop", "You said: hi"]);
+});
+
 test("copies that a thawed replica reads late regenerate and stop nothing", async () => {
   const chat = open();
   await chat.sendMessage({ text: "dice" });

@@ -3,6 +3,7 @@
 
 const SILENCE_MS = 3500; // a replica sends a comment every 2 s
 const PATIENCE_MS = 60_000;
+const UNAVAILABLE_MS = 5000; // a failover takes less
 const FIRST_WAIT_MS = 750; // for a response to begin, before another replica is asked as well
 const REPEAT_WAIT_MS = 250; // less after a broken stream: a proxy may choose the frozen replica again
 const WAIT_MS_MAX = 10_000;
@@ -31,7 +32,7 @@ export class ChatError extends Error {
  * @param {string} options.kind A kind that is declared with `agent.chat`.
  * @param {string | (() => string | Promise<string>)} [options.token] A function is called again after a refusal.
  * @param {number} [options.silenceMs] After so long without a byte, a stream is read from another replica.
- * @param {number} [options.patienceMs] After so long without any replica, a request fails.
+ * @param {number} [options.patienceMs] After so long without any replica, a request fails. It may be `Infinity`.
  */
 export function connect({ url, kind, token, silenceMs = SILENCE_MS, patienceMs = PATIENCE_MS }) {
   const urls = [url ?? []].flat().map((one) => String(one).replace(/\/+$/, ""));
@@ -50,6 +51,12 @@ class Bot {
     this.#kind = segment(kind);
   }
 
+  /** False while a request has found no replica for 5 s. That request goes on trying. */
+  isAvailable = () => this.#replicas.availability.isAvailable;
+
+  /** Calls `listener(isAvailable)` at each change. Returns a function that ends this. */
+  onAvailabilityChange = (listener) => this.#replicas.availability.subscribe(listener);
+
   /** A `Chat` of the AI SDK, for `useChat({ chat })`. It has `watch()`, `loadEarlier()` and `hasEarlier` as well. */
   chat({ Chat, DefaultChatTransport }, options = {}) {
     if (!Chat || !DefaultChatTransport)
@@ -62,8 +69,10 @@ class Bot {
       transport: new DefaultChatTransport({
         api: `/ai-sdk/${this.#kind}`,
         fetch: answers.fetch,
-        prepareSendMessagesRequest: async (request) =>
-          repeatable(request, await mirror.unloadedBefore(request.messages), beforeRegenerating),
+        prepareSendMessagesRequest: async (request) => {
+          await mirror.stopped; // a stop that is still on its way could cancel this message
+          return repeatable(request, await mirror.unloadedBefore(request.messages), beforeRegenerating);
+        },
       }),
       onData: (part) => part.type === RESTART || options.onData?.(part),
     });
@@ -302,6 +311,8 @@ class Mirror {
   #version;
   /** The cursor of the page before the first message. */
   earlier = null;
+  /** Resolves once each stop so far has been confirmed, or has failed. */
+  stopped = Promise.resolve();
 
   constructor(bot, chat, answers) {
     this.#bot = bot;
@@ -315,7 +326,13 @@ class Mirror {
     return this.#answers.open > 0 || this.#stopping > 0 || ["submitted", "streaming"].includes(this.#chat.status);
   }
 
-  stop = async () => {
+  stop = () => {
+    const stopping = this.#stop();
+    this.stopped = Promise.all([this.stopped, stopping]).then(() => {});
+    return stopping;
+  };
+
+  async #stop() {
     this.#stopping++;
     try {
       const last = this.#chat.messages.findLast((message) => !message.metadata?.reminder);
@@ -327,7 +344,7 @@ class Mirror {
     } finally {
       this.#stopping--;
     }
-  };
+  }
 
   loadEarlier = async () => {
     const cursor = this.earlier;
@@ -425,6 +442,7 @@ class Replicas {
   #getToken;
   #token = null;
   #next;
+  availability = new Availability();
 
   constructor(urls, token, limits) {
     this.#urls = urls;
@@ -503,6 +521,7 @@ class Replicas {
     const uploadMs = (request.body?.length ?? 0) / UPLOAD_BYTES_PER_MS;
     let waitMs = Math.min(FIRST_WAIT_MS + uploadMs, request.expectedMs ?? Infinity);
     let renewals = 0;
+    const endWait = this.availability.beginWait(UNAVAILABLE_MS + uploadMs);
     try {
       for (;;) {
         attempts.add(this.#attempt(path, request));
@@ -528,10 +547,12 @@ class Replicas {
         const mayBeOwnLoad = request.waitsForQuota || attempts.size > 0;
         const mayPass = TRY_ELSEWHERE.includes(error.status) || (error.status === 429 && mayBeOwnLoad);
         if (first.isRefused && !mayPass) throw error;
+        if (error.status === 429) endWait(); // a replica is there
         leave();
         await retries.pause(error);
       }
     } finally {
+      endWait();
       for (const attempt of attempts) attempt.abort();
     }
   }
@@ -570,6 +591,39 @@ function dropOldest(attempts) {
   const [oldest] = attempts;
   attempts.delete(oldest);
   oldest.abort();
+}
+
+/** Knows whether any request has waited too long for a replica. */
+class Availability {
+  #overdue = new Set();
+  #listeners = new Set();
+
+  get isAvailable() {
+    return this.#overdue.size === 0;
+  }
+
+  subscribe(listener) {
+    const entry = { listener };
+    this.#listeners.add(entry);
+    return () => void this.#listeners.delete(entry);
+  }
+
+  /** Begins a wait that is overdue after `ms`. Returns a function that ends it. */
+  beginWait(ms) {
+    const timer = setTimeout(() => this.#change(() => this.#overdue.add(timer)), ms);
+    return () => {
+      clearTimeout(timer);
+      this.#change(() => this.#overdue.delete(timer));
+    };
+  }
+
+  /** A listener that throws must not fail the request, so each is called in a task of its own. */
+  #change(apply) {
+    const before = this.isAvailable;
+    apply();
+    const now = this.isAvailable;
+    if (now !== before) for (const { listener } of this.#listeners) queueMicrotask(() => listener(now));
+  }
 }
 
 /** The failures of one request in a row. */
