@@ -1,6 +1,6 @@
 import { Chat, useChat } from "@ai-sdk/react";
 import { DefaultChatTransport } from "ai";
-import { useCallback, useEffect, useRef, useState } from "react";
+import { useCallback, useEffect, useRef, useState, useSyncExternalStore } from "react";
 import { bot } from "./bot.js";
 import { Composer, focusComposer } from "./Composer.jsx";
 import { Message } from "./Message.jsx";
@@ -14,6 +14,7 @@ export function Conversation({ id, isNew, onChange }) {
     chat,
     experimental_throttle: 40,
   });
+  const isAvailable = useSyncExternalStore(bot.onAvailabilityChange, bot.isAvailable);
   const { scroller, content, onScroll, scrollToEnd } = useScrollAtEnd();
   useEffect(onChange, [onChange, status, messages.length]);
 
@@ -65,6 +66,13 @@ export function Conversation({ id, isNew, onChange }) {
             </div>
           )}
         </div>
+      </div>
+      <div className="outage" role="status">
+        {!isAvailable && (
+          <p>
+            <strong>The assistant is unavailable.</strong> Keep this page open, and the chat goes on when it is back.
+          </p>
+        )}
       </div>
       <Composer isBusy={isBusy} isLoading={isLoading} onSend={send} onStop={stop} />
     </>

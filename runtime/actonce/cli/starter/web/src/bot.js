@@ -8,4 +8,5 @@ async function token() {
   return (await response.json()).token;
 }
 
-export const bot = connect({ url: location.origin, kind: "reply", token });
+// While no replica is ready, the page says so, and each request is repeated until one is.
+export const bot = connect({ url: location.origin, kind: "reply", token, patienceMs: Infinity });
