@@ -517,6 +517,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         history: Literal["agent", "client"] = "agent",
         stop_on_close: bool | None = None,
         show_errors: bool = False,
+        pass_file_urls: bool = False,
     ) -> None:
         """Serve `kind` as a chat on every replica: to OpenAI's, AG-UI's and Vercel's clients, and with a transcript.
 
@@ -537,6 +538,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 the header `X-Chat-Task`, or that has no key in a chat with `history="client"`.
             show_errors: whether backends get the error of a failed turn in place of a fixed text. An end user's token
                 and the scope `chat` never do.
+            pass_file_urls: whether "messages" has the address of a file, such as a PDF, as its `file_data`, for a
+                provider that fetches it. By default a line of text names the address.
         """
         check_name("a kind of task", kind)
         if kind in self.chats:
@@ -553,6 +556,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             history=history,
             stop_on_close=stop_on_close,
             show_errors=show_errors,
+            pass_file_urls=pass_file_urls,
         )
 
     def sink(self, name: str, sink: Sink) -> Sink:

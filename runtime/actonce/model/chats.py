@@ -29,6 +29,7 @@ class ChatSpec:
     history: Literal["agent", "client"] = "agent"
     stop_on_close: bool | None = None
     show_errors: bool = False
+    pass_file_urls: bool = False
 
     def __post_init__(self) -> None:
         _check_function("payload", self.payload, "conversation", "text")
@@ -45,6 +46,8 @@ class ChatSpec:
             raise ConfigError(f"stop_on_close={self.stop_on_close!r}: use True, False or None")
         if not isinstance(self.show_errors, bool):
             raise ConfigError(f"show_errors={self.show_errors!r}: use True or False")
+        if not isinstance(self.pass_file_urls, bool):
+            raise ConfigError(f"pass_file_urls={self.pass_file_urls!r}: use True or False")
 
 
 def _check_header(header: object) -> None:

@@ -240,6 +240,20 @@ def test_the_rule_holds_for_files_that_the_sieve_does_not_see():
     run(scenario)
 
 
+def test_a_chat_can_pass_the_address_of_a_file_on_as_its_data():
+    async def scenario():
+        model = Model()
+        page = Page(await start(model.reply, history="client", pass_file_urls=True), "ai-sdk")
+        url = "https://files.example/a.pdf"
+        part = {"type": "file", "mediaType": "application/pdf", "filename": "a.pdf", "url": url}
+        page.messages.append({"id": "1", "role": "user", "parts": [part]})
+        await read_events(await page.post())
+        file = {"type": "file", "file": {"filename": "a.pdf", "file_data": url}}
+        assert model.payloads[-1]["messages"] == [{"role": "user", "content": [file]}]
+
+    run(scenario)
+
+
 def test_an_address_is_no_file_data_unless_the_client_has_sent_it_as_that():
     async def scenario():
         model, page = await open_page()

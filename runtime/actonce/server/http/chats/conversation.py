@@ -286,7 +286,8 @@ class Conversation:
             if files:
                 payload["files"] = [file._asdict() for file in files]
             if self.chat.history == "client":
-                messages.extend(for_model([*with_newest_files(history, own=files, bytes_max=files_max), said]))
+                earlier = with_newest_files(history, own=files, bytes_max=files_max)
+                messages.extend(for_model([*earlier, said], pass_file_urls=self.chat.pass_file_urls))
                 payload["messages"] = messages
             if self.chat.payload is not None:
                 payload = call_payload_function("payload", spec.kind, partial(self.chat.payload, self.key), text)

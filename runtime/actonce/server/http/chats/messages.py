@@ -157,14 +157,15 @@ def marked_chat(history: Sequence[Said]) -> str | None:
     return next((mark[1] for mark in marks if mark is not None), None)
 
 
-def for_model(messages: Sequence[Said]) -> list[dict[str, Any]]:
+def for_model(messages: Sequence[Said], *, pass_file_urls: bool = False) -> list[dict[str, Any]]:
     """In the format of OpenAI's chat completions, without our own lines, which a model would imitate."""
     converted = []
     for role, written, files in messages:
         text = _without_own_lines(written) if role == "assistant" else written
         if role in ROLES and (text or files):
             parts = [{"type": "text", "text": text}] if text else []
-            converted.append({"role": ROLES[role], "content": [*parts, *map(File.as_part, files)] if files else text})
+            parts += [(FileData(*file) if pass_file_urls else file).as_part() for file in files]
+            converted.append({"role": ROLES[role], "content": parts if files else text})
     return converted
 
 
