@@ -191,10 +191,6 @@ class StepsChanged(ActonceError):
     """A task's recorded operations do not match its handler: the code changed, or it is not deterministic."""
 
 
-class HandlerRestarts(StepsChanged):
-    """Ends a run that starts again at once, as when it asks a changed question again. The task has not failed."""
-
-
 class StepTimeout(ActonceError, TimeoutError):
     """The function of a step ran longer than the step's `timeout`. It is also a `TimeoutError`."""
 

@@ -12,12 +12,16 @@ from dataclasses import dataclass, field
 from functools import partial, wraps
 from typing import Any, Literal, TypeVar, cast
 
-from actonce.core.errors import ConfigError, HandlerRestarts, NonRetryable, SinkRefused, SinkUnknown, told
+from actonce.core.errors import ConfigError, NonRetryable, SinkRefused, SinkUnknown, StepsChanged, told
 from actonce.core.values.annotations import signature
 
 log = logging.getLogger("actonce.handlers")
 
 CallType = Literal["attempt", "step", "effect", "function"]
+
+
+class HandlerRestarts(StepsChanged):
+    """Ends a run that starts again at once, as when it asks a changed question again. The task has not failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -17,7 +17,7 @@ def test_a_rerun_equals_an_uninterrupted_run_or_stops(seed):
     assert list(check(seed)) == []
 
 
-@pytest.mark.seeds(quick=[3], slow=[0, 1, 7, 9, 15, 44], soak=range(5001, 5051))
+@pytest.mark.seeds(quick=[3], slow=[0, 1, 7, 9, 15, 119], soak=range(5001, 5051))
 def test_an_exact_agent_goes_on_with_a_steady_program_and_never_goes_wrong(seed):
     assert list(check(seed, replay="exact")) == []
 

@@ -210,14 +210,14 @@ class Trial:
         waits = Queries(self.bot._replica.engine).explain(self.task.id)["waiting_for"]
         return any(wait["type"] == "message" for wait in waits)
 
-    def retry(self):
+    def retry(self, replay):
         """A message that came before a late post is a turn of its own, so the person sends it again."""
         for turn in self.bot.tasks("main")[1:]:
             if turn.state != "done" or turn.result() is not None:
                 self.answered.discard(turn.id.rpartition(" ")[2])
         self.was_retried = True
         self.task.retry()
-        if self.task.state == "failed":  # an exact agent may need both
+        if replay == "exact" and self.task.state == "failed":
             self.task.retry(accept_differences=True)
 
     def outcome(self, error):
@@ -244,7 +244,7 @@ def run(text, replay, *, point=None, then=None):
         outcome = trial.finish()
         if "StepsChanged" not in outcome.error:
             return outcome, None
-        trial.retry()
+        trial.retry(replay)
         return outcome, trial.finish()
     finally:
         with suppress(AssertionError):  # the point may have been on a path that a parallel branch has changed

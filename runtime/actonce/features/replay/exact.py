@@ -48,12 +48,12 @@ class Exactness:
         if record is None or not self.judges(record):
             return
         is_made = record.has_acted if record.group.type in ACTIONS else record.has_outcome
-        if not is_made or self._was_repeated(record):
+        is_apology = record.group.type == POST and record.handles_error and record.is_provisional
+        if not is_made or is_apology or self._was_repeated(record):
             return
         if _is_for_other_item(operation, record):
             raise Divergence(f"the {operation.group} takes {record.id!r}, which was for another item: {ITEM_CURE}")
-        is_apology = record.group.type == POST and record.handles_error and record.is_provisional
-        if record.group.type not in ACTIONS or _has_input(operation, record) or operation.may_differ or is_apology:
+        if record.group.type not in ACTIONS or _has_input(operation, record) or operation.may_differ:
             return
         if record.group.type != POST or operation.group.scope:
             raise self._other_input(operation, record)

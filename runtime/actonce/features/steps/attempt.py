@@ -12,8 +12,9 @@ from itertools import takewhile
 from typing import Any
 
 from actonce.core.blocks import contextmanager
-from actonce.core.errors import HandlerRestarts, StepsChanged
+from actonce.core.errors import StepsChanged
 from actonce.core.handler_source import STATEMENT_BYTES
+from actonce.core.hooks import HandlerRestarts
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.features.replay.branches import GRACE_S, Branches
 from actonce.features.replay.exact import Exactness, left_out
