@@ -108,6 +108,19 @@ async def test_replacing_goes_on_after_tcp_has_given_the_link_up(monkeypatch):
         await a.receiver.link("b")
 
 
+async def test_a_late_attempt_does_not_displace_a_replacement():
+    async with partitioned() as (a, _, stalled, proxy):
+        set_dropping(proxy._server.sockets[0], False)
+        proxy._is_dropping = False  # for new connections alone
+        proxy.heal()
+        await a.receiver.end("b")
+        await asyncio.gather(*(redialer.task for redialer in a.transport._redialers.values()))
+        replacement = await a.receiver.link("b")
+        outcome = await a.transport._dialers[stalled.address]._attempt(0)
+        assert outcome.duplicate
+        assert a.receiver.links == [replacement]
+
+
 async def test_undial_ends_the_attempts_to_replace_a_link(attempts, checks):
     async with partitioned() as (a, _, link, _):
         await attempts.more(1)

@@ -123,7 +123,8 @@ class Connection(Candidate):
         self.settled: asyncio.Future[Outcome] = hub.loop.create_future()
         self.gone_event = asyncio.Event()
         self.timed_out = False
-        self.is_replaceable = False
+        self.is_replaceable = False  # it is stalled
+        self.is_replacement = False  # of one that was stalled
         self._hub = hub
         self._others = others
         self._verified = verified
@@ -288,10 +289,7 @@ class Connection(Candidate):
     def _authenticated(self) -> None:
         assert self._handshake.peer is not None
         self.peer = self._handshake.peer
-        linked = self._hub.table.link(self.peer.name) if self._others else None
-        if linked is not None and linked.is_replaceable:
-            linked = None
-        if self.peer in (self._hub.me, linked and linked.peer):  # by a name that leads to others, too: not worth a word
+        if self.peer == self._hub.me or self._is_needless():  # by a name that leads to others, too: not worth a word
             self._fold()
             return
         try:
@@ -311,6 +309,13 @@ class Connection(Candidate):
             self._handshake.refuse(reason)
             self._fail(Outcome(Reach.DENIED, reason), CloseCode.REFUSED)
         self._send_handshake()
+
+    def _is_needless(self) -> bool:
+        """Whether the peer has a link that stays. An attempt from before a heal must not displace a replacement."""
+        linked = self._hub.table.link(self.peer.name)
+        if linked is None or linked.peer != self.peer or linked.is_replaceable:
+            return False
+        return self._others or (self.dialed and linked.is_replacement)
 
     def _lead(self, ready: Ready) -> None:
         chosen, replaced = self._hub.table.choose(self, ready)

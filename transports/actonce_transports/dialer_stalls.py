@@ -1,8 +1,8 @@
 """Replaces a link whose packets are being dropped, as soon as the network carries again.
 
-After a partition, TCP carries again only when both sides have retransmitted. Each waits for up to a second, and before
-Linux 6.15 for about as long as the partition has lasted. A new connection has no such wait. The stalled link stays up
-until its successor is there, so a failed attempt costs nothing and says nothing about the peer.
+After a partition, TCP carries again only when both sides have retransmitted. Each waits for up to a second, and longer
+before Linux 6.15. Once keepalive has ended the link, an ordinary dial waits as long to repeat its SYN. Frequent new
+connections have neither wait. They leave the stalled link up, so one that fails says nothing about the peer.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ PERSIST_S = 900.0
 
 
 class Redialer(Dialer):
-    """Dials the host of a stalled link until there is a working link to that peer. It goes on if TCP gives up."""
+    """Dials the host of a stalled link until there is a working link to that peer. It goes on if the link is lost."""
 
     def __init__(self, hub: Hub, link: Connection, address: Address, jitter: Callable[[], float]) -> None:
         super().__init__(hub, link.address, address, jitter)
@@ -36,6 +36,8 @@ class Redialer(Dialer):
             while self._is_needed() and loop.time() < ends:
                 began = loop.time()
                 outcome = await self._attempt(0, others=True)
+                if outcome.reach is Reach.OPEN and (link := self._hub.table.link(self._link.peer.name)) is not None:
+                    link.is_replacement = link is not self._link
                 if outcome.reach is not Reach.SILENT:
                     return
                 await asyncio.sleep(began + timings.redial_s - loop.time())
