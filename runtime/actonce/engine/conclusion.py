@@ -54,7 +54,6 @@ def differences_of(replay: Replay) -> Iterator[str]:
             yield f"{record.id} was made by other code, and stands in for a {record.group.type} that was left out"
     for key in replay.questions.answered_otherwise:
         yield f"it took an answer to {key} as that was sent, but a rerun computed other content: use a step"
-    yield from replay.questions.doubts()
 
 
 async def _queue_again(services: HandlerServices, steps: StepRunner, step: Step) -> None:

@@ -313,6 +313,21 @@ def test_only_a_finished_step_need_not_come_to_its_effect(world, at, state):
         assert bot.submit("job").state == state
 
 
+def test_an_effect_that_is_not_called_again_need_not_come_to_its_child(world):
+    async def job(ctx, payload):
+        async def order():
+            await ctx.spawn("ship", "tea")
+
+        await ctx.effect("order", order)
+
+    with exact(job) as bot:
+        bot.crash(at="during effect order")
+        task = bot.submit("job")
+        task.resolve("posted")
+        task.retry()
+        assert (task.state, bot.posts()) == ("done", ["ship tea"])
+
+
 def test_a_heartbeat_of_equal_effects_may_have_fewer_rounds(world):
     async def job(ctx, payload):
         async def beat():

@@ -248,10 +248,15 @@ class DryRuns:
                 why = f"it runs the new step {replay.adapted[-1]!r} before {left}; it stops rather than act twice"
                 return Finding(Verdict.ADAPTS, why)
             return Finding(Verdict.UNSURE, f"it goes on before it has come to {left}, so it may do that again")
+        unseen = [] if progress.has_returned else replay.questions.unseen()
+        if exact := next((one for one in unseen if one.figures is None), None):
+            return Finding(Verdict.UNSURE, f"its next action after a yes would stop it: {exact.why}")
         if changes:
             return of_change(changes[0], spec)
         if is_held(state):
             return Finding(Verdict.HEALS, "it is held, and fits this code")
+        if unseen:
+            return Finding(Verdict.DIFFERS, f"an action that holds a new number would stop it: {unseen[0].why}")
         if difference := next(differences_of(replay), ""):
             return Finding(Verdict.DIFFERS, difference)
         return Finding(Verdict.FITS)

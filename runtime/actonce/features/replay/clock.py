@@ -71,7 +71,7 @@ class Clock:
 
     def _explains_figure(self, old: str, new: str) -> bool:
         """As `explains`, also for a date or a time of day in an unknown zone, and for a Unix time in a text."""
-        if old == new:
+        if old == new or self.explains(old, new):
             return True
         if (was := _TIME_OF_DAY.fullmatch(old)) and (now := _TIME_OF_DAY.fullmatch(new)):
             moved_s = 3600 * (int(now[1]) - int(was[1])) + 60 * (int(now[2]) - int(was[2]))

@@ -276,10 +276,9 @@ class Questions:
         changes = filter(None, map(self._change_of, list(self._approvals.values())))
         return (one for one in changes if one.may_ask_again or one.is_firm)
 
-    def doubts(self) -> Iterator[str]:
-        """Describes the changes with which the run goes on, but that may stop a later action."""
-        for unseen in [*(one for approval in self._approvals.values() for one in approval.unseen), *self._unapproved]:
-            yield f"{unseen.wait.id!r} was asked with other content, so an action that relies on that stops the task"
+    def unseen(self) -> list[Unseen]:
+        """The changes with which the run goes on, but that may stop a later action."""
+        return [*(one for approval in self._approvals.values() for one in approval.unseen), *self._unapproved]
 
     def _change_of(self, approval: _Approval) -> Change | None:
         if approval.change is not None or not self._is_compared(approval.wait):

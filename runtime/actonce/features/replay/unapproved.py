@@ -33,7 +33,7 @@ class Unapproved:
         """They count from the next yes on, which may answer their question after a reminder."""
 
     def __iter__(self) -> Iterator[Unseen]:
-        return iter(self._granted)
+        return (one for one in (*self._granted, *self._not_granted) if one.figures != [])
 
     def asked(self, wait: Operation, posts: list[Operation]) -> None:
         """The run has come to an approval. The next round of a loop is judged by its own question."""

@@ -298,7 +298,7 @@ class StepRunner:
         order = self.replay.order
         label = step.label
         self.function_ended(step)
-        if self.replay.exact is not None and self.replay.matcher.unused:
+        if self.replay.exact is not None and self.replay.matcher.unused and not step.is_effect:
             with self.replay.checking():
                 self.replay.exact.check_reached(label)
         services.watch("step ran", self.run, label)

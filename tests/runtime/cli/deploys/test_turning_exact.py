@@ -37,6 +37,14 @@ def ticket(ctx, varying):
     ctx.effect("open", len, value("open"))
     ctx.post("desk", value("question"))
     return ctx.wait_for("approval")
+
+
+@agent.task("late")
+async def late(ctx, payload):
+    await ctx.post("desk", f"Pay {uuid.uuid4()}?")
+    await ctx.wait_for("approval")
+    await ctx.effect("ship", len, "tea")
+    await ctx.sleep("1d")
 """
 
 
@@ -50,7 +58,11 @@ def test_check_predicts_which_tasks_stop_and_the_flag_lets_them_go_on(tmp_path, 
         for task, varying in tasks.items():
             shop.submit(task, varying)
             shop.await_wait(task, "approval")
+        shop.submit("late/1")
+        shop.signal("late/1")
+        shop.await_wait("late/1", "sleep")
         verdicts = {task: verdict for task, verdict in shop.verdicts("exact").items() if verdict != "differs"}
+        assert verdicts.pop("late/1") == "unsure"
         assert verdicts == {"ticket/1": "diverges", "ticket/2": "diverges", "ticket/question": "asks"}
 
         shop.deploy("exact", names=["a"])
