@@ -41,7 +41,7 @@ def ticket(ctx, varying):
 
 @agent.task("late")
 async def late(ctx, payload):
-    await ctx.post("desk", f"Pay {uuid.uuid4()}?")
+    await ctx.post("desk", "Pay" + "?" * len(REPLAY))
     await ctx.wait_for("approval")
     await ctx.effect("ship", len, "tea")
     await ctx.sleep("1d")
