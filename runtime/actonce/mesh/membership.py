@@ -537,8 +537,9 @@ class Membership:
             return False
         if self._keeps_out(peer):
             return False
-        has_tasks = peer.member in self.view.lingering and peer.member not in self._accused
-        if not suspicion.may_return(self.settings, peer, now, has_tasks=has_tasks):
+        in_play = peer.member in self.in_play() and peer.member not in self._accused
+        is_awaited = in_play or suspicion.is_on_larger_side(peer, self.view.members)
+        if not suspicion.may_return(self.settings, peer, now, is_awaited=is_awaited):
             return False
         archive = self.archive_state.provider
         return archive is None or archive.is_caught_up(peer)

@@ -106,21 +106,29 @@ def removed(peer: Peer, active: float) -> None:
     peer.removals = 1 if active - peer.admitted >= STEADY_S else peer.removals + 1
 
 
-def may_return(settings: Settings, peer: Peer, now: float, *, has_tasks: bool) -> bool:
+def is_on_larger_side(peer: Peer, members: frozenset[Member]) -> bool:
+    """Whether the peer's view has more members that ours lacks than ours has in all.
+
+    Then we were the ones cut off. Its side stops for our promise as soon as it readmits us, so we must not delay that.
+    """
+    return peer.view is not None and len(peer.view.members - members) > len(members)
+
+
+def may_return(settings: Settings, peer: Peer, now: float, *, is_awaited: bool) -> bool:
     """Whether a peer may be admitted: after one fast answer, or several in a row if it was removed before.
 
-    A flapping peer needs more each time, except while it still `has_tasks`: nobody else may run those, so they would
-    only wait longer.
+    A flapping peer needs more each time, unless it `is_awaited`: it has tasks that nobody else may run, or it
+    is about to wait for our promise. Work would then only wait longer.
     """
     if not peer.removals:
         return peer.round_trips >= 1 and now - peer.contact < settings.contact_window_s
-    needed = round_trips_needed(settings, peer, has_tasks=has_tasks)
+    needed = round_trips_needed(settings, peer, is_awaited=is_awaited)
     return peer.round_trips >= needed and now - peer.contact < settings.contact_window_s / 2
 
 
-def round_trips_needed(settings: Settings, peer: Peer, *, has_tasks: bool) -> int:
+def round_trips_needed(settings: Settings, peer: Peer, *, is_awaited: bool) -> int:
     """How many heartbeats a peer must answer before it `may_return`."""
     if not peer.removals:
         return 1
-    doublings = 0 if has_tasks else min(peer.removals - 1, REENTRY_DOUBLINGS_MAX)
+    doublings = 0 if is_awaited else min(peer.removals - 1, REENTRY_DOUBLINGS_MAX)
     return settings.reentry_round_trips << doublings

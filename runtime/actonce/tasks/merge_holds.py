@@ -28,7 +28,7 @@ class MergeHolds:
         peers = [peer for member in claimants for peer in self._membership.returning_with(member)]
         if not peers:
             return False
-        admission_s = max(round_trips_needed(settings, peer, has_tasks=False) for peer in peers) * settings.heartbeat_s
+        admission_s = max(round_trips_needed(settings, peer, is_awaited=False) for peer in peers) * settings.heartbeat_s
         return now < self._since.setdefault(task, now) + admission_s + settings.suspicion_s + settings.grace_s
 
     def drop(self, task: str) -> None:
