@@ -11,6 +11,7 @@ from actonce.core import hooks
 from actonce.core.errors import storable
 from actonce.engine.context import SyncContext, handling
 from actonce.engine.context_calls import Calls
+from actonce.features.detector import attempt
 from actonce.features.steps.api import inside
 from actonce.features.steps.diagnostics import WORKER_TRACEBACK
 from actonce.model.failures import is_hook
@@ -27,7 +28,7 @@ async def call_handler(calls: Calls, payload: Any) -> Any:
     """
     services = calls.services
     run = calls.run
-    handler = run.spec.handler
+    handler = attempt.handler_of(run)
     inside.set("")
     if is_hook(run.spec.kind):
         payload = await calls.failure_of_hook()
@@ -66,7 +67,7 @@ def _from_handler(error: BaseException) -> TracebackType | None:
     first = found = error.__traceback__
     while found is not None:
         file = found.tb_frame.f_code.co_filename
-        if file == __file__ or (found is first and file == hooks.__file__):
+        if file == __file__ or (found is first and file in (hooks.__file__, attempt.__file__)):
             first = found.tb_next or first
         found = found.tb_next
     return first

@@ -99,6 +99,8 @@ class TaskSpec:
     """Whether its agent has `replay="exact"`."""
     stripped_guard: GuardName | None = field(default=None, kw_only=True)
     """The guard that it has in production, where a test runs it without one."""
+    report: Callable[[str], None] | None = field(default=None, repr=False, compare=False, kw_only=True)
+    """Gets the detector's messages. None, as in production, turns the detector off."""
     _source: HandlerSource | None = field(default=None, repr=False, compare=False, kw_only=True)
     """An argument, so that a copy does not read the file again."""
     _types: FunctionTypes = field(init=False, repr=False, compare=False)

@@ -21,6 +21,7 @@ from actonce.core.values.payloads import pack_payload
 from actonce.engine.queries import Queries
 from actonce.engine.status.blobs import Placeholder
 from actonce.engine.status.steps import finish
+from actonce.features.detector.attempt import watch_handlers
 from actonce.features.memory.scopes import scope_of
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text
 from actonce.model.agent import Agent, TaskSpec
@@ -67,6 +68,7 @@ class Harness:
             timeout: the real time that handlers may work without coming to rest.
             strict: run a handler again from its start after every wait, however short, as a long wait or a restart
                 does. A call raises `AssertionError` as soon as a step does something that would stop such a rerun.
+                A line that a rerun would get wrong raises it too if the agent is exact, and is otherwise logged.
 
         Raises:
             ConfigError: an option is invalid, or the agent's declarations are inconsistent.
@@ -77,6 +79,7 @@ class Harness:
             raise ConfigError(f"start={start!r}: {error}") from None
         self._sinks = dict(sinks or {})
         self._schedules = schedules
+        self._is_strict = strict
         self._sent: list[Post] = []
         self._replica = HarnessReplica(
             self._adapt(agent),
@@ -108,6 +111,10 @@ class Harness:
                 name, sink, is_called=name in self._sinks, sent=self._sent, wall=lambda: self._replica.wall()
             )
         adapted.check()
+        if self._is_strict and agent.replay == "exact":
+            watch_handlers(adapted, lambda text: self._replica.obstacles.append(text))
+        elif self._is_strict:
+            watch_handlers(adapted)
         return adapted
 
     def __enter__(self) -> Harness:

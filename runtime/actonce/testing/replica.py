@@ -69,8 +69,8 @@ class HarnessReplica:
         self.loop = ManualLoop()
         self._settings = settings
         self._is_strict = is_strict
-        self._obstacles: list[str] = []
-        """What would stop a rerun, until a strict harness raises it."""
+        self.obstacles: list[str] = []
+        """What a rerun would stop at or get wrong, until a strict harness raises it."""
         self._start_s = start_s
         self._timeout_s = math.inf if timeout_s is None else timeout_s
         self._rng = random.Random(seed)
@@ -112,7 +112,7 @@ class HarnessReplica:
             if event != RERUN_WOULD_STOP:
                 watcher.step_event(event, run, text)
             elif self._is_strict:
-                self._obstacles.append(f"task {run.task!r} would fail after a long wait or a restart: {text}")
+                self.obstacles.append(f"task {run.task!r} would fail after a long wait or a restart: {text}")
 
         def raised(run: Run, error: BaseException) -> None:
             if not run.revoked:
@@ -264,8 +264,8 @@ class HarnessReplica:
             next_timer_s = self._run_ready()
             if self.world.error is not None:
                 raise ReplicaFailed(f"the engine failed: {self.world.error!r}") from self.world.error
-            if self._obstacles:
-                obstacles, self._obstacles = self._obstacles, []
+            if self.obstacles:
+                obstacles, self.obstacles = self.obstacles, []
                 raise AssertionError("\n".join(obstacles))
             is_resting = False
             if self.world.dead:

@@ -135,3 +135,24 @@ def test_a_replica_that_cannot_start_stops_the_others(folder, port):
     assert status == 1
     assert "replica b ended with status 1 during the start" in errors
     assert_gone(pids)
+
+
+STAMPS = """
+import time
+from actonce import Agent
+agent = Agent("kevin", replay="exact")
+
+@agent.task("speak", executor={!r})
+async def speak(ctx, payload):
+    return 42 if time.time() else 0
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("executor", ["inline", "process"])
+def test_a_line_outside_a_step_is_named_and_its_task_goes_on(folder, port, executor):
+    (folder / "dev_bot.py").write_text(STAMPS.format(executor))
+    with Process(folder, "dev", "dev_bot.py:agent", "--port", str(port)) as dev:
+        dev.line("dev | dashboard")
+        assert "42" in submit(port)
+        assert "Write `await ctx.now()`" in dev.line("dev_bot.py:8 reads the clock outside a step")

@@ -5,6 +5,7 @@ import subprocess
 import sys
 import tomllib
 
+import pytest
 from tests.release.program import CURRENT, ROOT
 
 
@@ -26,3 +27,23 @@ def test_the_plugin_loads_no_runtime():
 
 def test_the_harness_needs_no_pytest():
     assert "pytest" not in modules_after("import actonce, actonce.testing")
+
+
+STAMPS = """
+import time
+from actonce import Agent
+
+def test_stamp(run_agent):
+    agent = Agent("shop")
+    agent.task("stamp")(lambda ctx, payload: time.time())
+    assert run_agent(agent, strict=True).submit("stamp").result()
+"""
+
+
+@pytest.mark.slow
+def test_pytest_lists_the_detectors_warnings_of_a_test_that_passes(tmp_path):
+    (tmp_path / "test_stamp.py").write_text(STAMPS)
+    command = [sys.executable, "-m", "pytest", "-W", "error", "-p", "actonce.pytest_plugin"]
+    variables = CURRENT.environment() | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=120, check=True)
+    assert "\ntest_stamp.py:7 reads the clock outside a step" in done.stdout

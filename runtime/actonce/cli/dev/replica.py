@@ -26,6 +26,7 @@ from actonce.cli.run import Supervised, run
 from actonce.cli.terminal import guard_output
 from actonce.cli.tls_options import given_tls
 from actonce.core.errors import ActonceError
+from actonce.features.detector.attempt import watch_handlers
 from actonce.model.agent import Agent
 from actonce.model.loading import load_agent
 from actonce.server.cells import CellSetup
@@ -79,6 +80,7 @@ def main(supervisor: Supervisor, env_file: str) -> None:
         context = run.make_context("run", load.arguments, default_map=DEFAULTS)
         agent = load_agent(context.params["target"])
         agent.check()
+        watch_handlers(agent)
         _check_cell(agent, **context.params)
         with context.scope(cleanup=False):
             tls = given_tls()

@@ -19,6 +19,7 @@ from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import has_model, unpack_typed
 from actonce.core.world import RunAsync, nothing
 from actonce.features.changes.arguments import CURE, NOT_STORED, Arguments, Recorder, cannot_repeat, is_large
+from actonce.features.detector.attempt import detector
 from actonce.features.replay.identity import THREAD_BRANCH, of_plain_arguments
 from actonce.features.replay.legacy import RECORDS_VERSION
 from actonce.features.replay.operations import Divergence, Operation
@@ -379,6 +380,8 @@ class StepRunner:
             relayed=origin.get(),
         )
         operation = made.operation
+        if (watching := detector.get()) is not None and not name.startswith(BUILT_IN):
+            made.lines = watching.lines()
         if operation.legacy_branch == THREAD_BRANCH.legacy:
             operation.legacy_branch = of_plain_arguments(args, kwargs)
         if is_effect or not (has_key or name.startswith(BUILT_IN)):
@@ -501,6 +504,8 @@ class StepRunner:
         except asyncio.CancelledError as error:
             self.raised(step, error)
             raise
+        if step.lines and (watching := detector.get()) is not None:
+            step.check_variables = watching.before_step(step)
         self.services.on_call(self.run, step)
         return None
 
@@ -555,6 +560,8 @@ class StepRunner:
 
     def function_ended(self, step: Call) -> None:
         """Record what it has changed in its arguments."""
+        if step.is_running and step.check_variables:
+            step.check_variables()
         if step.is_running and step.arguments and (changes := step.arguments.changes()):
             self.note_changes(step.label, changes)
         step.is_running = False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -12,6 +12,7 @@ from typing import Any
 
 from actonce.core.errors import ActonceError, KeyReused
 from actonce.features.changes.arguments import Arguments
+from actonce.features.detector.places import Place
 from actonce.features.replay import identity
 from actonce.features.replay.identity import Branch, Identity
 from actonce.features.replay.legacy import pack_binding
@@ -64,6 +65,9 @@ class Call:
     ambiguous: bool = False
     arguments: Arguments | None = None
     is_running: bool = False
+    lines: Sequence[Place] = ()
+    """For the detector: the app's lines that have made the call."""
+    check_variables: Callable[[], None] | None = None
 
     @cached_property
     def identity(self) -> Identity:

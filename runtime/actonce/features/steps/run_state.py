@@ -19,6 +19,7 @@ from actonce.core.blocks import contextmanager
 from actonce.features.changes.arguments import effect_changes
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.watch import NOTE_BYTES_MAX, TOO_LARGE, Batch, EffectChanges, Watch
+from actonce.features.detector.attempt import detector
 from actonce.features.replay.legacy import RECORDS_VERSION
 from actonce.features.steps.functions import within
 from actonce.features.steps.options import Step
@@ -60,6 +61,8 @@ class RunState:
         self._context = context
         self._mesh_version = mesh_version
         self.watch = Watch(name, state, Shared(run, run.spec.handler, state), warn=warn, cure=cure)
+        if (watching := detector.get()) is not None:
+            watching.states.append(state)
         self._unconfirmed: list[Batch] = []
         self._waiting: list[anyio.CancelScope] = []
         self._closings = 0

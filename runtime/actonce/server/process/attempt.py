@@ -134,6 +134,7 @@ class ProcessAttempt:
                 turn=run.turn,
                 records_inputs=run.records_inputs,
                 packs_digests=self._calls.steps.replay.packs_digests,
+                is_watched=run.spec.report is not None,
                 may_leave_home=run.may_leave_home,
                 log_levels=_log_levels(),
                 log_scope=log_scope.get(),

@@ -89,6 +89,7 @@ class Begin:
     turn: Turn | None
     records_inputs: bool
     packs_digests: bool
+    is_watched: bool
     may_leave_home: bool
     log_levels: Mapping[str, int]
     log_scope: LogScope | None

@@ -15,6 +15,8 @@ import threading
 import traceback
 from contextlib import suppress
 from contextvars import copy_context
+from dataclasses import replace
+from functools import cache
 from typing import Any
 
 from actonce.core.controls import guard_loggers
@@ -25,6 +27,7 @@ from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
 from actonce.engine.context import Context, SyncContext, set_current_context
 from actonce.engine.context_calls import Calls
+from actonce.features.detector.attempt import handler_of, log
 from actonce.features.steps.functions import inside
 from actonce.model.agent import TaskSpec
 from actonce.model.failures import is_hook
@@ -35,6 +38,8 @@ from actonce.server.process.errors import ErrorTable
 from actonce.server.process.link import Link
 from actonce.server.process.messages import HEADER, Begin, Ended
 from actonce.server.tracing import continuing_trace
+
+_warn_once = cache(log.warning)
 
 
 def serve(channel: int) -> None:
@@ -132,7 +137,7 @@ class _Worker:
 async def _call_handler(link: Link, begin: Begin, spec: TaskSpec, hooks: list[Hook]) -> Any:
     run = Run(
         task=begin.task,
-        spec=spec,
+        spec=replace(spec, report=_warn_once) if begin.is_watched else spec,
         payload=begin.payload,
         epoch=begin.epoch,
         attempt=begin.attempt,
@@ -149,7 +154,7 @@ async def _call_handler(link: Link, begin: Begin, spec: TaskSpec, hooks: list[Ho
     if is_hook(spec.kind):
         payload = await backend.ask(Calls.failure_of_hook)
     set_current_context(context)
-    handler = spec.handler
+    handler = handler_of(run)
     if hooks:
         run.hooks = run.make_hooks(hooks)
         run.hooks.payload = payload

@@ -1,0 +1,1 @@
+"""Names the lines of a handler that a replay would get wrong, in `actonce dev` and in strict tests."""

@@ -1,0 +1,50 @@
+"""The detector's messages. Each has the file, the line and the corrected call. Pure."""
+
+from __future__ import annotations
+
+import ast
+
+from actonce.features.detector.places import ALLOWED, Place
+from actonce.features.detector.uses import Use
+
+_OTHERWISE = f"If that does no harm, add `{ALLOWED}` to the line."
+
+
+def outside_step(use: Use, lines: list[Place], *, is_async: bool) -> tuple[Place, str]:
+    """The line to correct, which is the innermost one that has `ctx`, and the message."""
+    index = next((index for index, one in enumerate(lines) if _has_context(one)), len(lines) - 1)
+    line = lines[index]
+    helpers = [one.name for one in lines[:index] if one.name.isidentifier() and not one.name.startswith("__")]
+    ctx = "await ctx" if is_async else "ctx"
+    if helpers:
+        cure = f"Write `{_as_step(ctx, helpers[-1], line.call())}`"
+    elif use is Use.CLOCK:
+        cure = f"Write `{ctx}.now()`"
+    elif use is Use.RANDOM:
+        cure = f"Write `{ctx}.uuid()`, or draw from `{ctx}.random()`"
+    else:
+        code = "it" if (call := line.call()) is None else f"`{ast.unparse(call)}`"
+        cure = f'Move {code} into a function `work` that returns plain data, and write `{ctx}.step("work", work)`'
+    if use not in (Use.CLOCK, Use.RANDOM):
+        cure += ", or `ctx.effect` if it changes something"
+    where = f" (at {lines[0]})" if index else ""
+    return line, f"{line} {use.value} outside a step{where}, and a replay does that again. {cure}. {_OTHERWISE}"
+
+
+def lost_change(line: Place, step: str, variable: str, *, is_async: bool) -> str:
+    """The message for a step that changes a variable of the handler, or an object in it."""
+    if (call := line.call()) is not None and getattr(call.func, "attr", "") in ("step", "effect"):
+        cure = f"Return the new value as plain data: `{variable} = {'await ' * is_async}{ast.unparse(call)}`"
+    else:
+        cure = "Return the new value from a step, or keep it in the `deps` or `context` of a tool"
+    return f"{line}: step {step!r} changes `{variable}`, and a replay loses that change. {cure}. {_OTHERWISE}"
+
+
+def _has_context(place: Place) -> bool:
+    return any(type(one).__module__ == "actonce.engine.context" for one in place.frame.f_locals.values())
+
+
+def _as_step(ctx: str, name: str, call: ast.Call | None) -> str:
+    if call is None or ast.unparse(call.func).rpartition(".")[2] != name:
+        return f'{ctx}.step("{name}", {name}, ...)'
+    return f'{ctx}.step("{name}", {", ".join(map(ast.unparse, [call.func, *call.args, *call.keywords]))})'
