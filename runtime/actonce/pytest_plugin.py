@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any
@@ -12,7 +13,8 @@ if TYPE_CHECKING:
     from actonce.model.agent import Agent
     from actonce.testing import Harness
 
-_ALLOWED = "`# replay: ok`"
+_WARNING = re.compile(r"^\S+ +\S+ (.*(?:`# replay: ok`|will lose a change).*)", re.MULTILINE)
+"""A line of a captured log: the level, the logger and the message."""
 
 
 @pytest.fixture
@@ -29,9 +31,9 @@ def run_agent() -> Iterator[Callable[..., Harness]]:
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """List what the detector has logged in tests that passed, since pytest hides their logs."""
+    """List the warnings about replay from tests that passed, since pytest hides their logs."""
     logs = (report.caplog for report in terminalreporter.stats.get("passed", ()) if hasattr(report, "caplog"))
-    found = dict.fromkeys(line.split(maxsplit=2)[-1] for log in logs for line in log.splitlines() if _ALLOWED in line)
+    found = dict.fromkeys(message for log in logs for message in _WARNING.findall(log))
     if found:
         terminalreporter.section("lines that a replay would get wrong")
         terminalreporter.line("\n".join(found))

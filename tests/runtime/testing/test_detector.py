@@ -89,6 +89,9 @@ USES = {
         lambda: os.listdir(HERE.parent),
         lambda: list(HERE.parent.iterdir()),
     ],
+    "makes a temporary file": [
+        lambda: tempfile.TemporaryDirectory().cleanup(),
+    ],
     "starts a program": [lambda: subprocess.run(["true"], check=True)],
     "reads the clock": [
         lambda: time.time(),
@@ -364,6 +367,7 @@ def test_changes_that_a_replay_keeps_or_does_not_need_are_not_named(named):
         await ctx.step("add", items.append, 1)
         await ctx.step("write", mail.set_content, "hi")
         await ctx.step("read", upload.read)
+        await ctx.step("in no variable", next, iter([1]))
         await ctx.step("outlives", lambda: [cache.update(n=len(items)), calls.append(1)])
 
     assert named(job) == []

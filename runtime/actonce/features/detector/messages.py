@@ -16,7 +16,9 @@ def outside_step(use: Use, lines: list[Place], *, is_async: bool) -> tuple[Place
     line = lines[index]
     helpers = [one.name for one in lines[:index] if one.name.isidentifier() and not one.name.startswith("__")]
     ctx = "await ctx" if is_async else "ctx"
-    if helpers:
+    if use is Use.TEMPORARY:
+        cure = f'Make it and use it in one function `work`, and write `{ctx}.step("work", work)`'
+    elif helpers:
         cure = f"Write `{_as_step(ctx, helpers[-1], line.call())}`"
     elif use is Use.CLOCK:
         cure = f"Write `{ctx}.now()`"

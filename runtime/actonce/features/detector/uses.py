@@ -21,13 +21,18 @@ class Use(Enum):
     NETWORK = "uses the network"
     DATABASE = "uses a database"
     FILE = "uses a file"
+    TEMPORARY = "makes a temporary file"
     PROGRAM = "starts a program"
     CLOCK = "reads the clock"
     RANDOM = "draws a random value"
 
 
 _FILE_EVENTS = ("open", "os.listdir", "os.scandir", "os.mkdir", "os.remove", "os.rename", "os.rmdir", "glob.glob")
-AUDITED = dict.fromkeys(_FILE_EVENTS, Use.FILE) | dict.fromkeys(("subprocess.Popen", "os.system"), Use.PROGRAM)
+AUDITED = {
+    **dict.fromkeys(_FILE_EVENTS, Use.FILE),
+    **dict.fromkeys(("tempfile.mkstemp", "tempfile.mkdtemp"), Use.TEMPORARY),
+    **dict.fromkeys(("subprocess.Popen", "os.system"), Use.PROGRAM),
+}
 """By audit event. Python has none for the other uses, or only for opening a connection."""
 
 _FUNCTIONS = {
@@ -81,8 +86,8 @@ def _is_for_app(use: Use, inner: list[Place], line: Place, subject: Any) -> bool
     if use in (Use.NETWORK, Use.DATABASE):
         return True
     libraries = [one for one in inner if not one.is_in(*_SCHEDULERS)]
-    if use is Use.PROGRAM:
-        return all(one.is_in("subprocess", "os") for one in libraries)
+    if use in (Use.PROGRAM, Use.TEMPORARY):
+        return all(one.is_in("subprocess", "os", "tempfile") for one in libraries)
     if not callable(subject):
         return _has_path(libraries[-1].frame, subject) if libraries else not str(subject).startswith(zoneinfo.TZPATH)
     if isinstance(subject.__self__, random.Random) and subject.__self__ is not _GLOBAL_RANDOM:

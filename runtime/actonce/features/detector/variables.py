@@ -8,7 +8,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
-from actonce.features.changes.objects import Kind, can_be_closed, is_row, kind_of, package_of
+from actonce.features.changes.layers import Layers
+from actonce.features.changes.objects import COLLECTIONS, OBJECTS, Kind, can_be_closed, is_row, kind_of, package_of
 from actonce.features.changes.sharing import Shared
 from actonce.features.changes.snapshots import Snapshot
 from actonce.features.detector.places import Place
@@ -25,8 +26,7 @@ class Variables:
     def __init__(self, lines: Sequence[Place], given: list[object], shared: Shared) -> None:
         self._lines = lines
         self._captured = self._read_captured()
-        names = {id(one): name for name, one in lines[0].frame.f_locals.items()}
-        roots = self._captured | {names.get(id(one), f"value_{index}"): one for index, one in enumerate(given)}
+        roots = self._captured | {str(index): one for index, one in enumerate(given)}
         self._before = Snapshot(roots, shared, is_state=False)
         left_alone = (one for one in self._before.layers.seen.values() if not self._before.holds(one))
         self._states = [(one, state) for one in left_alone if (state := _state_of(one)) is not None]
@@ -45,7 +45,14 @@ class Variables:
         for target in changed:
             is_recorded = any(one.holds(target) and not one.is_shared(target) for one in recorded)
             if not is_recorded and not before.is_shared(target):
-                yield before.layers.node(target).way()[0].key
+                yield from self._names_of(target)
+
+    def _names_of(self, target: object) -> Iterator[str]:
+        """The variable through which the handler can see a change to this object, if there is one."""
+        variables = {name: one for line in reversed(self._lines) for name, one in line.frame.f_locals.items()}
+        reached = Layers(variables, lambda objects, kind, _: objects if kind in (*COLLECTIONS, *OBJECTS) else [])
+        if id(target) in reached.seen:
+            yield reached.node(target).way()[0].key
 
 
 def _state_of(value: Any) -> object:
