@@ -65,7 +65,7 @@ class Harness:
             schedules: run the agent's `cron` and `every` schedules. Those of `ctx.schedule` always run.
             start: the first time on the virtual clock, with its zone. By default it is the real time.
             seed: for `ctx.random`, `ctx.uuid` and the jitter of retries.
-            timeout: the real time that handlers may work without coming to rest.
+            timeout: the real time that handlers may work without coming to rest; with `strict`, five times as much.
             strict: run a handler again from its start after every wait, however short, as a long wait or a restart
                 does. A call raises `AssertionError` as soon as a step does something that would stop such a rerun.
                 A line that a rerun would get wrong raises it too if the agent is exact, and is otherwise logged.

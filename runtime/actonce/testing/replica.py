@@ -45,6 +45,8 @@ WORK_S_MAX = 40 * 86_400.0
 ROUND_S_MAX = 1.0
 """The most real time that one round counts for, so that a breakpoint uses up no timeout."""
 CANCELS_MAX = 10
+DETECTOR_SLOWDOWN = 5
+"""A strict test gets so many times its timeout, since the detector sees every call."""
 
 Send = Callable[[Commands, Callable[[Any], None]], object]
 
@@ -72,7 +74,7 @@ class HarnessReplica:
         self.obstacles: list[str] = []
         """What a rerun would stop at or get wrong, until a strict harness raises it."""
         self._start_s = start_s
-        self._timeout_s = math.inf if timeout_s is None else timeout_s
+        self._timeout_s = math.inf if timeout_s is None else timeout_s * (DETECTOR_SLOWDOWN if is_strict else 1)
         self._rng = random.Random(seed)
         self._disk = Disk(self._rng, sync_s=(0.0, 0.0), blobs=BlobDisk(pinned=True))
         self._processes = 0

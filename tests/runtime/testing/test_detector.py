@@ -323,9 +323,13 @@ def test_a_change_in_a_sync_handlers_closure_is_named_with_the_corrected_call(na
         items = []
         ctx.effect("add", lambda: items.append(1))
         ctx.step("add", lambda: items.append(2))  # replay: ok
+        ctx.effect("add", lambda items: items.append(1), items)
+        pages = iter([1])
+        ctx.step("page", next, pages)
 
-    [text] = named(job)
-    assert "`items = ctx.effect('add', lambda: items.append(1))`" in text
+    data, other = named(job)
+    assert "`ctx.effect('add', lambda items: items.append(1), items)`" in data
+    assert "return the new value as plain data: `pages = ctx.step('page', next, pages)`" in other
 
 
 def test_a_change_by_parallel_lambdas_is_named(named):

@@ -127,7 +127,7 @@ class Detector:
             self._runs_of_app[_here()] += 1
         elif event == "call" and (use := use_of(frame.f_code.co_qualname)) in (Use.NETWORK, Use.DATABASE):
             self.used(use, frame, None)
-        elif event == "return" and isinstance(argument, asyncio.Task) and frame.f_code.co_name == "create_task":
+        elif event == "return" and frame.f_code.co_name == "create_task":
             self._follow(argument, self.stack(frame))
 
     def _follow(self, task: asyncio.Task[Any], origin: list[Place]) -> None:
@@ -162,7 +162,8 @@ class Detector:
         run = self._run
         self._recorded += [Snapshot({"state": one}, Shared(run, run.spec.handler, one)) for one in self.states]
         self._recorded += [step.arguments.before] if step.arguments else []
-        here, is_async = _here(), run.spec.is_async
+        describe = partial(messages.lost_change, lines[0], step.options.name, is_async=run.spec.is_async)
+        here = _here()
         runs_of_others = self._runs_of_app.total() - self._runs_of_app[here]
 
         def compare() -> None:
@@ -170,8 +171,8 @@ class Detector:
             is_by_steps = runs_of_others == self._runs_of_app.total() - self._runs_of_app[here]
             if is_by_steps and self._is_profiled and not any(map(Place.is_allowed, lines)):
                 with suppress(Exception):  # an object that refuses to be compared must not fail its step
-                    for name in variables.lost(self._recorded):
-                        self._report(messages.lost_change(lines[0], step.options.name, name, is_async=is_async))
+                    for name, is_data in variables.lost(self._recorded):
+                        self._report(describe(name, is_data=is_data))
 
         return compare
 
@@ -185,7 +186,14 @@ def _outside_steps() -> Detector | None:
 
 
 def _profile(frame: FrameType, event: str, argument: Any) -> None:
-    if event != "c_return" and (watching := _outside_steps()) is not None:
+    """It runs for every call in its thread, so it leaves as early as it can."""
+    if event == "c_call":
+        is_wanted = use_of(argument.__qualname__) is not None
+    elif event == "return":
+        is_wanted = issubclass(type(argument), asyncio.Task)
+    else:
+        is_wanted = event == "call" and not str(frame.f_globals.get("__name__")).startswith("actonce.")
+    if is_wanted and (watching := _outside_steps()) is not None:
         watching.see(frame, event, argument)
 
 

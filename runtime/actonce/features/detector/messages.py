@@ -33,13 +33,29 @@ def outside_step(use: Use, lines: list[Place], *, is_async: bool) -> tuple[Place
     return line, f"{line} {use.value} outside a step{where}, and a replay does that again. {cure}. {_OTHERWISE}"
 
 
-def lost_change(line: Place, step: str, variable: str, *, is_async: bool) -> str:
-    """The message for a step that changes a variable of the handler, or an object in it."""
-    if (call := line.call()) is not None and getattr(call.func, "attr", "") in ("step", "effect"):
-        cure = f"Return the new value as plain data: `{variable} = {'await ' * is_async}{ast.unparse(call)}`"
-    else:
+def lost_change(line: Place, step: str, variable: str, *, is_data: bool, is_async: bool) -> str:
+    """The message for a step that changes a variable of the handler, or an object in it.
+
+    Args:
+        is_data: the change would be recorded if the step were given the object.
+    """
+    call = line.call()
+    wait = "await " if is_async else ""
+    if call is None or getattr(call.func, "attr", "") not in ("step", "effect"):
         cure = "Return the new value from a step, or keep it in the `deps` or `context` of a tool"
+    elif is_data and variable not in map(ast.unparse, call.args):
+        cure = f"Pass it to the function: `{wait}{ast.unparse(_with_argument(call, variable))}`"
+    else:
+        cure = f"Have the function return the new value as plain data: `{variable} = {wait}{ast.unparse(call)}`"
     return f"{line}: step {step!r} changes `{variable}`, and a replay loses that change. {cure}. {_OTHERWISE}"
+
+
+def _with_argument(call: ast.Call, variable: str) -> ast.Call:
+    for function in call.args[1:2]:
+        if isinstance(function, ast.Lambda):
+            function.args.args.insert(len(call.args) - 2, ast.arg(variable))
+    call.args.append(ast.Name(variable))
+    return call
 
 
 def _has_context(place: Place) -> bool:

@@ -36,16 +36,16 @@ class Variables:
         frames = [(one.frame.f_code.co_cellvars, one.frame.f_locals) for one in reversed(self._lines)]
         return {name: values.get(name) for names, values in frames for name in names}
 
-    def lost(self, recorded: list[Snapshot]) -> Iterator[str]:
-        """The names of the variables with a change that none of these snapshots records."""
+    def lost(self, recorded: list[Snapshot]) -> Iterator[tuple[str, bool]]:
+        """Each variable with a change that none of these snapshots records, and whether one could record it."""
         before = self._before
-        yield from (name for name, one in self._read_captured().items() if one is not self._captured[name])
+        yield from ((name, False) for name, one in self._read_captured().items() if one is not self._captured[name])
         changed = [one.target for one in before.changes() if not before.is_registered(one)]
         changed += [one for one, state in self._states if _state_of(one) not in (state, None)]
         for target in changed:
             is_recorded = any(one.holds(target) and not one.is_shared(target) for one in recorded)
             if not is_recorded and not before.is_shared(target):
-                yield from self._names_of(target)
+                yield from ((name, before.holds(target)) for name in self._names_of(target))
 
     def _names_of(self, target: object) -> Iterator[str]:
         """The variable through which the handler can see a change to this object, if there is one."""
