@@ -149,7 +149,7 @@ class HandlerWorld(Protocol):
         ...
 
     def wall(self) -> float:
-        """Unix seconds, for timestamps and display; nothing may depend on it being right. Any thread."""
+        """Unix seconds, by the host's clock unless that is outvoted. Safety must not depend on it. Any thread."""
         ...
 
     def call_later(self, delay_s: float, call: Callable[[], None]) -> Cancel:
@@ -159,6 +159,13 @@ class HandlerWorld(Protocol):
 
 class World(HandlerWorld, Protocol):
     """The clock, randomness, disk, network and handler runner that a replica may use."""
+
+    wall_base: float | None
+    """While the other replicas outvote the host's clock, `wall` is this plus `now`: see `mesh/clock_vote.py`."""
+
+    def host_wall(self) -> float:
+        """Unix seconds by the host's clock, right or wrong. For stamps and heartbeats."""
+        ...
 
     @property
     def journal(self) -> Journal: ...

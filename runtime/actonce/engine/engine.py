@@ -195,6 +195,7 @@ class Engine(Parts):
         if self.gate.shut:
             return
         now = self.world.now()
+        self.clock_vote.count()
         self.engine_stalls.tick()
         self.dissemination.tick()
         self.isolation.tick()

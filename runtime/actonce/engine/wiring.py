@@ -86,6 +86,7 @@ from actonce.mesh.archive_sync import ArchiveSync
 from actonce.mesh.blobs.service import Blobs
 from actonce.mesh.bootstrap import Bootstrap
 from actonce.mesh.catch_up import Settled
+from actonce.mesh.clock_vote import ClockVote
 from actonce.mesh.compaction import Compactor
 from actonce.mesh.copies import Copies
 from actonce.mesh.departed import DepartedPeers
@@ -261,6 +262,7 @@ class Parts:
             note=self.note,
         )
         self.isolation = Isolation(world=self.world, membership=self.membership, routes=self.routes, note=self.note)
+        self.clock_vote = ClockVote(world=self.world, membership=self.membership, note=self.note)
         self.dissemination = Dissemination(
             world=self.world,
             settings=self.settings,
@@ -948,6 +950,7 @@ class Parts:
         self.ledger.archive.referenced.subscribe(self.blobs.referenced)
 
         # Mesh
+        self.membership.view_changed.subscribe(lambda view: self.clock_vote.count())  # before we first act
         self.membership.view_changed.subscribe(self.versions.view_changed)
         self.membership.view_changed.subscribe(self._found_quotas_if_new)
         self.membership.view_changed.subscribe(lambda view: self.quotas.share_with_newcomers())

@@ -524,7 +524,7 @@ class Gossip:
             heard=peer.view.number if peer.view is not None and peer.member in self._membership.view.members else 0,
             free=load.free,
             refused=refusing(self._membership.peers.values()),
-            wall_s=max(0.0, self._world.wall()),
+            wall_s=max(0.0, self._world.host_wall()),
             basis=basis,
             first=first,
             throttled=tuple(sorted(load.throttled)),

@@ -111,6 +111,8 @@ class Peer:
     wall_s: float = 0.0
     """What its wall clock said in its last heartbeat, which came at `wall_at`."""
     wall_at: float = 0.0
+    has_wrong_clock: bool = False
+    """Its clock was outvoted when a majority of the clocks last agreed."""
 
     ended: bool = False
     """Its link was read to its end, and has not come back."""

@@ -60,6 +60,7 @@ class RealWorld:
         self.locks = locks
         self.archive = journal.archive
         self.blobs = blobs
+        self.wall_base: float | None = None
         self.rng = random.Random(os.urandom(32))
         self.process = host.this_process()
         self._loop = asyncio.get_running_loop()
@@ -68,6 +69,10 @@ class RealWorld:
         return time.clock_gettime(_CLOCK)
 
     def wall(self) -> float:
+        base = self.wall_base
+        return time.time() if base is None else base + self.now()
+
+    def host_wall(self) -> float:
         return time.time()
 
     def new_id(self) -> str:

@@ -52,8 +52,10 @@ from actonce_crdt import (
     Record,
     Reopen,
     Rules,
+    Signal,
     State,
     Step,
+    Task,
     TaskState,
     Unknown,
     decode,
@@ -192,7 +194,7 @@ class Ledger:
         above = max([floor.stamp for floor in floors]) if floors else 0
         if self.archive.head.has_erasures:
             above = max(above, self.archive.head.erased_until(self.name))
-        return self.clock.tick(self._world.wall(), above)
+        return self.clock.tick(self._world.host_wall(), above)
 
     def write(self, record: Record) -> int:
         """Add an entry of ours. Returns the clock that must be durable, or acknowledged, for it to be so.
@@ -560,7 +562,7 @@ class Ledger:
             if is_task_key(key) and (self.archive.head.has_erasures or has_stub(contents.records)):
                 self.eraser.screen_task(subject(key))
         keys += self.eraser.take_changed()
-        self.clock.observe(max((contents.newest for _, contents in parsed), default=0), self._world.wall())
+        self.clock.observe(max((contents.newest for _, contents in parsed), default=0), self._world.host_wall())
         self.archive.commit()
         self.archive.referenced.emit([digest for _, contents in parsed for digest in contents.blobs])
         self.changed.emit(self._with_loaded(keys))
@@ -598,6 +600,11 @@ class Ledger:
         if self.eraser.news:
             self.erasure_read.emit()
 
+    def _follows_a_turn(self, record: Record) -> bool:
+        """Whether the stamp may have been raised above that of a turn, and so says nothing of its author's clock."""
+        state = self.state.tasks.get(record.task if type(record) is Signal else record.key)
+        return type(record) in (Task, Signal) and state is not None and state.turn is not None
+
     def _fold(self, change: Change, *, replayed: bool = False) -> tuple[list[str], list[str]]:
         """Apply a change to the state. A `replayed` one is from the journal, so the archive has it already.
 
@@ -605,7 +612,7 @@ class Ledger:
         """
         keys: dict[str, None] = {}
         progress: dict[str, None] = {}
-        wall = self._world.wall()
+        wall = self._world.host_wall()
         add = self.state.add
         newest = 0
         limit = self.clock.limit(wall)
@@ -623,7 +630,7 @@ class Ledger:
             stamp = record.stamp
             if stamp > newest:
                 newest = stamp
-            if stamp > limit:
+            if stamp > limit and not self._follows_a_turn(record):
                 self.drifted[record.author] = max(stamp, self.drifted.get(record.author, 0))
             if not replayed:
                 self.residency.prepare(record)

@@ -242,6 +242,8 @@ class Inbox:
         if (refusal := refusal_in(payload)) is not None:  # in one update with its task, which therefore never runs
             self._ledger.write(Done(key=task, stamp=stamp, author=me, epoch=0, ok=False, result=pack_value(refusal)))
         self.write_policy(task, stamp, terms)
+        is_chat = terms.conversation.partition("/")[0] in self._agent.chats
+        listed_at = self._turns.stamp_after_turns(terms.conversation, stamp) if is_chat else stamp
         if terms.conversation:  # first, or the task would be an ordinary one for a moment
             self._ledger.write(self._turns.new_turn(task, terms.conversation, stamp))
         origin = self._ledger.task(terms.parent).conversation if terms.parent else terms.origin
@@ -262,7 +264,7 @@ class Inbox:
         return self._ledger.write(
             Task(
                 key=task,
-                stamp=stamp,
+                stamp=listed_at,
                 author=me,
                 kind=kind,
                 payload=payload,

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import IntEnum
 from itertools import islice, takewhile
 from typing import NamedTuple
 
+from actonce.core.errors import ArchiveDamaged
 from actonce.core.events import Event
 from actonce.core.ownership import CLAIMS_OF_A_VIEW, Member
 from actonce.core.user_keys import owner_of
@@ -21,6 +23,7 @@ from actonce.mesh.membership import Membership
 from actonce.model.conversations import split_conversation
 from actonce.model.failures import is_hook
 from actonce.model.run import is_reminder
+from actonce.storage.archive_rows import conversation_link
 from actonce.storage.ledger import Ledger
 from actonce.storage.retention import to_stamp
 from actonce.tasks.readiness import Terms, failed_before, waits
@@ -142,6 +145,8 @@ class TurnQueues:
         self._reminders: dict[str, set[str]] = {}
         """Conversation -> its unfinished reminders."""
         self._resident_turns: dict[str, set[str]] = {}
+        self._newest: dict[str, int] = {}
+        """Conversation -> the highest stamp among the submissions of its resident turns."""
         self.resident: dict[str, str] = {}
         """Each turn in the state, finished or not -> its conversation."""
         self.moved: Event[[str]] = Event()
@@ -309,6 +314,14 @@ class TurnQueues:
             posts=len(self._ledger.state.effects_of(during)) if during else 0,
         )
 
+    def stamp_after_turns(self, conversation: str, stamp: int) -> int:
+        """Raise the stamp of a new turn above those of all known turns, since transcripts are sorted by it."""
+        newest = self._newest.get(conversation, 0)
+        with suppress(ArchiveDamaged):
+            row = next(self._ledger.archive.linked(conversation_link(conversation), reverse=True), None)
+            newest = max(newest, row.stamp if row is not None else 0)
+        return min(max(stamp, newest + 1), STAMP_MAX)
+
     def _addressee(self, conversation: str) -> str:
         """The turn that a new message may answer: the one that has asked last, or else the one that runs."""
         party = self.party(conversation)
@@ -327,6 +340,8 @@ class TurnQueues:
         is_news = task not in self.resident or self.place(task) is not None
         self.resident[task] = conversation
         self._resident_turns.setdefault(conversation, set()).add(task)
+        if state.task is not None and state.task.stamp > self._newest.get(conversation, 0):
+            self._newest[conversation] = state.task.stamp
         if state.done is not None and is_news:
             self._note_outcome(task, conversation, state)
         return moved + self._move(task, conversation, self._place_of(task, state) if state.done is None else None)
@@ -337,6 +352,7 @@ class TurnQueues:
         self._resident_turns[conversation].remove(task)
         if not self._resident_turns[conversation]:
             del self._resident_turns[conversation]
+            self._newest.pop(conversation, None)
         if self._ran_elsewhere.get(conversation) == task:
             del self._ran_elsewhere[conversation]
         return self._move(task, conversation, None)

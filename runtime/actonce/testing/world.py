@@ -144,7 +144,7 @@ class HarnessWorld(SimWorld):
         self._tick_s = tick_s
         self._polls: list[_Poll] = []
 
-    def wall(self) -> float:
+    def host_wall(self) -> float:
         return self._start_s + self.loop.time()
 
     def guard(self, call: Callable[[], None]) -> None:

@@ -302,7 +302,7 @@ def slot_by_own_clock(patch: pytest.MonkeyPatch) -> None:
 
 def own_clock_only(patch: pytest.MonkeyPatch) -> None:
     """What time it is, everybody knows alone."""
-    patch.setattr("actonce.features.sources.scheduler.mesh_wall", lambda world, membership: world.wall())
+    patch.setattr("actonce.features.sources.scheduler.mesh_wall", lambda world, membership: world.host_wall())
 
 
 def mark_ahead(patch: pytest.MonkeyPatch) -> None:

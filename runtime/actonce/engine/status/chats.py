@@ -14,7 +14,7 @@ from actonce.engine.status.steps import Steps
 from actonce.features.chats.questions import Question, Reply, notes_in, question_key, read_notes, wait_subject
 from actonce.features.conversations.messages import MESSAGE
 from actonce.features.conversations.taking import taker_of
-from actonce.features.replay.recorded import is_approval
+from actonce.features.replay.recorded import is_approval, moment_of
 from actonce.features.waits.signals import SIGNAL
 from actonce.model.conversations import split_conversation
 from actonce.model.run import is_reminder
@@ -192,7 +192,7 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
         pending = [question for question in pending if not question.signal]
     taker = taker_of(engine.ledger, task)
     host = taker or _asker_of(state)
-    earlier = read_notes(engine.ledger.view_of(host), host, Question, before=state.task.stamp) if host else []
+    earlier = _asked_before(engine.ledger.view_of(host), host, state) if host else []
     progress = _state(state if taker is None else engine.ledger.task(taker)) if said is None else "done"
     return ChatTurn(
         task=task,
@@ -202,7 +202,7 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
         payload=state.task.payload if was_said(state) else None,
         done=state.done,
         merged_into=host,
-        follows=max((question.number for _, question in earlier), default=0),
+        follows=max((question.number for question in earlier), default=0),
         pending=pending,
         asked=[question for _, question in asked],
         replies=dict(read_notes(view, task, Reply)),
@@ -212,6 +212,25 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
         steps=view.steps_of(task),
         signals=view.signals_of(task),
     )
+
+
+def _asked_before(view: State, host: str, message: TaskState) -> list[Question]:
+    """The questions that a turn had asked before a message that it has taken or consumed.
+
+    The sender's clock may be wrong, so the step that returned the message decides wherever it can.
+    """
+    assert message.turn is not None
+    steps = view.steps_of(host)
+    notes = (step for step in steps if read_note(step)[0] is Note.TOOK)
+    taken_at = [note.stamp for note in notes if message.turn.key in unpack_value(note.result)]
+    if taken_at or message.done is None:
+        earlier = [step for step in steps if step.stamp < min([message.turn.stamp, *taken_at])]
+    else:  # its outcome was written right after that step
+        done = message.done
+        moments = (moment_of(step) for step in steps if step.author == done.author and step.stamp < done.stamp)
+        consumed_at = max(moments, default=(0, 0))
+        earlier = [step for step in steps if moment_of(step) <= consumed_at]
+    return [question for _, question in notes_in(earlier, Question)]
 
 
 def _state(state: TaskState) -> TurnState:

@@ -57,7 +57,7 @@ def troubles(engine: Engine) -> Iterator[str]:
     yield from skipped(engine.ledger)
     yield from engine.services.endpoints.backing_off()
     yield from engine.services.endpoints.rejecting()
-    yield from clocks(engine.ledger, me=engine.me.name, wall=engine.world.wall())
+    yield from clocks(engine.ledger, me=engine.me.name, wall=engine.world.host_wall())
     yield from schedules(engine)
     yield from placements(engine.agent, engine.membership)
     yield from handlers(engine)

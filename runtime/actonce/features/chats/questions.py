@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 from collections.abc import Iterable
 from hashlib import blake2b
 from typing import TypeVar
@@ -93,9 +92,9 @@ def pack_note(noted: Question | Reply | Sent | Reason) -> bytes:
     return pack_value(msgspec.to_builtins(noted))
 
 
-def read_notes(view: State, task: str, kind: type[_Noted], *, before: float = math.inf) -> list[tuple[str, _Noted]]:
-    """A turn's questions or replies with their subjects, oldest first. `before` is a stamp."""
-    return notes_in((step for step in view.steps_of(task) if step.stamp < before), kind)
+def read_notes(view: State, task: str, kind: type[_Noted]) -> list[tuple[str, _Noted]]:
+    """A turn's questions or replies with their subjects, oldest first."""
+    return notes_in(view.steps_of(task), kind)
 
 
 def notes_in(recorded: Iterable[Step], kind: type[_Noted]) -> list[tuple[str, _Noted]]:

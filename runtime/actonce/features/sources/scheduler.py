@@ -263,11 +263,14 @@ class Scheduler:
 
 
 def mesh_wall(world: World, membership: Membership) -> float:
-    """Unix seconds: the median of our clock and those of the members that we hear from; of an even number the lower."""
+    """Unix seconds: the median of our clock and those of the members that we hear from; of an even number the lower.
+
+    A clock that was outvoted stays out, also while only two replicas are left.
+    """
     now = world.now()
     clocks = [world.wall()]
     for member in membership.view.members:
         peer = membership.peers.get(member.name)
-        if peer is not None and peer.member == member and peer.linked and peer.wall_s > 0:
+        if peer is not None and peer.member == member and peer.linked and peer.wall_s > 0 and not peer.has_wrong_clock:
             clocks.append(peer.wall_s + now - peer.wall_at)
     return sorted(clocks)[(len(clocks) - 1) // 2]

@@ -113,6 +113,7 @@ class SimWorld(Process):
         self.rng = rng
         self.process = ProcessId("simulated host", pid, pid)
         self.wall_offset_s = 0.0
+        self.wall_base: float | None = None
         self.skipped_s = 0.0
         """Idle time that the whole simulation has skipped. Only wall clocks show it."""
         self._disk = disk
@@ -134,6 +135,10 @@ class SimWorld(Process):
         return self.loop.time() * self.rate + BOOTED_S
 
     def wall(self) -> float:
+        base = self.wall_base
+        return self.host_wall() if base is None else base + self.now()
+
+    def host_wall(self) -> float:
         return EPOCH_S + self.loop.time() + self.wall_offset_s + self.skipped_s
 
     def new_id(self) -> str:
