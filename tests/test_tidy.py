@@ -77,6 +77,7 @@ VIRTUAL_TIME = (
     "tests/integrations/test_langgraph_changes.py",
     "tests/integrations/test_langgraph_crashes.py",
     "tests/simulation",
+    "tests/runtime/features/changes/test_arguments.py",
     "tests/runtime/testing",
 )
 

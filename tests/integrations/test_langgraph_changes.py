@@ -23,7 +23,9 @@ from langgraph.types import interrupt
 from tests.integrations.crashes import approver
 from tests.integrations.langgraph_apps import ACTIONS, Script, crash_everywhere, history, turn
 
+from actonce import Agent
 from actonce.integrations.langgraph import durable, effect, mutations
+from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
 
@@ -263,3 +265,21 @@ def test_middleware_keeps_its_changes_its_limit_and_the_usage():
 
     result, _, _, actions = crash_everywhere(handler)
     assert (result[:2], actions) == ([12, 9], ["buy"])
+
+
+PANEL = {}
+
+
+def test_an_exact_agent_keeps_changes_to_a_part_of_the_context_that_a_global_dict_holds_too():
+    graph = durable(chain(lambda state: get_runtime().context.items[0].items.append("tea")).compile())
+    agent = Agent("shop", replay="exact")
+
+    @agent.task("job", conversation=lambda payload: "ada")
+    async def job(ctx, payload):
+        basket = PANEL["ada"] = Basket()
+        await graph.ainvoke({"notes": []}, context=Basket([basket]))
+        await ctx.sleep("1h")
+        return basket.items
+
+    with Harness(agent, strict=True) as bot:
+        assert bot.submit("job").result(within="2h") == ["tea"]

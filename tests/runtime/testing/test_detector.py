@@ -32,6 +32,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from actonce import Agent, CallableSink
+from actonce.channels.merging import taking
 from actonce.testing import Harness
 
 HERE = Path(__file__)
@@ -174,6 +175,15 @@ def test_the_tasks_and_pool_threads_of_a_handler_are_watched(named):
         pool.submit(int).result()
         [text] = named(job_sync)
     assert place_of(job_sync, 1) in text
+
+
+def test_a_handler_that_a_channel_has_wrapped_is_watched(named):
+    async def job(ctx, message):
+        time.time()
+
+    agent = Agent("shop")
+    agent.task("job", conversation=lambda message: "ada")(taking(job, merge=1, interrupt=None))
+    assert len(named(agent, {})) == 1
 
 
 def test_a_comment_silences_a_line_or_all_that_it_calls(named):

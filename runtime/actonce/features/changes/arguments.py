@@ -109,7 +109,7 @@ class Arguments:
     ) -> None:
         self.before = before
         self.restored: list[object] = []
-        """The containers that `restore` has changed."""
+        """The containers that `restore` has changed, but for optional changes."""
         self._recorder = recorder
         self._name = name
         self._fn = fn
@@ -117,7 +117,8 @@ class Arguments:
         self._generators: list[object] = []
         if not before.layers.classes.isdisjoint(GENERATORS):
             found = (one for one in before.layers.seen.values() if type(one) in GENERATORS)
-            self._generators = [one for one in found if not before.is_shared(one)]
+            own = (one for one in found if not before.is_shared(one))
+            self._generators = [one for one in own if not self._is_optional(Change(one, "set"))]
 
     # A call that runs
 
@@ -166,8 +167,9 @@ class Arguments:
     def _is_optional(self, change: Change) -> bool:
         if self._recorder.is_exact:
             return self.before.is_registered(change)
-        is_in_self = self.before.layers.node(change.target).way()[0].key == SELF
-        return (is_in_self and not isinstance(self._fn, MethodType)) or self.before.is_optional(change)
+        root = self.before.layers.node(change.target).way()[0]
+        is_method = isinstance(self._fn, MethodType) or isinstance(root.value, GENERATORS)
+        return (root.key == SELF and not is_method) or self.before.is_optional(change)
 
     def _may_lose(self, change: Change) -> bool:
         """Without a generator, later steps would begin its items again."""
@@ -204,7 +206,7 @@ class Arguments:
             for change, is_fitting in self._load(unpack_value(packed)):
                 if is_fitting:
                     change.apply()
-                    self.restored.append(change.target)
+                    self.restored += [] if self._is_optional(change) else [change.target]
                 elif has_moved or self.before.layers.node(change.target).way()[0].key != SELF:
                     raise LookupError("they hold other values than before")
         except Unstorable as error:

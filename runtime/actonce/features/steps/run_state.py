@@ -60,7 +60,8 @@ class RunState:
     ) -> None:
         self._context = context
         self._mesh_version = mesh_version
-        self.watch = Watch(name, state, Shared(run, run.spec.handler, state), warn=warn, cure=cure)
+        shared = Shared(run, run.spec.handler, state)
+        self.watch = Watch(name, state, shared, warn=warn, cure=cure, is_exact=run.spec.is_exact)
         if (watching := detector.get()) is not None:
             watching.states.append(state)
         self._unconfirmed: list[Batch] = []

@@ -266,6 +266,32 @@ def test_a_change_to_a_list_or_a_callable_object_by_its_own_method_is_made_again
         kept_by_its_function(make_function, io.BytesIO, "exact")
 
 
+def test_a_generator_in_a_callable_object_fails_no_lenient_strict_test():
+    async def job(ctx, payload):
+        chat = Chat(said=[], replies=(reply for reply in "ab"))
+        for _ in range(2):
+            await ctx.step("say", chat, [1])
+
+    with Harness(release(job), strict=True) as bot:
+        assert bot.submit("job").state == "done"
+
+
+@pytest.mark.parametrize(("replay", "state"), [("lenient", "done"), ("exact", "failed")])
+def test_a_crash_between_parallel_calls_of_a_callable_object_stops_only_an_exact_task(replay, state):
+    class Model(Plain):
+        async def __call__(self, seconds):
+            self.calls += 1
+            await asyncio.sleep(seconds)
+
+    async def job(ctx, payload):
+        model = Model(calls=0)
+        await asyncio.gather(ctx.step("fast", model, 1), ctx.step("slow", model, 5))
+
+    with Harness(agent_of(job, replay)) as bot:
+        bot.crash(at="during step slow")
+        assert bot.submit("job").state == state
+
+
 @pytest.mark.parametrize("error", [None, ValueError()], ids=["result", "error"])
 def test_large_changes_survive_a_crash_at_every_point(error):
     async def attach(order):
