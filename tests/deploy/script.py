@@ -11,7 +11,7 @@ from tests.processes import WAIT_S
 DOCKER = """#!/bin/sh
 echo "$*" >&0
 read -r status output
-echo "$output"
+[ -z "$output" ] || echo "$output"
 exit "$status"
 """
 

@@ -77,7 +77,8 @@ class Stack(contextlib.ExitStack):
         environment = self._environment(name, image) | {"ACTONCE_AT": self.address(name)}
 
         def is_healthy():
-            return self.is_ready(name) and subprocess.call(command, env=environment, timeout=WAIT_S) == 0
+            options = {"env": environment, "stdout": subprocess.DEVNULL, "timeout": WAIT_S}
+            return self.is_ready(name) and subprocess.call(command, **options) == 0
 
         self.processes[name].until("health", is_healthy, WAIT_S)
 

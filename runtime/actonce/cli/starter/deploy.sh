@@ -1,5 +1,6 @@
 #!/bin/sh
 # Builds the image and starts everything. Where it runs already, one container is replaced at a time.
+# shellcheck disable=SC2086 # lists of replicas are split into words
 set -eu
 cd "$(dirname "$0")"
 

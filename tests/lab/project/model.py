@@ -1,0 +1,52 @@
+"""An OpenAI-compatible model that does what each request asks, and can be held until a fault has struck."""
+
+import itertools
+import json
+import threading
+import time
+from http.server import ThreadingHTTPServer
+
+from tests.deploy.model import Completion
+
+REMINDER_S = 4
+WORDS = 6
+WORD_S = 0.1
+
+
+class Model(ThreadingHTTPServer):
+    request_queue_size = 64
+
+    def __init__(self, address):
+        super().__init__((address, 0), Completion)
+        self.url = f"http://{address}:{self.server_port}/v1"
+        self.requests = {}
+        """By their messages."""
+        self._calls = itertools.count(1)
+
+    def __enter__(self):
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+        return self
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
+
+    def deltas(self, replica, messages):
+        request = self.requests[next(one["content"] for one in reversed(messages) if one["role"] == "user")]
+        request.replica = replica
+        if messages[-1]["role"] == "user":
+            request.pause_at("model")
+            yield {"tool_calls": [{"index": 0, "id": f"call_{next(self._calls)}", "function": tool_call(request)}]}
+            return
+        yield {"content": messages[-1]["content"]}
+        request.pause_at("answer")
+        for number in range(WORDS):
+            time.sleep(WORD_S)
+            yield {"content": f" word{number}"}
+        yield {"content": " Done."}
+
+
+def tool_call(request):
+    if request.item:
+        return {"name": "buy", "arguments": json.dumps({"item": request.item})}
+    return {"name": "remind", "arguments": json.dumps({"text": request.message, "in_seconds": REMINDER_S})}
