@@ -86,6 +86,18 @@ def test_a_new_prompt_and_price_ask_again(bot, model, load):
     assert model.counts()["model 1"] == 1
 
 
+@pytest.mark.parametrize("point", ["after step model", "after step model#2"])
+def test_a_new_prompt_does_not_stop_a_turn_whose_model_has_just_answered(bot, model, load, point):
+    model.script = after_calls(("buy", {"item": "coffee"}))
+    file = Path("app/bot.py")
+    file.write_text(file.read_text().replace("Answer briefly.", "Be kind."))
+    bot.deploy(load("app.bot").agent, at=point)
+    turn = send(bot, "one coffee")
+    turn.signal("approval", True)
+    assert turn.result().startswith("One coffee is ordered")
+    assert (len(bot.posts()), model.counts()) == (1, {"model 1": 1, "model 2": 1})
+
+
 def test_an_order_without_a_receipt_is_called_unconfirmed(load, model):
     def lose(body, key):
         raise ConnectionError("the shop has hung up")
