@@ -61,7 +61,7 @@ def plot_convergence(path: Path, sweeps: Mapping[str, Sequence[Mapping[str, Any]
     legend.append(Line2D([], [], color="k", marker=".", linestyle="", label="one heal"))
     counts = (0, 1.1 * max(1, *(row[key] for row in rows for key in ("tasks", "doubled", "delayed"))))
     doubled.set(title="Tasks doubled", ylabel=f"of {max(row['tasks'] for row in rows):,} tasks", ylim=counts)
-    delayed.set(title="Tasks delayed until the heal", ylim=counts)
+    delayed.set(title="Tasks delayed until the heal,\non at least one side", ylim=counts)
     heals.set(title="Time to converge, median", ylabel="ms from the heal to equal digests", ylim=(0, None))
     sizes = [row["replicas"] for row in next(iter(sweeps.values()))]
     for axes in (doubled, delayed, heals):
