@@ -183,7 +183,7 @@ def test_a_handler_that_a_channel_has_wrapped_is_watched(named):
 
     agent = Agent("shop")
     agent.task("job", conversation=lambda message: "ada")(taking(job, merge=1, interrupt=None))
-    assert len(named(agent, {})) == 1
+    assert len(named(agent, {"id": "1", "chat": "ada"})) == 1
 
 
 def test_a_comment_silences_a_line_or_all_that_it_calls(named):
