@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 from actonce.core.settings import LAN, Settings
 from actonce.core.values.payloads import pack_payload
+from actonce.core.world import nothing
 from actonce.engine.engine import Engine
 from actonce.lab.sim.cluster import Cluster, simulate
 from actonce.lab.sim.run import MakeAgent
@@ -41,6 +42,20 @@ class Lab(Cluster):
         make_agent = (lambda world, feed: agent) if isinstance(agent, Agent) else agent
         super().__init__(seed, names, make_agent, settings, roster, version)
         self.names = names
+        self._stubborn: set[str] = set()
+
+    def start(self, name: str, *, new: bool = False) -> Engine:
+        engine = super().start(name, new=new)
+        if name in self._stubborn:
+            engine.clock_vote.count = nothing
+        return engine
+
+    def force_skew(self, name: str, offset_s: float) -> None:
+        """As `skew`, but the replica keeps its wrong time, as where no majority of the clocks could outvote it."""
+        self.skew(name, offset_s)
+        self._stubborn.add(name)
+        if (engine := self.nodes[name].engine) is not None:
+            engine.clock_vote.count = nothing
 
     def launch(self, names: Sequence[str] | None = None) -> None:
         """Start these replicas, or all. The first makes the mesh."""

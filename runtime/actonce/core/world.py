@@ -164,7 +164,7 @@ class World(HandlerWorld, Protocol):
     """While the other replicas outvote the host's clock, `wall` is this plus `now`: see `mesh/clock_vote.py`."""
 
     def host_wall(self) -> float:
-        """Unix seconds by the host's clock, right or wrong. For stamps and heartbeats."""
+        """Unix seconds by the host's clock, right or wrong. For heartbeats and warnings."""
         ...
 
     @property

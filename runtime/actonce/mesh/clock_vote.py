@@ -1,8 +1,8 @@
 """Lets a majority of the replicas' clocks outvote a wrong one.
 
 A replica whose host's clock is outvoted takes the time of the others, for all that reads `World.wall`. It keeps that
-time by its steady clock while no majority is in reach. Heartbeats and stamps still show the host's clock, so the
-replicas never vote on a corrected time, and `status` goes on naming the wrong clock.
+time by its steady clock while no majority is in reach. Heartbeats still show the host's clock, so the replicas
+never vote on a corrected time, and `status` goes on naming the wrong clock.
 """
 
 from __future__ import annotations

@@ -194,7 +194,7 @@ class Ledger:
         above = max([floor.stamp for floor in floors]) if floors else 0
         if self.archive.head.has_erasures:
             above = max(above, self.archive.head.erased_until(self.name))
-        return self.clock.tick(self._world.host_wall(), above)
+        return self.clock.tick(self._world.wall(), above)
 
     def write(self, record: Record) -> int:
         """Add an entry of ours. Returns the clock that must be durable, or acknowledged, for it to be so.
@@ -562,7 +562,7 @@ class Ledger:
             if is_task_key(key) and (self.archive.head.has_erasures or has_stub(contents.records)):
                 self.eraser.screen_task(subject(key))
         keys += self.eraser.take_changed()
-        self.clock.observe(max((contents.newest for _, contents in parsed), default=0), self._world.host_wall())
+        self.clock.observe(max((contents.newest for _, contents in parsed), default=0), self._world.wall())
         self.archive.commit()
         self.archive.referenced.emit([digest for _, contents in parsed for digest in contents.blobs])
         self.changed.emit(self._with_loaded(keys))
@@ -612,7 +612,7 @@ class Ledger:
         """
         keys: dict[str, None] = {}
         progress: dict[str, None] = {}
-        wall = self._world.host_wall()
+        wall = self._world.wall()
         add = self.state.add
         newest = 0
         limit = self.clock.limit(wall)

@@ -190,7 +190,7 @@ async def taken_message_answers_no_question():
 
 async def stop_goes_ahead_of_the_queue(guard="available"):
     chat = Assistant(guard=guard)
-    chat.skew("c", -HOUR_S)
+    chat.force_skew("c", -HOUR_S)
     await chat.form(ranking="abc")
     await chat.say("a", 0, quiet=0.2, work_s=20.0)
     await chat.say("a", 1)

@@ -13,6 +13,7 @@ from actonce import Agent
 from actonce.engine.status.health import troubles
 from actonce.mesh.clock_vote import ClockVote
 from actonce.tasks.turn_queues import TurnQueues
+from actonce_crdt import stamp_wall_s
 
 HOUR_S = 3600
 WRONG = pytest.mark.parametrize(
@@ -153,8 +154,8 @@ def test_each_reply_stands_below_its_question(wrong, offset_s):
 
 def test_an_erasure_covers_the_turns_behind_a_wrong_clock_and_no_later_ones():
     async def scenario():
-        user = await start(c=HOUR_S)
-        await say(user, ["1", "2", "forget me"], "cab")
+        user = await start("ab", b=HOUR_S)
+        await say(user, ["1", "2", "forget me"], "baa")
         await asyncio.sleep(10)
         await say(user, "34", "ab")
         await assert_order(user, ["re: 3", "re: 4"])
@@ -162,10 +163,11 @@ def test_an_erasure_covers_the_turns_behind_a_wrong_clock_and_no_later_ones():
     run(scenario)
 
 
-def test_status_blames_only_the_wrong_clock_for_the_stamps_of_a_chat():
+@pytest.mark.parametrize("names", ["ac", "abc"])
+def test_status_names_the_wrong_clock_and_no_other(names):
     async def scenario():
-        user = await six_messages("abc", c=HOUR_S)
-        for name in "ab":
+        user = await six_messages(names, c=HOUR_S)
+        for name in names[:-1]:
             told = [fact.partition(".")[0] for fact in troubles(user.lab.engine(name))]
             assert told == ["stamps of c are 60 minutes ahead of the local clock"]
 
@@ -221,6 +223,17 @@ def test_a_token_counts_on_every_replica_wherever_it_was_minted(offset_s):
             user.at = minter
             await user.become_end_user(expires_in="10m")
             assert [(await user.request("GET /chat/reply/ada")).status for user.at in "abc"] == [200] * 3
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("offset_s", [HOUR_S, -HOUR_S])
+def test_the_stamps_of_an_outvoted_replica_agree_with_its_time(offset_s):
+    """Timeouts and retries compare the two."""
+
+    async def scenario():
+        lab = (await start(c=offset_s)).lab
+        assert stamp_wall_s(lab.engine("c").ledger.stamp()) == pytest.approx(lab.world("a").wall(), abs=1)
 
     run(scenario)
 

@@ -153,8 +153,8 @@ def _ranking(conversation, names):
 
 async def changing_replicas_with_wrong_clocks(make):
     chat = make()
-    chat.skew("a", HOUR_S)
-    chat.skew("c", -HOUR_S)
+    chat.force_skew("a", HOUR_S)
+    chat.force_skew("c", -HOUR_S)
     await chat.form()
     for number in range(7):
         await chat.say("abc"[number % 3], number, work_s=0.01 if number else 1.0)
@@ -184,7 +184,7 @@ async def repeat_of_a_turn_that_the_owner_has_not_read(make):
 
 async def submission_to_a_replica_that_is_catching_up(make):
     chat = make()
-    chat.skew("c", -HOUR_S)
+    chat.force_skew("c", -HOUR_S)
     await chat.form(ranking="abc")
     chat.kill("c")
     await chat.say("a", 0, work_s=2.0)
@@ -219,7 +219,7 @@ async def new_owner_joins_during_a_turn(make):
 async def dead_turn_is_retried_during_another(make):
     """The operator's clock is behind, so the retried turn has the lower position."""
     chat = make()
-    chat.skew("c", -HOUR_S)
+    chat.force_skew("c", -HOUR_S)
     await chat.form(ranking="abc")
     chat.broken_turns.add(0)
     await chat.say("a", 0)
@@ -234,7 +234,7 @@ async def dead_turn_is_retried_during_another(make):
 
 async def delegate_has_not_read_the_previous_outcome(make):
     chat = make(settings=replace(LAN, slots=1))
-    chat.skew("c", -HOUR_S)
+    chat.force_skew("c", -HOUR_S)
     await chat.form(ranking="abc")
     chat.broken_turns.add(0)
     await chat.say("a", 0)
@@ -268,7 +268,7 @@ async def owner_dies_with_a_claim_that_nobody_read(make):
 
 async def winning_outcome_arrives_after_the_next_turn(make):
     chat = make()
-    chat.skew("b", HOUR_S)
+    chat.force_skew("b", HOUR_S)
     await chat.form(ranking="abc")
     await chat.say("a", 0, work_s=0.3)
     for name in "ab":
@@ -377,8 +377,8 @@ async def _asked(chat, number):
 async def yes_is_queued_behind_the_turn_that_waits(make):
     """Turn 2 precedes the question, from a clock that is ahead. The answer precedes the wait, from one behind."""
     chat = make()
-    chat.skew("b", HOUR_S)
-    chat.skew("c", -HOUR_S)
+    chat.force_skew("b", HOUR_S)
+    chat.force_skew("c", -HOUR_S)
     await chat.form(ranking="abc")
     await chat.say("a", 0, work_s=0.5)
     await chat.say("a", 1, post=True, work_s=0.5, asks=2)

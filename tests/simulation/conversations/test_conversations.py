@@ -30,7 +30,7 @@ def test_after_a_partition_each_side_keeps_its_order_and_the_clocks_interleave_t
         await chat.form()
         chat.isolate("a")
         await chat.lapse(5.0)
-        chat.skew("a", ahead_s)
+        chat.force_skew("a", ahead_s)
         for number, name in enumerate("abab", 1):
             await chat.say(name, number)
             await chat.ended(number, name)

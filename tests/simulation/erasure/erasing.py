@@ -270,8 +270,8 @@ async def the_other_side_goes_on(**options):
 
 async def clocks_are_wrong(**options):
     lab = Assistant(**options)
-    lab.skew("b", 3600)
-    lab.skew("c", -3600)
+    lab.force_skew("b", 3600)
+    lab.force_skew("c", -3600)
     await lab.form()
     for eraser in lab.names:
         for name in lab.names:
@@ -297,7 +297,7 @@ async def under_faults(seed):
     rng = dice(seed, "erasure")
     guard = rng.choice(["available", "available", "majority", "fenced"])
     lab = Assistant(seed=seed, settings=rng.choice([LAN, EAGER_ARCHIVE]), guard=guard)
-    lab.skew(rng.choice("abc"), rng.choice([0, 0, 20, -20, 3600]))
+    lab.force_skew(rng.choice("abc"), rng.choice([0, 0, 20, -20, 3600]))
     await lab.form()
     if lab.roster:
         await lab.sure(lambda: all(engine.electorate.votes for engine in lab.live()))

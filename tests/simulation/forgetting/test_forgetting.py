@@ -308,7 +308,7 @@ def test_a_clock_that_is_behind_makes_no_task_late() -> None:
         await mesh.form()
         assert await has_floor(mesh)
         mesh.kill("c")
-        mesh.skew("c", -HOUR_S)
+        mesh.force_skew("c", -HOUR_S)
         mesh.start("c")
         assert await mesh.formed()
         with cut_off(mesh, "c"):
@@ -324,10 +324,10 @@ def test_a_clock_that_was_ahead_makes_no_task_late() -> None:
     async def scenario() -> None:
         mesh = Mesh(9, "a", settings=SOON)
         await mesh.form()
-        mesh.skew("a", HOUR_S)
+        mesh.force_skew("a", HOUR_S)
         mesh.restart("a")
         assert await has_floor(mesh, mesh.world("a").wall() - 2 * FORGET_AFTER_S)
-        mesh.skew("a", 0.0)
+        mesh.force_skew("a", 0.0)
         mesh.restart("a")
         mesh.ask("m")
         assert await mesh.until(lambda: "reply/m" in mesh.history.outcomes, 10.0)
@@ -339,7 +339,7 @@ def test_a_clock_that_is_ahead_forgets_nothing_for_those_who_are_cut_off() -> No
     async def scenario() -> None:
         mesh = Mesh(10, "ab", settings=SOON)
         await mesh.form()
-        mesh.skew("a", HOUR_S)
+        mesh.force_skew("a", HOUR_S)
         assert await has_floor(mesh)
         with cut_off(mesh, "a"):
             mesh.submit("b", "reply", "m", "m", delay=5.0)
@@ -359,7 +359,7 @@ def test_a_clock_that_is_behind_when_its_replica_starts_holds_no_floor_back() ->
         assert await has_floor(mesh)
         keeper = owner("floor", [engine.me for engine in mesh.live()], lambda member: True)
         assert keeper is not None
-        mesh.skew(keeper.name, -HOUR_S)
+        mesh.force_skew(keeper.name, -HOUR_S)
         engine = mesh.restart(keeper.name)
         assert await mesh.formed()
         await asyncio.sleep(0.2)

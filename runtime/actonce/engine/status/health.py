@@ -57,7 +57,7 @@ def troubles(engine: Engine) -> Iterator[str]:
     yield from skipped(engine.ledger)
     yield from engine.services.endpoints.backing_off()
     yield from engine.services.endpoints.rejecting()
-    yield from clocks(engine.ledger, me=engine.me.name, wall=engine.world.host_wall())
+    yield from clocks(engine)
     yield from schedules(engine)
     yield from placements(engine.agent, engine.membership)
     yield from handlers(engine)
@@ -232,13 +232,21 @@ def skipped(ledger: Ledger) -> Iterator[str]:
         )
 
 
-def clocks(ledger: Ledger, *, me: str, wall: float) -> Iterator[str]:
-    """Stamps from the future: one of two clocks is wrong. Safety does not depend on clocks."""
-    for author, stamp in sorted(ledger.drifted.items()):
-        ahead_s = stamp_wall_s(stamp) - wall
-        if ahead_s * 1000 <= ledger.clock.drift_max_ms:
+def clocks(engine: Engine) -> Iterator[str]:
+    """Stamps from the future: one of two clocks is wrong. Safety does not depend on clocks.
+
+    A clock that is outvoted shows only in the stamps of heartbeats.
+    """
+    world = engine.world
+    latest_s = {author: stamp_wall_s(stamp) for author, stamp in engine.ledger.drifted.items()}
+    for name, peer in engine.membership.peers.items():
+        if peer.linked and (peer.has_wrong_clock or world.wall_base is not None):
+            latest_s[name] = max(latest_s.get(name, 0.0), peer.wall_s)
+    for author, time_s in sorted(latest_s.items()):
+        ahead_s = time_s - world.host_wall()
+        if ahead_s * 1000 <= engine.ledger.clock.drift_max_ms:
             continue  # time has caught up with it
-        if author == me:
+        if author == engine.me.name:
             yield (
                 f"the local clock is {about(ahead_s)} behind the stamps in this replica's journal. Delays, "
                 "schedules and report times may be off. Correct the clock (NTP), unless it was ahead when they "

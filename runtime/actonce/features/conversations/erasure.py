@@ -265,7 +265,7 @@ class Erasures:
     def _stamp_above(self, until: int) -> int:
         """Also above all our earlier entries, even if our clock was set back since."""
         above = max(until, self._ledger.stamp(), self._latest_stamp(self._name))
-        return self._ledger.clock.tick(self._world.host_wall(), above)
+        return self._ledger.clock.tick(self._world.wall(), above)
 
     def _latest_stamp(self, name: str) -> int:
         return max(self._store.latest_stamp(name), self._ledger.drifted.get(name, 0))
