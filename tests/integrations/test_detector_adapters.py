@@ -72,6 +72,16 @@ def test_a_tool_that_changes_a_variable_outside_the_state_is_named(kit):
         strictly(job)
 
 
+def test_a_client_that_sets_up_its_database_is_not_named(tmp_path):
+    session = require("agents").SQLiteSession
+
+    async def job(ctx, payload):
+        session("ada", tmp_path / "chats.db").close()
+        return "opened"
+
+    assert strictly(job) == "opened"
+
+
 class State(TypedDict):
     stamps: list
 

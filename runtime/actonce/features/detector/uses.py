@@ -84,7 +84,7 @@ def _is_silent(place: Place) -> bool:
 
 def _is_for_app(use: Use, inner: list[Place], line: Place, subject: Any) -> bool:
     if use in (Use.NETWORK, Use.DATABASE):
-        return True
+        return not any(one.name == "__init__" for one in inner)  # a client's constructor opens its connection
     libraries = [one for one in inner if not one.is_in(*_SCHEDULERS)]
     if use in (Use.PROGRAM, Use.TEMPORARY):
         return all(one.is_in("subprocess", "os", "tempfile") for one in libraries)
