@@ -34,7 +34,7 @@ FAULTS = (
     (limited.window_one_tick_short, "", 1),
     (limited.estimate_given_back, "", 1),
     (limited.minted_on_join, "", 9),
-    (limited.jumps_believed, "budget", 5),
+    (limited.jumps_believed, "budget", 20),
     (limited.late_taken_for_fresh, "few", 10),
     (limited.used_too_early_after_a_crash, "one", 11),
     (planted_leases.given_unannounced, "leased", 1),
