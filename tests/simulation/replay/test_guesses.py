@@ -186,6 +186,26 @@ def test_a_deployed_text_with_the_same_numbers_is_taken_for_a_rewording(world, r
     assert replayed(job, replay, meanwhile=lambda bot: world.deploy(bot, text="refused")) == expected
 
 
+@outcomes(default="sent code-2", exact="sent code-2")
+def test_a_post_after_an_error_is_taken_for_the_apology_of_a_failed_attempt(world, replay, expected):
+    async def ship():
+        raise ConnectionError
+
+    async def job(ctx, payload):
+        try:
+            await ctx.step("ship", ship)
+        except ConnectionError:
+            code = world.fresh()
+            await ctx.post("out", f"Sorry. Here is a voucher: {code}")
+            if code == "code-1":
+                raise
+        return f"sent {code}"
+
+    with Harness(release(job, replay=replay)) as bot:
+        assert outcome_of(bot.submit("job")) == expected
+        assert bot.posts() == ["Sorry. Here is a voucher: code-1"]
+
+
 @outcomes(default="1.950.000", exact=STOPS)
 def test_an_amount_with_two_dots_is_taken_for_a_date_in_an_edited_post(replay, expected):
     async def old(ctx, payload):
