@@ -93,6 +93,20 @@ def test_a_number_below_100_is_not_taken_for_an_id(world, replay, expected):
     assert replayed(job, replay, [7, 8], lambda bot: world.done.append(7)) == expected
 
 
+@outcomes(default="mailed 8", exact=STOPS)
+def test_an_effect_for_another_small_id_in_a_while_loop_is_taken_for_the_same_call(world, replay, expected):
+    async def job(ctx, orders):
+        left = [one for one in orders if str(one) not in world.done][:1]
+        last = left[0]
+        while left:
+            await ctx.effect("mail", world.act, left.pop())
+        await ctx.sleep("1h")
+        return f"mailed {last}"
+
+    assert replayed(job, replay, [7, 8]) == expected
+    assert world.done == ["7"]
+
+
 LONG = ["x" * 80 + "a", "x" * 80 + "b"]
 
 
