@@ -538,7 +538,7 @@ class Membership:
         if self._keeps_out(peer):
             return False
         in_play = peer.member in self.in_play() and peer.member not in self._accused
-        is_awaited = in_play or suspicion.is_on_larger_side(peer, self.view.members)
+        is_awaited = in_play or suspicion.awaits_on_larger_side(peer, self.me, self.view.members)
         if not suspicion.may_return(self.settings, peer, now, is_awaited=is_awaited):
             return False
         archive = self.archive_state.provider

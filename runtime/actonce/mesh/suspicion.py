@@ -106,19 +106,19 @@ def removed(peer: Peer, active: float) -> None:
     peer.removals = 1 if active - peer.admitted >= STEADY_S else peer.removals + 1
 
 
-def is_on_larger_side(peer: Peer, members: frozenset[Member]) -> bool:
-    """Whether the peer's view has more members that ours lacks than ours has in all.
+def awaits_on_larger_side(peer: Peer, me: Member, members: frozenset[Member]) -> bool:
+    """Whether the peer has readmitted us, and its view has more members that ours lacks than ours has in all.
 
-    Then we were the ones cut off. Its side stops for our promise as soon as it readmits us, so we must not delay that.
+    Then we were the ones cut off. Its side has stopped for our promise, so we must not delay that.
     """
-    return peer.view is not None and len(peer.view.members - members) > len(members)
+    return peer.view is not None and me in peer.view.members and len(peer.view.members - members) > len(members)
 
 
 def may_return(settings: Settings, peer: Peer, now: float, *, is_awaited: bool) -> bool:
     """Whether a peer may be admitted: after one fast answer, or several in a row if it was removed before.
 
     A flapping peer needs more each time, unless it `is_awaited`: it has tasks that nobody else may run, or it
-    is about to wait for our promise. Work would then only wait longer.
+    waits for our promise. Work would then only wait longer.
     """
     if not peer.removals:
         return peer.round_trips >= 1 and now - peer.contact < settings.contact_window_s
