@@ -76,6 +76,7 @@ VIRTUAL_TIME = (
     "tests/integrations/test_state_",
     "tests/integrations/test_langgraph_changes.py",
     "tests/integrations/test_langgraph_crashes.py",
+    "tests/integrations/test_partitions.py",
     "tests/simulation",
     "tests/runtime/features/changes/test_arguments.py",
     "tests/runtime/testing",
