@@ -14,6 +14,7 @@ from tests.simulation.replay.deploying import deployed, release
 from tests.simulation.replay.outside import World, say_yes
 
 from actonce import TaskFailed
+from actonce.integrations.effects import effect
 from actonce.testing import Harness
 
 STOPS = "stops"
@@ -185,6 +186,22 @@ def test_equal_calls_in_a_parallel_loop_are_taken_for_a_heartbeat(world, replay,
     assert world.done == ["seat"] * 3
 
 
+@outcomes(default="sent code-2", exact="sent code-2")
+def test_a_marked_function_that_gets_a_run_context_is_taken_to_differ_only_in_that(world, replay, expected):
+    @effect
+    async def mail(code, config):
+        world.done.append(code)
+
+    async def job(ctx, payload):
+        code = world.fresh()
+        await mail(code, {"configurable": {}})
+        await ctx.sleep("1h")
+        return f"sent {code}"
+
+    assert replayed(job, replay) == expected
+    assert world.done == ["code-1"]
+
+
 # Whether a post still says the same
 
 
@@ -298,8 +315,8 @@ def test_an_action_is_taken_to_rely_only_on_numbers_that_it_holds(world, replay,
     assert approved(job, replay, lambda bot: world.deploy(bot, price=950)) == expected
 
 
-@outcomes(default="bob", exact="bob")
-def test_only_the_last_line_of_a_chats_text_is_taken_for_its_question(world, replay, expected):
+@outcomes(default="bob", exact=ASKS_AGAIN)
+def test_other_words_in_a_chats_text_are_taken_for_a_rewording(world, replay, expected):
     world.settings["text"] = "ann"
 
     async def job(ctx, message):
@@ -415,14 +432,14 @@ def test_a_private_attribute_that_cannot_be_stored_is_taken_for_a_cache(replay, 
     assert replayed(changing(Account, put_on_hold, lambda one: "held" if one._hold else "free"), replay) == expected
 
 
-@outcomes(default=1_000_000_005, exact=1_000_000_005)
+@outcomes(default=1_000_000_005, exact=STOPS)
 def test_a_number_of_ten_digits_is_taken_for_a_time_that_a_change_may_overwrite(world, replay, expected):
     job = changing(lambda: Account(world["price"]), Account.deposit, lambda account: account.balance)
     assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(price=1_000_000_000)) == STOPS
     assert replayed(job, replay, meanwhile=lambda bot: world.settings.update(price=2_000_000_000)) == expected
 
 
-@outcomes(default=700, exact=700)
+@outcomes(default=700, exact=STOPS)
 def test_a_methods_object_with_another_value_is_taken_to_be_shared(world, replay, expected):
     async def job(ctx, payload):
         account = Account(world["price"])

@@ -16,7 +16,7 @@ from typing import Any, Protocol
 
 from actonce.features.changes import version_4
 from actonce.features.changes.encoding import Unstorable
-from actonce.features.changes.marks import fits, is_made
+from actonce.features.changes.marks import exact_mark_of, fits, is_made, mark_of
 from actonce.features.changes.objects import COLLECTIONS, GENERATORS, Kind, is_inert, kind_of
 from actonce.features.changes.optional import dump_most, load_fitting
 from actonce.features.changes.sharing import Shared
@@ -150,8 +150,9 @@ class Arguments:
     def _dump(self, changes: list[Change]) -> dict[str, Any]:
         """Release 0.5.0 does not read "optional"."""
         required = list(filterfalse(self._is_optional, changes))
+        mark = exact_mark_of if self._recorder.is_exact else mark_of
         try:
-            text, reason = dump_most(self.before, required, self._may_lose)
+            text, reason = dump_most(self.before, required, self._may_lose, mark)
         except Unstorable as error:
             return self._lost(required, str(error))
         note = {"changes": _compressed(text)}
@@ -207,7 +208,9 @@ class Arguments:
                 if is_fitting:
                     change.apply()
                     self.restored += [] if self._is_optional(change) else [change.target]
-                elif has_moved or self.before.layers.node(change.target).way()[0].key != SELF:
+                elif (
+                    self._recorder.is_exact or has_moved or self.before.layers.node(change.target).way()[0].key != SELF
+                ):
                     raise LookupError("they hold other values than before")
         except Unstorable as error:
             return str(error)

@@ -23,11 +23,16 @@ def fits(before: Snapshot, change: Change) -> bool:
         return bool(min(len(old), len(target)) <= mark <= max(len(old), len(target)))
     if mark is None or action == "table" or isinstance(target, set):
         return True
-    return mark in (mark_of(old.get(key, ABSENT)), mark_of(_value_at(target, key)))
+    return mark in (exact_mark_of(old.get(key, ABSENT)), exact_mark_of(_value_at(target, key)))
 
 
 def mark_of(value: Any) -> int | None:
-    """Tells a value from another one. None for an object, and for what differs in every run."""
+    """As `exact_mark_of`, but None for a value that looks as if it differs in every run."""
+    return None if kind_of(value) is Kind.VALUE and _FRESH.search(_text_of(value)) else exact_mark_of(value)
+
+
+def exact_mark_of(value: Any) -> int | None:
+    """Tells a value from another one. None for an object."""
     kind = kind_of(value)
     if kind in COLLECTIONS:
         return len(value)
@@ -35,8 +40,11 @@ def mark_of(value: Any) -> int | None:
         return -1
     if kind is not Kind.VALUE:
         return None
-    text = hex(value) if type(value) is int and value.bit_length() > 64 else str(value)
-    return None if _FRESH.search(text) else zlib.crc32(text.encode(errors="replace"))
+    return zlib.crc32(_text_of(value).encode(errors="replace"))
+
+
+def _text_of(value: Any) -> str:
+    return hex(value) if type(value) is int and value.bit_length() > 64 else str(value)
 
 
 def _value_at(target: Any, key: Any) -> Any:

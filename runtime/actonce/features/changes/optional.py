@@ -11,7 +11,10 @@ from actonce.features.changes.snapshots import Change, Snapshot
 
 
 def dump_most(
-    before: Snapshot, changes: list[Change], may_lose: Callable[[Change], bool] = lambda change: True
+    before: Snapshot,
+    changes: list[Change],
+    may_lose: Callable[[Change], bool] = lambda change: True,
+    mark: Callable[[object], int | None] = mark_of,
 ) -> tuple[str, str]:
     """The text of the changes that can be stored, and why others are left out, or "".
 
@@ -19,13 +22,13 @@ def dump_most(
         Unstorable: one is not stored, and may not be lost.
     """
     try:
-        return before.dump(changes, mark_of), ""
+        return before.dump(changes, mark), ""
     except Unstorable as error:
         reason = str(error)
     with suppress(Unstorable):
         kept = [one for one in changes if not may_lose(one) or before.can_store(one.value)]
-        return before.dump(kept, mark_of), reason
-    return before.dump([one for one in changes if not may_lose(one)], mark_of), reason
+        return before.dump(kept, mark), reason
+    return before.dump([one for one in changes if not may_lose(one)], mark), reason
 
 
 def load_fitting(before: Snapshot, text: str) -> list[Change]:

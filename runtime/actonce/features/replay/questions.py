@@ -5,6 +5,7 @@ After a deploy, a changed approval is judged when its answer is there: a no stan
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
@@ -24,6 +25,7 @@ VOID_VERSION = 5
 VALUE_CHARS_MIN = 3
 """A shorter value may equal a day or an hour by chance."""
 SHOWN_CHARS_MAX = 1000
+_WORD = re.compile(r"\w+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,13 +259,14 @@ class Questions:
         return ""
 
     def says_more(self, label: str, said: str, current: str) -> bool:
-        """Whether the text that a chat streams before an approval has a new figure; in an exact agent, a new last line.
+        """Whether the text that a chat streams before an approval has a new figure; in an exact agent, a new word.
 
         A rerun lacks what finished steps have said, so text that is missing does not count.
         """
         wait = self._approvals[label].wait
-        is_new_line = self._is_exact(wait.record) and current.rstrip().rpartition("\n")[2] not in said
-        return bool(self._new_figures(wait, said, current)) or (is_new_line and not wait.event)
+        is_new_line = not wait.event and current.rstrip().rpartition("\n")[2] not in said
+        is_reworded = is_new_line or not set(_WORD.findall(current)) <= set(_WORD.findall(said))
+        return bool(self._new_figures(wait, said, current)) or (is_reworded and self._is_exact(wait.record))
 
     def _new_figures(self, wait: Operation, sent: str, current: str) -> list[str] | None:
         assert wait.record is not None
