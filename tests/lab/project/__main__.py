@@ -25,7 +25,7 @@ from tests.lab.project.trial import Trial
 from tests.ui.conftest import NO_BACKGROUND_NETWORKING
 
 NOT_RUN = 75
-SHORT = (Trial.cut_until_answered, Trial.mute, Trial.kill, Trial.outage)
+SHORT = (Trial.cut, Trial.cut_until_answered, Trial.kill, Trial.outage)
 FULL = (
     *(Trial.cut, Trial.mute, Trial.cut, Trial.kill, Trial.deafen, Trial.flap, Trial.long_cut, Trial.cut),
     *(Trial.kill_shop, Trial.unplug, Trial.deploy, Trial.cut, Trial.kill, Trial.flap, Trial.cut, Trial.outage),
@@ -42,19 +42,7 @@ async def run(site, model, plan, tabs, seed):
         trial = Trial(site, model, browser, seed)
         for _ in range(tabs):
             await trial.admit()
-        try:
-            for fault in plan:
-                await fault(trial)
-                await site.until_whole()
-                if trial.faults:
-                    break
-            await trial.judge()
-        except TimeoutError:
-            for visitor in trial.visitors:
-                request = visitor.requests[-1]
-                if not visitor.shown.has_finished(request):
-                    visitor.note([f"{request.message} ({request.wish} at {request.aim}) hangs: {visitor.shown}"])
-            trial.visitors[0].note(["a wait did not end"])
+        await trial.run(plan)
         await browser.close()
     return trial
 

@@ -5,7 +5,7 @@ import itertools
 import random
 import signal
 import time
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from tests.deploy.stack import REPLICAS
 from tests.lab.project import verdict
@@ -52,6 +52,16 @@ class Trial:
     @property
     def faults(self):
         return [fault for visitor in self.visitors for fault in visitor.faults]
+
+    async def run(self, plan):
+        """Strike with each of these methods, and judge. It ends early if a page shows something wrong."""
+        playing = asyncio.create_task(self._play(plan))
+        await until(lambda: playing.done() or self.faults)
+        playing.cancel()
+        with suppress(asyncio.CancelledError):
+            await playing
+        if self.faults:
+            await self._let_doubles_show()
 
     async def admit(self):
         """Open the page for one more visitor."""
@@ -198,6 +208,25 @@ class Trial:
             self.notices[fault] = None
         slowest = max(requests, key=lambda request: request.pause_s)
         print(f"{fault:22} {victim}  longest pause {slowest.pause_s:5.2f} s ({slowest.wish} at {slowest.aim})")
+
+    async def _play(self, plan):
+        try:
+            for fault in plan:
+                await fault(self)
+                await self._site.until_whole()
+            await self.judge()
+        except TimeoutError:
+            last = [(visitor, visitor.requests[-1]) for visitor in self.visitors if visitor.requests]
+            hung = [f"{one}: {visitor.shown}" for visitor, one in last if not visitor.shown.has_finished(one)]
+            self.visitors[0].note([f"a wait did not end under {self.requests[-1].fault}", *hung])
+
+    async def _let_doubles_show(self):
+        """Let both sides of a cut finish. A page shows what they have both done only after the heal."""
+        for request in self.requests:
+            request.may_go_on.set()
+        await asyncio.sleep(SHORT_CUT_S)
+        self._wire.heal()
+        await asyncio.sleep(2 * REMINDER_S)
 
     def _new_request(self, wish, aim, fault):
         request = Request(len(self.requests) + 1, wish, aim, fault)
