@@ -78,7 +78,7 @@ class Socket(asyncio.Transport):
     """A TCP connection in memory."""
 
     def __init__(self, protocol):
-        options = SimpleNamespace(setsockopt=lambda *option: None)
+        options = SimpleNamespace(setsockopt=lambda *option: None, getsockopt=lambda level, option, size: bytes(size))
         super().__init__({"peername": ("127.0.0.1", 1), "socket": options})
         self.protocol = protocol
         self.written = bytearray()
