@@ -43,6 +43,15 @@ def pytest_xdist_auto_num_workers() -> Generator[None, int, int]:
     return (yield) + 1
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    """Drop the logs of tests that pass. Actonce's plugin would list the mistakes that they make on purpose."""
+    report = yield
+    if report.passed:
+        report.sections = [section for section in report.sections if not section[0].startswith("Captured log")]
+    return report
+
+
 def pytest_report_header(config: pytest.Config) -> list[str]:
     if config.option.markexpr or config.option.seeds:
         return []
