@@ -359,6 +359,8 @@ class Cluster:
         self.history.sometimes["time skips"] += 1
         for world in self._worlds:
             world.skipped_s = self.skipped_s
+            if world.wall_base is not None:  # an outvoted replica would have counted that time too
+                world.wall_base += seconds
 
     def count(self, name: str) -> None:
         """Add up the rare branches that the present process of a replica went through."""
