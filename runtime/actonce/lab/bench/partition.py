@@ -168,6 +168,7 @@ class Partition:
         pool.network.cut(drop=setup.drop)
         await asyncio.sleep(max(setup.partition_s - REST_S, setup.partition_s / 2))
         await pool.all("rest")
+        await self._diverge()
         if setup.entries:
             sides = (pool.workers[0], pool.workers[-1])
             tasks = setup.entries // ENTRIES_A_TASK
@@ -179,6 +180,14 @@ class Partition:
         self._knowing.update(set().union(*states[:-1]))
         self._knowing.update(set(states[-1]))
         return states
+
+    async def _diverge(self) -> None:
+        """Leave something to heal, even if a short cut has held only the acknowledgement that each load waited for."""
+        pool = self._crew
+        if len({one["digest"] for one in await pool.all("facts")}) == 1:
+            await self._start_load("d")
+            await pool.until_facts("differ", lambda facts: len({one["digest"] for one in facts}) > 1, HEAL_S)
+            await pool.all("rest")
 
     async def _missing(self) -> Missing:
         documents = []
