@@ -11,7 +11,7 @@ import anyio
 
 from actonce import ConfigError, Context, Duration, Step, current_context
 from actonce.integrations.approvals import ApprovalRequest, Approver, ask
-from actonce.integrations.openai_agents.events import TEXT_CHARS_MAX
+from actonce.integrations.events import approval_event, emit
 from actonce.integrations.openai_agents.scopes import digest
 
 _USABLE_ID = re.compile(r"[\w-]{1,64}", re.ASCII)
@@ -68,10 +68,8 @@ async def _recorded_call(signal: str, call: str) -> str:
 async def decide(result: Any, approve: Approver, *, signals: Signals, run: str) -> Any:
     """The `RunState` of an interrupted run, with every request approved or rejected."""
     requests = [await _request(item, signals, run) for item in result.interruptions]
-    context = current_context()
-    if context is not None:
-        for request in requests:
-            context.emit(_event(request))
+    for request in requests:
+        emit(approval_event(request.signal, request.item.call_id, request.tool, request.arguments))
     state = result.to_state()
     for request in requests:
         answer = await ask(approve, request)
@@ -87,16 +85,3 @@ async def _request(item: Any, signals: Signals, run: str) -> ApprovalRequest:
     name = call_id if _USABLE_ID.fullmatch(call_id) else digest(call_id)
     signal = await signals.take(f"approval:{name}", digest(run, item.name, item.arguments))
     return ApprovalRequest(tool=item.name or "", arguments=item.arguments or "", signal=signal, item=item)
-
-
-def _event(request: ApprovalRequest) -> dict[str, object]:
-    event: dict[str, object] = {
-        "type": "approval",
-        "signal": request.signal,
-        "id": request.item.call_id,
-        "name": request.tool,
-        "arguments": request.arguments[:TEXT_CHARS_MAX],
-    }
-    if len(request.arguments) > TEXT_CHARS_MAX:
-        event["truncated"] = True
-    return event

@@ -4,21 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from actonce import Context
 from actonce.integrations.openai_agents.stream_records import TEXT_DELTA
-
-TEXT_CHARS_MAX = 60_000
-"""Keeps an event below its limit of 256 KiB, at four bytes a character."""
-
-
-def emit(context: Context, value: object) -> None:
-    """Emit a value. A long delta goes in pieces: some servers send a whole answer as one."""
-    match value:
-        case {"type": "delta", "text": str(text), **rest} if len(text) > TEXT_CHARS_MAX:
-            for start in range(0, len(text), TEXT_CHARS_MAX):
-                context.emit({"type": "delta", "text": text[start : start + TEXT_CHARS_MAX], **rest})
-        case _:
-            context.emit(value)
 
 
 def default_event(event: Any) -> dict[str, Any] | None:

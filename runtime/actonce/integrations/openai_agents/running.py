@@ -14,10 +14,11 @@ from agents import Runner
 
 from actonce import ConfigError, Context, SyncContext, current_context
 from actonce.integrations.approvals import Approver
+from actonce.integrations.events import emit
 from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.openai_agents.approvals import Signals, decide, wait_for_approval
 from actonce.integrations.openai_agents.errors import control_error
-from actonce.integrations.openai_agents.events import default_event, emit
+from actonce.integrations.openai_agents.events import default_event
 from actonce.integrations.openai_agents.scopes import Keys, Scope, current_scope, digest, entered, numbered
 from actonce.integrations.openai_agents.seams import connect
 from actonce.integrations.twins import Twins, traits_of
@@ -280,7 +281,7 @@ class _Request:
         convert = self.stream if callable(self.stream) else default_event
         value = convert(event) if self.stream else None
         if value is not None and scope is not None:
-            emit(scope.context, value)
+            emit(value)
 
     async def _resumption(self, scope: Scope | None) -> Any:
         """The `RunState` after a round of approvals; None if the run is over."""

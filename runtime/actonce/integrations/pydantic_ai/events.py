@@ -16,10 +16,7 @@ from pydantic_ai import (
     ToolCallPart,
 )
 
-from actonce import current_context
-
-TEXT_CHARS_MAX = 60_000
-"""Keeps an event below its limit of 256 KiB, at four bytes a character."""
+from actonce.integrations.events import approval_event, bounded, emit, tool_call_event, tool_result_event
 
 EventHandler = Callable[[RunContext[Any], AsyncIterable[AgentStreamEvent]], Awaitable[None]]
 
@@ -39,9 +36,8 @@ def emitting_deltas(handler: EventHandler | None) -> EventHandler:
 
 async def _tap(stream: AsyncIterable[AgentStreamEvent]) -> AsyncIterator[AgentStreamEvent]:
     async for event in stream:
-        text = _new_text(event)
-        for start in range(0, len(text), TEXT_CHARS_MAX):
-            _emit({"type": "delta", "text": text[start : start + TEXT_CHARS_MAX]})
+        if text := _new_text(event):
+            emit({"type": "delta", "text": text})
         yield event
 
 
@@ -56,33 +52,19 @@ def _new_text(event: AgentStreamEvent) -> str:
 def emit_response(response: ModelResponse) -> None:
     """The whole text of a response. A replay on another replica has no deltas, and emits only this."""
     if response.text:
-        _emit({"type": "message", **_bounded("text", response.text)})
+        emit({"type": "message", **bounded("text", response.text)})
 
 
 def emit_tool_call(call: ToolCallPart) -> None:
     """A tool begins to execute."""
-    _emit({"type": "tool_call", **_describe(call)})
+    emit(tool_call_event(call.tool_call_id, call.tool_name, call.args_as_json_str()))
 
 
 def emit_tool_result(call: ToolCallPart) -> None:
     """A tool has returned."""
-    _emit({"type": "tool_result", "id": call.tool_call_id, "name": call.tool_name})
+    emit(tool_result_event(call.tool_call_id, call.tool_name))
 
 
 def emit_approval(call: ToolCallPart, signal: str) -> None:
     """The run waits for this signal."""
-    _emit({"type": "approval", "signal": signal, **_describe(call)})
-
-
-def _describe(call: ToolCallPart) -> dict[str, object]:
-    return {"id": call.tool_call_id, "name": call.tool_name, **_bounded("arguments", call.args_as_json_str())}
-
-
-def _bounded(field: str, text: str) -> dict[str, object]:
-    return {field: text} if len(text) <= TEXT_CHARS_MAX else {field: text[:TEXT_CHARS_MAX], "truncated": True}
-
-
-def _emit(event: dict[str, object]) -> None:
-    context = current_context()
-    if context is not None:
-        context.emit(event)
+    emit(approval_event(signal, call.tool_call_id, call.tool_name, call.args_as_json_str()))
