@@ -7,6 +7,7 @@ by its number, and from its first message on by a mark, which tells apart two me
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, replace
 
 from nats.js import JetStreamContext
@@ -80,7 +81,7 @@ class Partitions:
                 subject_transform=transform,
                 storage=StorageType.FILE,
                 discard=DiscardPolicy.NEW,
-                max_age=keep_s,
+                max_age=keep_s if keep_s != math.inf else None,
                 duplicate_window=min(DUPLICATE_WINDOW_S, keep_s),
             )
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from datetime import tzinfo
@@ -148,6 +149,15 @@ _RECLAIM_SPEC = TaskSpec(
 )
 
 
+def _parse_retention_s(retention: Duration | None) -> float | None:
+    if retention == "forever":
+        return math.inf
+    try:
+        return None if retention is None else parse_duration_s(retention)
+    except ConfigError as error:
+        raise ConfigError(f"{error}; for no limit, write retention='forever'") from None
+
+
 def _check_guard(guard: object) -> None:
     if guard not in GUARDS:
         raise ConfigError(f"guard={guard!r}: use {' or '.join(map(repr, GUARDS))}")
@@ -264,7 +274,9 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 "fenced": only the side to which the lock service gave the task acts (`Agent.lock`); the other waits.
                 By default it is the agent's guard, which is "available" unless `Agent(name, guard=...)` names another.
             retention: how long a task's outcome and key are kept, such as "1h" or "30d"; 7 days by default. Submitting
-                the key again within that time returns that outcome; later it creates a new task.
+                the key again within that time returns that outcome; later it creates a new task. "forever" keeps them
+                until an erasure, as the turns and reminders of a lasting chat need. An agent with such a kind also
+                keeps the tasks of kinds that it no longer declares.
             conversation: a function from the payload to a key: text, an integer or a UUID. Tasks with the same key are
                 the turns of one conversation. They run one at a time, in order, and share `ctx.conversation`. The
                 function runs where the task is submitted, and must not block.
@@ -285,7 +297,6 @@ class Agent(SourceDeclarations, MergeDeclarations):
             concurrency = Concurrency(concurrency)
         if placement == "local" and (conversation is not None or conversation_idle is not None):
             raise ConfigError(f"{kind!r} has placement='local', and {NOT_LOCAL}")
-        retention_s = None if retention is None else parse_duration_s(retention)
         return self._task(
             kind=kind,
             retries=retries,
@@ -297,7 +308,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             guard=guard,
             executor=executor,
             example=example,
-            retention_s=retention_s,
+            retention_s=_parse_retention_s(retention),
             conversation=conversation,
             conversation_idle_s=None if conversation_idle is None else parse_duration_s(conversation_idle),
             interrupt=interrupt,
@@ -520,6 +531,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         stop_on_close: bool | None = None,
         show_errors: bool = False,
         pass_file_urls: bool = False,
+        manage: bool = False,
     ) -> None:
         """Serve `kind` as a chat on every replica: to OpenAI's, AG-UI's and Vercel's clients, and with a transcript.
 
@@ -542,6 +554,8 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 and the scope `chat` never do.
             pass_file_urls: whether "messages" has the address of a file, such as a PDF, as its `file_data`, for a
                 provider that fetches it. By default a line of text names the address.
+            manage: whether a user token, or a backend on a user's behalf, may rename and delete that user's chats.
+                Deleting a chat erases it.
         """
         check_name("a kind of task", kind)
         if kind in self.chats:
@@ -559,6 +573,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             stop_on_close=stop_on_close,
             show_errors=show_errors,
             pass_file_urls=pass_file_urls,
+            manage=manage,
         )
 
     def sink(self, name: str, sink: Sink) -> Sink:

@@ -30,6 +30,7 @@ class ChatSpec:
     stop_on_close: bool | None = None
     show_errors: bool = False
     pass_file_urls: bool = False
+    manage: bool = False
 
     def __post_init__(self) -> None:
         _check_function("payload", self.payload, "conversation", "text")
@@ -48,6 +49,8 @@ class ChatSpec:
             raise ConfigError(f"show_errors={self.show_errors!r}: use True or False")
         if not isinstance(self.pass_file_urls, bool):
             raise ConfigError(f"pass_file_urls={self.pass_file_urls!r}: use True or False")
+        if not isinstance(self.manage, bool):
+            raise ConfigError(f"manage={self.manage!r}: use True or False")
 
 
 def _check_header(header: object) -> None:

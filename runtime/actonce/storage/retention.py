@@ -36,6 +36,9 @@ class Retention:
         self._settings = rules.settings
         self._agent = rules.agent
         self._state = state
+        keeps_any = any(spec.retention_s == math.inf for spec in rules.agent.tasks.values())
+        self._undeclared_s = math.inf if keeps_any else None
+        """A kind that was renamed or removed may have been kept forever, and nothing stored says so."""
 
     @property
     def horizon(self) -> int:
@@ -45,7 +48,7 @@ class Retention:
     def of_kind(self, kind: str) -> int:
         """How long after its last entry a task of this kind is kept, as a difference of stamps."""
         spec = self._agent.tasks.get(kind)
-        kept_s = spec.retention_s if spec is not None else None
+        kept_s = spec.retention_s if spec is not None else self._undeclared_s
         kept_s = self._settings.retention_s if kept_s is None else kept_s
         return to_stamp(kept_s) if kept_s != math.inf else FOREVER
 
