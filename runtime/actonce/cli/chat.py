@@ -218,6 +218,7 @@ def _is_listening(address: Address) -> bool:
 def _tool_line(event: Row) -> str:
     name = event.get("name", "a tool")
     is_call = event["type"] == "tool_call"
-    text = f"calls {name} {event.get('arguments', '')}" if is_call else f"{name} returns {event.get('result', '')}"
+    outcome = "fails" if event.get("failed") else "returns"
+    text = f"calls {name} {event.get('arguments', '')}" if is_call else f"{name} {outcome} {event.get('result', '')}"
     text = " ".join(text.split())
     return f"[{text[:TOOL_CHARS_MAX]}{'...' * (len(text) > TOOL_CHARS_MAX)}]"

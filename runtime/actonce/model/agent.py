@@ -532,6 +532,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         show_errors: bool = False,
         pass_file_urls: bool = False,
         manage: bool = False,
+        show_reasoning: bool = False,
     ) -> None:
         """Serve `kind` as a chat on every replica: to OpenAI's, AG-UI's and Vercel's clients, and with a transcript.
 
@@ -555,6 +556,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             pass_file_urls: whether "messages" has the address of a file, such as a PDF, as its `file_data`, for a
                 provider that fetches it. By default a line of text names the address.
             manage: whether a user token, or a backend on a user's behalf, may rename and delete that user's chats.
+            show_reasoning: whether users see the events ``{"type": "reasoning", "text": delta}``.
                 Deleting a chat erases it.
         """
         check_name("a kind of task", kind)
@@ -574,6 +576,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             show_errors=show_errors,
             pass_file_urls=pass_file_urls,
             manage=manage,
+            show_reasoning=show_reasoning,
         )
 
     def sink(self, name: str, sink: Sink) -> Sink:

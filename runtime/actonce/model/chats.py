@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from typing import Any, Literal
 
 from actonce.core.errors import ConfigError
@@ -31,6 +31,7 @@ class ChatSpec:
     show_errors: bool = False
     pass_file_urls: bool = False
     manage: bool = False
+    show_reasoning: bool = False
 
     def __post_init__(self) -> None:
         _check_function("payload", self.payload, "conversation", "text")
@@ -45,12 +46,9 @@ class ChatSpec:
             raise ConfigError("history='client' needs the default payload, for its 'messages': drop payload= and text=")
         if not isinstance(self.stop_on_close, bool | None):
             raise ConfigError(f"stop_on_close={self.stop_on_close!r}: use True, False or None")
-        if not isinstance(self.show_errors, bool):
-            raise ConfigError(f"show_errors={self.show_errors!r}: use True or False")
-        if not isinstance(self.pass_file_urls, bool):
-            raise ConfigError(f"pass_file_urls={self.pass_file_urls!r}: use True or False")
-        if not isinstance(self.manage, bool):
-            raise ConfigError(f"manage={self.manage!r}: use True or False")
+        for option in fields(self):
+            if option.default is False and not isinstance(value := getattr(self, option.name), bool):
+                raise ConfigError(f"{option.name}={value!r}: use True or False")
 
 
 def _check_header(header: object) -> None:

@@ -1,7 +1,7 @@
 """A stand-in for the chat of Vercel's AI SDK. `tests/integrations/test_reopened_chats.py` has the real one."""
 
 from copy import deepcopy
-from itertools import count
+from itertools import count, takewhile
 
 from tests.simulation.chats.chatting import read_events
 
@@ -73,12 +73,14 @@ class Page:
         call = next((one for one in reversed(parts) if one.get("toolCallId", 0) == chunk.get("toolCallId")), None)
         if kind == "start-step":
             parts.append({"type": "step-start"})
-        elif kind == "text-start":
-            parts.append({"type": "text", "text": "", "state": "done"})
-        elif kind == "text-delta":
+        elif kind in ("text-start", "reasoning-start"):
+            parts.append({"type": kind.removesuffix("-start"), "text": "", "state": "done"})
+        elif kind in ("text-delta", "reasoning-delta"):
             parts[-1]["text"] += chunk["delta"]
         elif kind == "tool-input-available":
-            parts.append({"type": f"tool-{chunk.pop('toolName')}", "state": "input-available", **chunk})
+            if call not in takewhile(lambda part: part["type"] != "step-start", reversed(parts)):
+                parts.append(call := {})
+            call |= {"type": f"tool-{chunk.pop('toolName')}", "state": "input-available", **chunk}
         elif kind == "tool-approval-request":
             call |= {"state": "approval-requested", "approval": {"id": chunk["approvalId"]}}
         elif kind.startswith("tool-output-"):

@@ -108,6 +108,8 @@ class Asking:
             announced = self._take_announced(spec.name) if self._chat.approvals else {}
             if spec.source == SIGNAL and not (self._chat.approvals and (announced or is_approval(spec.name))):
                 return spec
+            if "name" in announced and "id" not in announced:
+                announced["id"] = self._passage.call_of(announced)
             self._keep(self._passage.before_question())
             self._count += 1
             self.numbers[spec.name] = self._count

@@ -31,6 +31,9 @@ def read_event(chat: ChatSpec, emitted: object) -> ChatEvent | None:
             return wait_marker(number)
     if chat.event is not None:
         emitted = call_payload_function("event", chat.kind, chat.event, emitted)
+    match emitted:
+        case {"type": "reasoning", "text": str(text)} if chat.show_reasoning and text:
+            return {"type": "reasoning", "text": text}
     return _standard_form(emitted)
 
 
@@ -46,7 +49,8 @@ def _standard_form(emitted: object) -> ChatEvent | None:
         case {"type": "message", "text": str(text), **rest} if not rest.get("truncated"):
             return {"type": "message", "text": text}
         case {"type": "tool_call" | "tool_result" as kind, **rest}:
-            return {"type": kind, **_texts(rest, "id", "name", "arguments", "result")}
+            failure = {"failed": True} if kind == "tool_result" and rest.get("failed") is True else {}
+            return {"type": kind, **_texts(rest, "id", "name", "arguments", "result"), **failure}
         case {"type": "approval", **rest}:
             given = _texts(rest, "signal", "question", "id", "name", "arguments")
             return {"type": "approval", "signal": "approval", **given}
@@ -64,6 +68,11 @@ def _texts(fields: dict[Any, Any], *names: str) -> dict[str, str]:
 def as_text(value: object) -> str:
     """Text as it is, and any other value as JSON."""
     return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, default=json_default)
+
+
+def tool_error(result: str | None) -> str:
+    """The text that stands for a failed tool. Its start tells a page that it is no closed approval."""
+    return f"the tool has failed: {result}" if result else "the tool has failed"
 
 
 def well_formed(text: str) -> str:
@@ -101,8 +110,15 @@ class Draft:
         self._deltas[:] = ["".join(self._deltas)]
         return PARAGRAPH.join(filter(None, (self._ended, *self._deltas)))
 
+    @property
+    def ended_chars(self) -> int:
+        """The length of the text before the open paragraph."""
+        return len(self._ended)
+
     def add(self, event: ChatEvent) -> None:
         """A "message" replaces the open paragraph. A "text" replaces everything, unless it only repeats that."""
+        if event["type"] == "reasoning":
+            return
         self.is_open = "text" in event
         if event["type"] == "delta":
             self._deltas.append(event["text"])

@@ -12,7 +12,8 @@ from ag_ui.encoder import EventEncoder
 
 from actonce.core.errors import ActonceError
 from actonce.engine.status.chats import ChatTurn
-from actonce.features.chats.events import PARAGRAPH, ChatEvent, well_formed
+from actonce.features.chats.events import PARAGRAPH, ChatEvent, tool_error, well_formed
+from actonce.features.chats.passages import arguments_of
 from actonce.features.chats.questions import Question, digest
 from actonce.features.chats.usage import Usage
 from actonce.server.http.call import Call
@@ -44,6 +45,7 @@ class RunWriter:
         self._ids = (f"{prefix}-{attempt}-{number}" for number in count())
         self._history = [message for message in run.messages if not message.id.startswith(prefix)]
         self._open_message: str | None = None
+        self._open_reasoning: str | None = None
         self._used = Usage()
         self._has_result: dict[str, bool] = {}
         """For each tool call that the client knows."""
@@ -119,6 +121,9 @@ class RunWriter:
         if event["type"] == "delta":
             yield from self._text(event["text"])
             return
+        if event["type"] == "reasoning":
+            yield from self._reasoning(event["text"])
+            return
         yield from self._end_text()
         match event:
             case {"type": "tool_call"}:
@@ -127,8 +132,11 @@ class RunWriter:
             case {"type": "tool_result", "id": given} if self._has_result.get(tool_call_id(turn, given)) is False:
                 call_id = tool_call_id(turn, given)
                 self._has_result[call_id] = True
-                content = event.get("result", "")
-                yield ag.ToolCallResultEvent(message_id=next(self._ids), tool_call_id=call_id, content=content)
+                result = partial(ag.ToolCallResultEvent, message_id=next(self._ids), tool_call_id=call_id)
+                if "failed" in event:
+                    yield result(content=tool_error(event.get("result")), metadata={"failed": True})
+                else:
+                    yield result(content=event.get("result", ""))
             case {"type": "end", "state": "failed", "error": error}:
                 yield from self._fail(error, "TaskFailed")
             case {"type": "end", "state": "stopped"}:
@@ -140,12 +148,25 @@ class RunWriter:
 
     def _text(self, delta: str) -> Iterator[ag.BaseEvent]:
         if self._open_message is None:
+            yield from self._end_text()
             self._open_message = next(self._ids)
             delta = delta.removeprefix(PARAGRAPH) or delta
             yield ag.TextMessageStartEvent(message_id=self._open_message, role="assistant")
         yield ag.TextMessageContentEvent(message_id=self._open_message, delta=delta)
 
+    def _reasoning(self, delta: str) -> Iterator[ag.BaseEvent]:
+        if self._open_reasoning is None:
+            yield from self._end_text()
+            self._open_reasoning = next(self._ids)
+            yield ag.ReasoningStartEvent(message_id=self._open_reasoning)
+            yield ag.ReasoningMessageStartEvent(message_id=self._open_reasoning, role="reasoning")
+        yield ag.ReasoningMessageContentEvent(message_id=self._open_reasoning, delta=delta)
+
     def _end_text(self) -> Iterator[ag.BaseEvent]:
+        if self._open_reasoning is not None:
+            yield ag.ReasoningMessageEndEvent(message_id=self._open_reasoning)
+            yield ag.ReasoningEndEvent(message_id=self._open_reasoning)
+            self._open_reasoning = None
         if self._open_message is not None:
             yield ag.TextMessageEndEvent(message_id=self._open_message)
             self._open_message = None
@@ -161,16 +182,20 @@ class RunWriter:
     def _interrupt(self, turn: ChatTurn) -> Iterator[ag.BaseEvent]:
         for question in turn.approvals:
             if question.call_id:
-                yield from self._tool_call(tool_call_id(turn, question.call_id), question.tool, question.arguments)
+                arguments = arguments_of(question, turn.steps)
+                yield from self._tool_call(tool_call_id(turn, question.call_id), question.tool, arguments)
         interrupts = [_as_interrupt(turn, question) for question in turn.approvals]
         yield self._finished(outcome=ag.RunFinishedInterruptOutcome(interrupts=interrupts))
 
 
 def _as_interrupt(turn: ChatTurn, question: Question) -> ag.Interrupt:
+    """The arguments are in the metadata too, since no event can add them to a call that has ended."""
+    arguments = arguments_of(question, turn.steps)
     return ag.Interrupt(
         id=approval_id(turn, question),
         reason="tool_call" if question.call_id else "confirmation",
         message=question.question,
         tool_call_id=tool_call_id(turn, question.call_id) if question.call_id else None,
         response_schema=RESPONSE_SCHEMA,
+        metadata={"tool": question.tool, "arguments": arguments} if arguments else None,
     )

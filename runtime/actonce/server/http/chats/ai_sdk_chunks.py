@@ -8,7 +8,8 @@ from itertools import count
 from typing import Any, TypeAlias
 
 from actonce.engine.status.chats import ChatTurn
-from actonce.features.chats.events import PARAGRAPH, ChatEvent
+from actonce.features.chats.events import PARAGRAPH, ChatEvent, tool_error
+from actonce.features.chats.passages import arguments_of
 from actonce.features.chats.questions import Question
 from actonce.server.http.chats.ai_sdk_ids import answer_id
 from actonce.server.http.chats.ai_sdk_messages import StoredMessage, usage_metadata
@@ -54,10 +55,12 @@ class MessageWriter:
     def _forget_written(self) -> None:
         self._has_output = {part.tool_call_id: part.state.startswith("output") for part in self._continued}
         """For each tool call that the client knows."""
-        self._step_calls: set[str] = set()
+        self._step_calls: dict[str, str] = {}
+        """The tool of each call in the current step."""
         self._approved: list[str] = []
         self._numbers = count()
-        self._open_text: str | None = None
+        self._open_text: tuple[str, str] | None = None
+        """The type and the id of the part that deltas go to."""
 
     async def write_notice(self, text: str, asking: ChatTurn | None, number: int) -> AsyncGenerator[bytes, None]:
         """With the approvals of `asking` again, since a client sends only the answers of its last message by itself."""
@@ -119,8 +122,8 @@ class MessageWriter:
             if part["type"] == "step-start":
                 yield from ({"type": "finish-step"}, {"type": "start-step"}) if index else ({"type": "start-step"},)
                 self._step_calls.clear()
-            elif part["type"] == "text":
-                yield from (*self._text(part["text"]), *self._end_text())
+            elif part["type"] in ("text", "reasoning"):
+                yield from (*self._text(part["text"], part["type"]), *self._end_text())
             else:
                 yield from self._replay_call(part["toolCallId"], part)
 
@@ -142,6 +145,8 @@ class MessageWriter:
         match event:
             case {"type": "delta", "text": text}:
                 yield from self._text(text)
+            case {"type": "reasoning", "text": text}:
+                yield from self._text(text, "reasoning")
             case {"type": "reset"} if self._fails_over:
                 self._forget_written()
                 yield from self._begin(follower.turn)
@@ -152,6 +157,9 @@ class MessageWriter:
                 if call not in self._has_output:
                     arguments = json_or_text(event.get("arguments") or "{}")
                     yield from self._input(call, event.get("name") or "tool", arguments)
+            case {"type": "tool_result", "id": given, "failed": True}:
+                error = tool_error(event.get("result"))
+                yield from self._output(tool_call_id(follower.turn, given), "error", errorText=error)
             case {"type": "tool_result", "id": given}:
                 output = json_or_text(event.get("result", "null"))
                 yield from self._output(tool_call_id(follower.turn, given), "available", output=output)
@@ -188,33 +196,35 @@ class MessageWriter:
         text = turn.approvals[0].question
         if not shown.rstrip().endswith(text):
             yield from self._text(PARAGRAPH + text if shown else text)
-        if any(not self._has_output[call] for call in self._step_calls - asked.keys()):
+        if any(not self._has_output[call] for call in self._step_calls.keys() - asked.keys()):
             # The client sends its answers only once all other calls of the last step have an output.
             yield from self._end_text()
             yield from ({"type": "finish-step"}, {"type": "start-step"})
             self._step_calls.clear()
         for call, question in asked.items():
-            if call not in self._step_calls:
-                arguments = json_or_text(question.arguments or "{}")
-                yield from self._input(call, question.tool or "approval", arguments, question.question)
+            arguments = json_or_text(arguments_of(question, turn.steps) or "{}")
+            tool = question.tool or self._step_calls.get(call, "approval")
+            yield from self._input(call, tool, arguments, question.question)  # which updates a call of this step
             name = approval_id(turn, question) + suffix
             yield {"type": "tool-approval-request", "toolCallId": call, "approvalId": name}
 
-    def _text(self, delta: str) -> Iterator[Chunk]:
-        if self._open_text is None:
-            self._open_text = str(next(self._numbers))
-            yield {"type": "text-start", "id": self._open_text}
-        yield {"type": "text-delta", "id": self._open_text, "delta": delta}
+    def _text(self, delta: str, kind: str = "text") -> Iterator[Chunk]:
+        if self._open_text is None or self._open_text[0] != kind:
+            yield from self._end_text()
+            self._open_text = kind, str(next(self._numbers))
+            yield {"type": f"{kind}-start", "id": self._open_text[1]}
+        yield {"type": f"{kind}-delta", "id": self._open_text[1], "delta": delta}
 
     def _end_text(self) -> Iterator[Chunk]:
         if self._open_text is not None:
-            yield {"type": "text-end", "id": self._open_text}
+            kind, name = self._open_text
+            yield {"type": f"{kind}-end", "id": name}
             self._open_text = None
 
     def _input(self, call: str, name: str, arguments: object, title: str = "") -> Iterator[Chunk]:
         """`providerExecuted` keeps the page from running the tool, and from sending its output back."""
         self._has_output[call] = False
-        self._step_calls.add(call)
+        self._step_calls[call] = name
         yield from self._end_text()
         fields = {"toolName": name, "title": title or name, "input": arguments, "providerExecuted": True}
         yield {"type": "tool-input-available", "toolCallId": call, **fields}

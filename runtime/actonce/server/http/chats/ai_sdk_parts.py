@@ -9,8 +9,8 @@ from typing import Any, TypeAlias
 import msgspec
 
 from actonce.engine.status.chats import ChatTurn
-from actonce.features.chats.events import PARAGRAPH, with_answer
-from actonce.features.chats.passages import Passage, Tool, read_passages
+from actonce.features.chats.events import PARAGRAPH, tool_error, with_answer
+from actonce.features.chats.passages import Passage, Reasoning, arguments_of, read_passages
 from actonce.features.chats.questions import Question, Reason, notes_in
 from actonce.server.http.chats.dialogue import approval_id
 from actonce.server.http.chats.following import tool_call_id
@@ -56,13 +56,13 @@ def answer_parts(turn: ChatTurn, start: int, end: int | None, *, answer: str | N
     for number in range(start, last if end is None else min(end, last)):
         question = questions.get(number + 1, Question())
         passage = passages.get(number, Passage())
-        message.add(passage.text or question.said, passage.tools, number)
+        message.add(passage.text or question.said, passage, number)
         if question.signal:
             message.ask(question)
     if end is None and turn.state != "waiting":
         passage = passages.get(max(start, last), Passage())
-        message.add(with_answer(passage.text, answer, is_open=passage.is_open), passage.tools, last)
-        message.add(ENDED_AFTER_ACTION if has_acted else "", (), last)
+        message.add(with_answer(passage.text, answer, is_open=passage.is_open), passage, last)
+        message.add(ENDED_AFTER_ACTION if has_acted else "", Passage(), last)
     elif end is None:
         for question in turn.approvals:
             if not question.number:  # it began before the kind was a chat
@@ -81,18 +81,21 @@ class _Message:
         self._step_text = ""
         self._is_asking = False
 
-    def add(self, text: str, tools: Iterable[Tool], number: int) -> None:
+    def add(self, text: str, passage: Passage, number: int) -> None:
         """A passage. If its text was replaced after a call, the call's place in it is lost."""
         if self._is_asking:
             return  # a page sees nothing that follows an open question
         done = 0
-        for index, tool in enumerate(tools):
-            if tool.offset > done and not (text[tool.offset - 1 : tool.offset + 1]).isalnum():
-                self._text(text[done : tool.offset])
-                done = tool.offset
-            call = tool_call_id(self._turn, tool.id or f"{number}.{index}")
-            if tool.name and call not in self._calls:
-                self._call(call, tool.name, tool.arguments, tool.name)
+        for index, item in enumerate(passage.in_order()):
+            if item.offset > done and not (text[item.offset - 1 : item.offset + 1]).isalnum():
+                self._text(text[done : item.offset])
+                done = item.offset
+            if isinstance(item, Reasoning):
+                self._parts.append({"type": "reasoning", "text": item.text, "state": "done"})
+                continue
+            call = tool_call_id(self._turn, item.id or f"{number}.{index}")
+            if item.name and call not in self._calls:
+                self._call(call, item.name, item.arguments, item.name)
         self._text(text[done:])
 
     def ask(self, question: Question) -> None:
@@ -100,8 +103,13 @@ class _Message:
             self._text(question.question)
         call = question_call(self._turn, question)
         part = self._calls.get(call)
+        arguments = arguments_of(question, self._turn.steps)
         if part is None or part["state"] != "input-available":
-            part = self._call(call, question.tool or "approval", question.arguments, question.question)
+            part = self._call(call, question.tool or "approval", arguments, question.question)
+        else:
+            part |= {"title": question.question, "input": json_or_text(arguments or "{}")}
+            if question.tool:
+                part["type"] = f"tool-{question.tool}"
         approval: dict[str, object] = {"id": approval_id(self._turn, question)}
         if question in self._turn.approvals:
             part |= {"state": "approval-requested", "approval": approval}
@@ -122,10 +130,14 @@ class _Message:
     def finish(self, passages: Iterable[Passage]) -> list[Part]:
         """A result may lie in a later passage than its call."""
         for tool in (tool for passage in passages for tool in passage.tools if tool.result is not None):
-            self._settle(self._calls.get(tool_call_id(self._turn, tool.id)), json_or_text(tool.result or ""))
+            called = self._calls.get(tool_call_id(self._turn, tool.id))
+            if tool.failed:
+                self._settle(called, "error", errorText=tool_error(tool.result))
+            else:
+                self._settle(called, "available", output=json_or_text(tool.result or ""))
         for part in self._calls.values():
             if part["state"] == "approval-responded" and self._turn.state in ("done", "waiting"):
-                self._settle(part, None)
+                self._settle(part, "available", output=None)
             elif part["state"] == "approval-responded" and self._turn.state == "stopped":
                 part |= {"state": "output-error", "errorText": WAS_STOPPED}
         asked = [part for part in self._parts if part.get("state") == "approval-requested"]
@@ -152,6 +164,6 @@ class _Message:
         self._parts.append(part)
         return part
 
-    def _settle(self, part: Part | None, output: object) -> None:
+    def _settle(self, part: Part | None, outcome: str, **fields: object) -> None:
         if part is not None and part["state"] in ("input-available", "approval-responded"):
-            part |= {"state": "output-available", "output": output}
+            part |= {"state": f"output-{outcome}", **fields}

@@ -12,7 +12,7 @@ from msgspec import Meta, Struct
 from actonce.core.errors import PayloadInvalid
 from actonce.features.chats.usage import Usage
 from actonce.server.http.chats.following import KEEP_ALIVE, data_line
-from actonce.server.http.chats.messages import File, FileData, Said
+from actonce.server.http.chats.messages import File, FileData, ReasoningText, Said
 from actonce.server.http.responses import Refused, error_response
 from actonce.server.http.route import ErrorShape
 
@@ -158,7 +158,8 @@ class Completion:
             yield self._chunk({"role": "assistant", "content": ""})
             try:
                 async for text in texts:
-                    yield KEEP_ALIVE if text is None else self._chunk({"content": text})
+                    field = "reasoning_content" if isinstance(text, ReasoningText) else "content"
+                    yield KEEP_ALIVE if text is None else self._chunk({field: text})
             except Refused as error:
                 yield ERRORS.event(error_response(error.status, str(error)))
                 return

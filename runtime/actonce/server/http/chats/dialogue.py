@@ -13,7 +13,7 @@ from actonce.features.chats.events import PARAGRAPH
 from actonce.features.chats.questions import Question, Reply
 from actonce.server.http.chats.conversation import Conversation, Message
 from actonce.server.http.chats.following import TurnFollower
-from actonce.server.http.chats.messages import RESTART_NOTICE, Utterance, prompt
+from actonce.server.http.chats.messages import RESTART_NOTICE, ReasoningText, Utterance, prompt
 from actonce.server.http.chats.rewrites import NOT_RETRIED, answer_if_rewritten
 from actonce.server.http.responses import Refused
 
@@ -171,6 +171,8 @@ async def answer_texts(
                     yield None
                 case {"type": "delta", "text": text} if is_streamed:
                     yield text
+                case {"type": "reasoning", "text": text} if is_streamed:
+                    yield ReasoningText(text)
                 case {"type": "reset"} if is_streamed:
                     yield RESTART_NOTICE
                 case {"type": "end", "state": "failed", "error": error}:

@@ -11,6 +11,7 @@ import math
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import ExitStack, suppress
 from functools import partial
+from itertools import groupby
 
 import anyio
 
@@ -41,6 +42,14 @@ def tool_call_id(turn: ChatTurn, given: str) -> str:
     return f"{digest(turn.task, size=4)}-{given}"
 
 
+def _with_joined_reasoning(events: list[ChatEvent]) -> Iterator[ChatEvent]:
+    for kind, group in groupby(events, key=lambda event: event["type"]):
+        if kind == "reasoning":
+            yield {"type": kind, "text": "".join(event["text"] for event in group)}
+        else:
+            yield from group
+
+
 class TurnFollower:
     """One reader of a turn, or of the turn that takes it."""
 
@@ -64,6 +73,9 @@ class TurnFollower:
         self.shown = ""
         """The deltas since the last reset."""
         self._has_shown_tools = False
+        self._shown_reasoning = ""
+        self._reasoning = ""
+        """What the current run has reasoned."""
         self._announced: set[str] = set()
         self._position: Position | None = Position()
         """None once the stream has nothing more."""
@@ -215,9 +227,10 @@ class TurnFollower:
         if is_reset:
             self._draft = Draft()
             self._marker = 0
-            if self._can_retract and (self.shown or self._has_shown_tools):
+            self._reasoning = ""
+            if self._can_retract and (self.shown or self._has_shown_tools or self._shown_reasoning):
                 yield self._reset()
-        for event in events:
+        for event in _with_joined_reasoning(events):
             if event["type"] == "wait":
                 self._marker = event["number"]
             if self._marker >= self.after:
@@ -226,7 +239,18 @@ class TurnFollower:
                     yield from self._show_draft()
                     self._has_shown_tools = True
                     yield event
+                elif event["type"] == "reasoning":
+                    yield from self._show_draft()
+                    yield from self._show_reasoning(event["text"])
         yield from self._show_draft()
+
+    def _show_reasoning(self, delta: str) -> Iterator[ChatEvent]:
+        """Leave out what a rerun repeats."""
+        self._reasoning += delta
+        if not self._shown_reasoning.startswith(self._reasoning):
+            new = self._reasoning.removeprefix(self._shown_reasoning)
+            self._shown_reasoning = self._reasoning
+            yield {"type": "reasoning", "text": new}
 
     def _show_draft(self) -> Iterator[ChatEvent]:
         text = self._draft.text
@@ -243,6 +267,7 @@ class TurnFollower:
     def _reset(self) -> ChatEvent:
         self.shown = ""
         self._has_shown_tools = False
+        self._shown_reasoning = ""
         self._announced.clear()
         return {"type": "reset"}
 

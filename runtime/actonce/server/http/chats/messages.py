@@ -70,6 +70,10 @@ class FileData(File):
         return True
 
 
+class ReasoningText(str):
+    """A part of a streamed answer that is the model's reasoning."""
+
+
 class Said(NamedTuple):
     """One message."""
 

@@ -131,7 +131,7 @@ def _turn_or_reminder_in_path(call: Call, task: str) -> str | None:
     reach=_turn_or_reminder_in_path,
     answer={
         200: Answer(
-            "Events: delta, reset, tool_call, tool_result, approval, question, and last end.",
+            "Events: delta, reasoning, reset, tool_call, tool_result, approval, question, and last end.",
             str,
             ("text/event-stream",),
         ),
