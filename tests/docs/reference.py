@@ -552,6 +552,7 @@ def route_blocks() -> Iterator[str]:
 def route_row(route: Route) -> str:
     scope = " or ".join(f"`{one}`" for one in route.scopes or ()) or "any token"
     scope += ", or the conversation's token" if route.reach is not None else ""
+    scope += ", or the user's token" if route.managed_reach is not None else ""
     purpose = f"{route.summary}." + (describe_body(route) if route.body not in (None, bytes) else "")
     cells = [f"`{route.method} {route.shown_path}`", scope if route.needs_token else "no token", purpose]
     return "| " + " | ".join([*cells, describe_answers(route)]) + " |"

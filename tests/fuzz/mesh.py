@@ -28,7 +28,7 @@ def make_agent():
     async def think():
         return "thought"
 
-    agent.chat("chat")
+    agent.chat("chat", manage=True)
     agent.chat("echo")
     agent.webhook("events", kind="echo")
     agent.webhook("plain", kind="echo", id_field=["event.id", "tags.0"], headers="X-Kind")

@@ -179,6 +179,14 @@ class BlockingOperations(Generic[TaskHandle]):
         """See `Replica.revoke_user_tokens`."""
         return run_blocking(self._operations.revoke_user_tokens(kind, user))
 
+    def rename_chat(self, kind: str, user: Key, chat: str, title: str) -> bool:
+        """See `Replica.rename_chat`."""
+        return run_blocking(self._operations.rename_chat(kind, user, chat, title))
+
+    def delete_chat(self, kind: str, user: Key, chat: str) -> bool:
+        """See `Replica.delete_chat`."""
+        return run_blocking(self._operations.delete_chat(kind, user, chat))
+
     def erase_conversation(self, kind: str, key: Key, *, wait: Duration = WAIT_S) -> dict[str, Any]:
         """See `Replica.erase_conversation`."""
         return run_blocking(self._operations.erase_conversation(kind, key, wait=wait))

@@ -15,6 +15,7 @@ from actonce.features.cells import messages, relay, transfer
 from actonce.features.chats import questions
 from actonce.features.conversations.deletion import Deleted
 from actonce.features.conversations.taking import check_not_merged
+from actonce.features.conversations.titles import is_indexed, title_writes
 from actonce.features.memory.edits import MemoryEdit, plan_edit
 from actonce.features.memory.service import NAME_BYTES_MAX, check_text, shape_of
 from actonce.features.schedules.changes import Reply, creation, deletion, pausing
@@ -202,6 +203,16 @@ class Commands:
         self._engine.wake()
 
     # Chats
+
+    def rename_chat(self, conversation: str, title: str, reply: Callable[[bool], None]) -> None:
+        """Replace the title of a user's chat. Replies whether the chat is known here, once all members have read it."""
+        memory = self._engine.memory
+        self._engine.ledger.check_writes()
+        if not is_indexed(memory.store, conversation):
+            reply(False)
+            return
+        memory.write(title_writes(memory.store, conversation, title, replaces=True), "")
+        self._engine.confirmations.when_read(partial(reply, True))
 
     def watch_turn(self, task: str, changed: Callable[[], None]) -> Callable[[], None]:
         """Call `changed` whenever a turn may have changed. Returns a function that ends the watch."""

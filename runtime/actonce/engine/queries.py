@@ -58,10 +58,11 @@ from actonce.engine.status.results import (
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.steps import Steps
 from actonce.engine.status.tokens import TokenRow, token_row
-from actonce.engine.status.user_chats import UserChats, user_chats
+from actonce.engine.status.user_chats import UserChats, has_content, user_chats
 from actonce.features.cells.errands import stored_by_cell
 from actonce.features.cells.service import Cell
 from actonce.features.chats.activity import Activity, read_activity
+from actonce.features.conversations.titles import is_indexed
 from actonce.features.memory.scopes import AFTER_SCOPES
 from actonce.features.schedules.definitions import Arguments, Definition, define, read_conversation
 from actonce.features.schedules.listing import ListedSchedule, page
@@ -550,7 +551,15 @@ class Queries:
 
     def user_chats(self, owner: str, *, limit: int, cursor: Cursor | None) -> Steps[UserChats]:
         """A page of the chats of a user, who is named as by `owner_of`."""
-        return user_chats(self._engine.memory.store, owner, limit=limit, cursor=cursor)
+        return user_chats(self._engine, owner, limit=limit, cursor=cursor)
+
+    def chat_has_content(self, conversation: str) -> Steps[bool]:
+        """Whether a chat has a turn, memory or a reminder."""
+        return has_content(self._engine, conversation)
+
+    def is_indexed(self, conversation: str) -> bool:
+        """Whether the index of conversations has it, as it does until a deletion or an erasure."""
+        return is_indexed(self._engine.memory.store, conversation)
 
     def _wall_ms(self) -> int:
         return int(self.wall() * 1000)

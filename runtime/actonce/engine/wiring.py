@@ -748,7 +748,14 @@ class Parts:
             children=self.children,
             steps=self.steps,
         )
-        self.purge = Purge(world=self.world, ledger=self.ledger, texts=self.texts, blobs=self.blobs, note=self.note)
+        self.purge = Purge(
+            world=self.world,
+            ledger=self.ledger,
+            texts=self.texts,
+            blobs=self.blobs,
+            chats=self.agent.chats,
+            note=self.note,
+        )
 
     def _build_cell(self) -> None:
         stopping = Stopping(

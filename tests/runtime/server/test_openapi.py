@@ -48,7 +48,7 @@ def make_agent():
     """Its tasks give every listing a row. The names are the examples of the description."""
     agent = Agent("described")
     agent.quota("llm", 1000, "1m")
-    agent.chat("reply")
+    agent.chat("reply", manage=True)
     agent.webhook("github", kind="reply", id_field="id")
 
     async def publish(body, key):

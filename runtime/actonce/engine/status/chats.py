@@ -19,6 +19,7 @@ from actonce.features.waits.signals import SIGNAL
 from actonce.model.conversations import split_conversation
 from actonce.model.run import is_reminder
 from actonce.storage.archive_rows import conversation_link
+from actonce.storage.scopes import scope_of
 from actonce.tasks.turn_passing import asked_at
 from actonce.tasks.turn_queues import was_said
 from actonce_crdt import (
@@ -134,7 +135,11 @@ def list_turns(
         limit=limit, cursor=cursor, kind=None if with_foreign else split_conversation(conversation)[0]
     )
 
+    eraser, scope = engine.ledger.eraser, scope_of(conversation)
+
     def matches(view: State, task: str) -> Iterator[Match[ChatTurn]]:
+        if scope in eraser.dirty and eraser.covers(task):
+            return  # the sweep has not reached it yet
         state = view.tasks.get(task)
         if state is not None and state.conversation == conversation and _is_listed(view, state):
             yield Match(partial(_turn, engine, view, task))

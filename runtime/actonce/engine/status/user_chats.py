@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-import heapq
 from typing import TypedDict
 
 from actonce.core.times import moment
 from actonce.core.user_keys import chat_of
+from actonce.engine.engine import Engine
+from actonce.engine.status import memory as memory_report
+from actonce.engine.status.chats import list_turns
 from actonce.engine.status.selection import Cursor
 from actonce.engine.status.steps import Steps
 from actonce.features.conversations.deletion import last_active_ms
 from actonce.features.conversations.titles import read_title
-from actonce.features.memory.scopes import CONVERSATION_INDEX
-from actonce.features.memory.store import MemoryStore
+from actonce.features.memory.scopes import AFTER_SCOPES, CONVERSATION_INDEX, scope_of
+from actonce.model.conversations import split_conversation
+from actonce.storage.archive_rows import conversation_link
+from actonce_crdt import ERASED
 
 
 class UserChat(TypedDict):
-    """A chat, by the id that its page gave it. `title` is the start of its first message that had a text."""
+    """A chat, by the id that its page gave it. Until it is renamed, `title` is the start of its first text."""
 
     id: str
     title: str | None
@@ -30,8 +34,9 @@ class UserChats(TypedDict):
     earlier: str | None
 
 
-def user_chats(store: MemoryStore, owner: str, *, limit: int, cursor: Cursor | None) -> Steps[UserChats]:
-    """A page. It costs one row for each chat of this owner, and none for other people's."""
+def user_chats(engine: Engine, owner: str, *, limit: int, cursor: Cursor | None) -> Steps[UserChats]:
+    """A page, without empty chats. It costs one row for each chat of this owner, and none for other people's."""
+    store = engine.memory.store
     found = []
     for conversation, state in store.scan("m", CONVERSATION_INDEX, after=owner):
         if not conversation.startswith(owner):
@@ -41,9 +46,33 @@ def user_chats(store: MemoryStore, owner: str, *, limit: int, cursor: Cursor | N
             if cursor is None or position < (cursor.stamp, cursor.task):
                 found.append((*position, conversation))
         yield
-    latest = heapq.nlargest(limit, found)
-    chats = []
-    for active_ms, chat, conversation in latest:
-        chats.append(UserChat(id=chat, title=read_title(store, conversation), updated=moment(active_ms / 1000)))
+    archive = engine.ledger.archive
+    may_lack_rows = bool(archive.incomplete) or not archive.head.complete or not archive.is_linked
+    chats: list[UserChat] = []
+    last = None
+    for active_ms, chat, conversation in sorted(found, reverse=True):
+        if may_lack_rows or (yield from has_content(engine, conversation)):
+            if len(chats) == limit:
+                return UserChats(chats=chats, earlier=last)
+            chats.append(UserChat(id=chat, title=read_title(store, conversation), updated=moment(active_ms / 1000)))
+            last = Cursor(active_ms, chat).encode()
         yield
-    return UserChats(chats=chats, earlier=Cursor(*latest[-1][:2]).encode() if 0 < limit < len(found) else None)
+    return UserChats(chats=chats, earlier=None)
+
+
+def has_content(engine: Engine, conversation: str) -> Steps[bool]:
+    """Whether a chat has a turn, memory or a reminder that is still to come. A title does not count."""
+    scope = scope_of(conversation)
+    if scope not in engine.ledger.eraser.dirty and _ends_with_archived_turn(engine, conversation):
+        return True
+    if (yield from list_turns(engine, conversation, limit=1, cursor=None, with_foreign=True)).rows:
+        return True
+    now_ms = int(engine.world.wall() * 1000)
+    names = yield from memory_report.names(engine.memory, scope, now_ms, 1, scope + AFTER_SCOPES)
+    return bool(names) or engine.schedules.has_any(conversation)
+
+
+def _ends_with_archived_turn(engine: Engine, conversation: str) -> bool:
+    """Decide the usual case from the index columns, without decoding a row."""
+    row = next(engine.ledger.archive.linked(conversation_link(conversation), reverse=True), None)
+    return row is not None and row.kind == split_conversation(conversation)[0] and row.state != ERASED

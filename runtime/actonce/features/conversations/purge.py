@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 from actonce.core.caches import evict_erased
 from actonce.core.events import Event
@@ -10,6 +10,7 @@ from actonce.core.user_keys import owner_of
 from actonce.core.world import World
 from actonce.mesh.blobs.service import Blobs
 from actonce.mesh.texts import Texts
+from actonce.model.chats import ChatSpec
 from actonce.model.conversations import split_conversation
 from actonce.storage.ledger import Ledger
 from actonce.storage.scopes import scope_of
@@ -17,20 +18,34 @@ from actonce_crdt import Erase
 from actonce_crdt.erasure.state import unfinished
 
 RETRY_S = 30.0
+BATCH_S_MIN = 5.0
+BATCH_S_MAX = 600.0
+BATCH_FACTOR = 9
+"""Deleted chats wait this many times as long as the last overwrite took, which read the whole journal."""
 
 
 class Purge:
     """The purges of one member or follower."""
 
     def __init__(
-        self, *, world: World, ledger: Ledger, texts: Texts, blobs: Blobs, note: Callable[[str], None]
+        self,
+        *,
+        world: World,
+        ledger: Ledger,
+        texts: Texts,
+        blobs: Blobs,
+        chats: Mapping[str, ChatSpec],
+        note: Callable[[str], None],
     ) -> None:
         self._world = world
         self._ledger = ledger
         self._eraser = ledger.eraser
         self._texts = texts
         self._blobs = blobs
+        self._chats = chats
         self._note = note
+        self._overwrite_s = 0.0
+        self._batch_ends_at: float | None = None
         self._steps: Iterator[None] | None = None
         self._has_erased = False
         self.finished: Event[[Erase]] = Event()
@@ -45,7 +60,8 @@ class Purge:
         self._ledger.sweep_erased()
         if not self._eraser.dirty or not caught_up or not self._ledger.knows_all_references:
             return
-        if self._steps is None and (scopes := self._due()):
+        if self._steps is None and (scopes := self._due()) and not self._waits_for_more(scopes):
+            self._batch_ends_at = None
             self._steps = self._purge(scopes)
         if self._steps is not None and next(self._steps, self) is self:
             self._steps = None
@@ -56,6 +72,22 @@ class Purge:
         erasing = [one.conversation for one in self._ledger.archive.erasing.values()] if swept else []
         waiting = {scope_of(owner) for one in erasing if (owner := owner_of(one)) not in ("", one)}
         return {scope: number for scope, number in swept.items() if scope not in waiting}
+
+    def _waits_for_more(self, scopes: dict[str, int]) -> bool:
+        """Whether only deleted chats are due, and their batch is still open. Users may delete chats all day long."""
+        now = self._world.now()
+        if self._batch_ends_at is None:
+            self._batch_ends_at = now + min(max(BATCH_FACTOR * self._overwrite_s, BATCH_S_MIN), BATCH_S_MAX)
+        erasing = self._ledger.archive.erasing
+        return (
+            now < self._batch_ends_at
+            and all(scope in erasing for scope in scopes)
+            and all(self._is_managed_chat(one.conversation) for one in erasing.values())
+        )
+
+    def _is_managed_chat(self, conversation: str) -> bool:
+        chat = self._chats.get(split_conversation(conversation)[0])
+        return chat is not None and chat.manage and owner_of(conversation) not in ("", conversation)
 
     def _purge(self, scopes: dict[str, int]) -> Iterator[None]:
         hidden = set(self._eraser.hidden)
@@ -71,7 +103,9 @@ class Purge:
         while not self._ledger.snapshot():
             yield from self._pause("the document is too large for a snapshot")
         yield from self._until_durable()
+        began = self._world.now()
         yield from self._overwrite()
+        self._overwrite_s = self._world.now() - began
         for scope, number in scopes.items():
             if self._eraser.dirty[scope] == number:
                 self._finish(scope)

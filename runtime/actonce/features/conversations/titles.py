@@ -2,12 +2,31 @@
 
 from __future__ import annotations
 
-from actonce.features.memory.scopes import internal_name
+from actonce.core.errors import PayloadInvalid
+from actonce.features.memory.scopes import CONVERSATION_INDEX, internal_name
 from actonce.features.memory.store import MemoryStore
 from actonce.model.writes import Put
 from actonce_crdt import pack_value, place, unpack_value
 
 TITLE = "title"
+TITLE_CHARS_MAX = 200
+
+
+def parse_title(text: str) -> str:
+    """Put a title that a user has typed on one line.
+
+    Raises:
+        PayloadInvalid: it is empty or too long.
+    """
+    title = " ".join(text.encode(errors="replace").decode().split())  # JSON can carry half a surrogate pair
+    if not 0 < len(title) <= TITLE_CHARS_MAX:
+        raise PayloadInvalid(f"the title has {len(title):,} characters: use 1 to {TITLE_CHARS_MAX}")
+    return title
+
+
+def is_indexed(store: MemoryStore, conversation: str) -> bool:
+    """Whether the index of conversations has it. Only then may it get a title, since its deletion must find that."""
+    return bool(store.cell(place("m", CONVERSATION_INDEX, conversation), partial=True).values(0))
 
 
 def read_title(store: MemoryStore, conversation: str) -> str | None:
@@ -17,10 +36,10 @@ def read_title(store: MemoryStore, conversation: str) -> str | None:
     return None if first is None else str(unpack_value(first.value))
 
 
-def title_writes(store: MemoryStore, conversation: str, title: str) -> list[Put]:
-    """What gives a conversation this title, unless it has one."""
+def title_writes(store: MemoryStore, conversation: str, title: str, *, replaces: bool = False) -> list[Put]:
+    """What gives a conversation this title. Without `replaces`, an earlier title stays."""
     name = internal_name(conversation, TITLE)
     known = store.cell(place("r", name), partial=True)
-    if not title or known.values(0):
+    if not title or (known.values(0) and not replaces):
         return []
     return [Put(shape="r", name=name, member="", value=pack_value(title), seen=known.context())]

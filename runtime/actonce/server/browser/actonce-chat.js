@@ -92,6 +92,22 @@ class Bot {
     return this.#replicas.json(`/chat/${this.#kind}${query({ cursor, limit })}`, { signal });
   }
 
+  /** Give one of the user's chats another title. It needs `agent.chat(kind, manage=True)`, as `deleteChat` does. */
+  async renameChat(id, title, { signal } = {}) {
+    const request = { method: "PUT", body: JSON.stringify({ title }), signal, waitsForQuota: true };
+    await this.#replicas.json(`/chat/${this.#kind}/${segment(id)}/title`, request);
+  }
+
+  /** Erase one of the user's chats. Do not use its id again: a repeat of this request may arrive late. */
+  async deleteChat(id, { signal } = {}) {
+    try {
+      await this.#replicas.json(`/chat/${this.#kind}/${segment(id)}`, { method: "DELETE", signal, waitsForQuota: true });
+    } catch (error) {
+      const isGone = error.status === 404 && error.message.startsWith("no chat "); // as after an earlier attempt
+      if (!isGone) throw error;
+    }
+  }
+
   /** A page of a chat in the AI SDK's format: `{ messages, earlier }`. */
   messages(id, { cursor, since, limit, signal } = {}) {
     const path = `/ai-sdk/${this.#kind}/${segment(id)}/messages${query({ cursor, since, limit })}`;
@@ -557,7 +573,7 @@ class Replicas {
     }
   }
 
-  #attempt(path, { body, headers, signal }) {
+  #attempt(path, { method, body, headers, signal }) {
     const controller = new AbortController();
     const attempt = { index: this.#next, sentAt: performance.now(), abort: () => controller.abort() };
     const send = async () => {
@@ -571,7 +587,7 @@ class Replicas {
       if (token) sent.set("authorization", `Bearer ${token}`);
       if (body) sent.set("content-type", "application/json");
       const response = await fetch(this.#urls[attempt.index % this.#urls.length] + path, {
-        method: body ? "POST" : "GET",
+        method: method ?? (body ? "POST" : "GET"),
         body,
         headers: sent,
         cache: "no-store", // or a browser queues a request behind an equal one

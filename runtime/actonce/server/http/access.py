@@ -166,6 +166,9 @@ class Access:
         route = self._table.find(request.method, request.path)
         if isinstance(caller, HttpResponse) or (route is not None and route.reach is not None):
             return caller
+        if route is not None and route.managed_reach is not None and caller.grant is not None and caller.grant.user:
+            chat = self._queries.chats().get(caller.grant.kind)
+            return caller if chat is not None and chat.manage else _refusal(403, not_managed(caller.grant.kind))
         noun = caller.grant and caller.grant.noun
         opened = ", ".join(f"{one.method} {one.shown_path}" for one in self._table.routes if one.reach is not None)
         return _refusal(403, f"a {noun} opens only {opened}", challenge="insufficient_scope")
@@ -249,6 +252,11 @@ class Access:
         except ArchiveDamaged:
             return _catching_up()
         return _expired(caller) if 0 < caller.expires_ms <= self._queries.wall() * 1000 else None
+
+
+def not_managed(kind: str) -> str:
+    """The reason for refusing to rename or delete a chat of this kind."""
+    return f"to let users rename and delete their chats, declare agent.chat({kind!r}, manage=True)"
 
 
 def has_conversation_token(request: HttpRequest) -> bool:

@@ -70,6 +70,7 @@ class Allowances:
     def __init__(self, settings: Settings, now: Callable[[], float]) -> None:
         self._settings = settings
         self._messages = _Buckets(settings.token_messages_per_minute, MINUTE_S, now)
+        self._chat_changes = _Buckets(settings.token_messages_per_minute, MINUTE_S, now)
         self._stored = _Buckets(settings.token_bytes_per_day, DAY_S, now)
         self._streams = Counter[Holder]()
         self._bodies = Counter[Holder]()
@@ -92,6 +93,18 @@ class Allowances:
             raise Overloaded(reason, limit=TOKEN_BYTES, retry_after_s=wait_s)
         self._messages.take(_holder(grant), 1)
         self._stored.take(grant.conversation, new_bytes)
+
+    def take_chat_change(self, grant: Grant) -> None:
+        """Count a renaming or a deletion. They have the rate of messages, but do not use up any.
+
+        Raises:
+            Overloaded: the user has made too many.
+        """
+        if (wait_s := self._chat_changes.wait_s(_holder(grant), 1, is_urgent=False)) > 0:
+            rate = self._settings.token_messages_per_minute
+            reason = f"this token may rename or delete {rate:,} chats a minute. Nothing changed: try again later."
+            raise Overloaded(reason, limit=TOKEN_MESSAGES, retry_after_s=wait_s)
+        self._chat_changes.take(_holder(grant), 1)
 
     def wait_to_store_s(self, grant: Grant, new_bytes: int) -> float:
         """Bytes count for the conversation or user, since a page gets many tokens in a day."""
@@ -177,6 +190,11 @@ class Allowance:
         """Count a new message and what it adds to the disk, or raise `Overloaded`."""
         if self._grant is not None:
             self._allowances.take_message(self._grant, new_bytes=new_bytes, is_urgent=is_urgent)
+
+    def take_chat_change(self) -> None:
+        """Count the renaming or deletion of a chat, or raise `Overloaded`."""
+        if self._grant is not None:
+            self._allowances.take_chat_change(self._grant)
 
     def may_store(self, new_bytes: int) -> bool:
         """Whether `take_message` would take this much."""

@@ -108,7 +108,7 @@ class HttpApi:
         allowance = Allowance(self._allowances, caller.grant)
         respond = partial(self._handle, self._call(request, route, caller, allowance, visit))
         try:
-            if request.method == "GET" or route.reach is not None:
+            if request.method == "GET" or route.reach is not None or route.managed_reach is not None:
                 return await allowance.during(self.access.while_valid(caller, respond, route.errors))
             return await respond()
         except ActonceError as error:
@@ -139,7 +139,7 @@ class HttpApi:
     def _refuse_write(self, request: HttpRequest) -> HttpResponse | None:
         if (not_a_member := self._queries.write_refusal()) is not None:
             return response_to(not_a_member, 409)
-        if request.method != "POST":
+        if request.method not in ("POST", "PUT"):
             return None
         route = self._table.nearest(request.method, request.path)
         if len(request.body) > HTTP_BODY_BYTES_MAX and not (route is not None and route.large_body):

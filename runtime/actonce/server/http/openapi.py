@@ -131,6 +131,8 @@ def _operation(route: Route, schemas: _Schemas) -> dict[str, Any]:
         described["requestBody"] = {"required": True, "content": _content(Empty, (JSON,), schemas)}
     if route.reach is not None:
         described["description"] = "A conversation token or a user token opens this, for its own conversations."
+    elif route.managed_reach is not None:
+        described["description"] = "The chat needs `manage=True`. A user token then opens this, for its own chats."
     if not route.needs_token:
         described["security"] = []
     return described

@@ -65,7 +65,8 @@ def check_reach(call: Call, arguments: Mapping[str, Any]) -> None:
         Refused: the request goes beyond the token's conversation. The answer does not depend on what exists there.
     """
     grant = call.caller.grant
-    if grant is None or (call.route.reach is not None and grant.opens(call.route.reach(call, **arguments) or "")):
+    reach = call.route.reach or call.route.managed_reach
+    if grant is None or (reach is not None and grant.opens(reach(call, **arguments) or "")):
         return
     if grant.user:
         raise Refused(403, f"this token opens only the {grant.kind!r} chats of {grant.user!r} and their turns")

@@ -89,6 +89,8 @@ class Route:
     that the request reads or changes. The handler runs only if that is the token's. `reach.py` has the usual ones.
 
     If `call.is_end_user`, the handler must leave out operator data, such as the payload of a turn."""
+    managed_reach: Callable[..., str | None] | None = None
+    """In place of `reach`: opens the route only to the user tokens of a chat that is declared with `manage=True`."""
     on_timeout: str = "repeat the command"
     """The advice in the 503 for a `Call.command` that is not confirmed in time."""
     timed_out: str = "not stored and replicated"

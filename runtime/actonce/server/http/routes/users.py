@@ -24,9 +24,10 @@ from actonce.server.http.routes.tokens import ConversationToken, mint
 from actonce_transports import HttpResponse
 
 UserPath = Annotated[str, Meta(description="The user, as their token names them.", examples=["ada"])]
+USER = Parameter("user", "Whose chats, if the caller has no user token.")
 
 
-def _enter(call: Call, kind: str, user: object) -> str:
+def enter_user(call: Call, kind: str, user: object) -> str:
     """Enter the slot of all the user's chats. Returns what their ids begin with."""
     owner = f"{kind}/{user_prefix(user)}"
     call.visit.enter_conversation(owner)
@@ -50,7 +51,7 @@ class UserTokenRequest(Struct, forbid_unknown_fields=True):
 )
 async def mint_user_token(call: Call, body: UserTokenRequest) -> HttpResponse:
     """Mint a token for all chats of one user."""
-    _enter(call, body.kind, body.user)
+    enter_user(call, body.kind, body.user)
     return await mint(call, body.kind, body.user, body.expires_in, is_user=True)
 
 
@@ -70,13 +71,14 @@ class RevokedUser(TypedDict):
 )
 async def revoke_user_tokens(call: Call, kind: ChatKind, user: UserPath) -> RevokedUser:
     """Revoke all tokens of a user."""
-    _enter(call, kind, user)
+    enter_user(call, kind, user)
     revoke = partial(call.commands.revoke_conversation_tokens, kind, user_prefix(user))
     await call.revoke(call.queries.guard_of(kind), revoke)
     return RevokedUser(user=user)
 
 
-def _listed_user(call: Call) -> str:
+def named_user(call: Call) -> str:
+    """The user in the query, or else that of the token. `owner_in_request` is the matching reach."""
     grant = call.caller.grant
     user = call.query.get("user", grant.user if grant is not None else "")
     if not user:
@@ -84,21 +86,22 @@ def _listed_user(call: Call) -> str:
     return user
 
 
-def _owner_of_list(call: Call, kind: str) -> str | None:
+def owner_in_request(call: Call, kind: str, **_: object) -> str | None:
+    """The reach of a request about the chats of `named_user`, which a conversation token never opens."""
     grant = call.caller.grant
-    return f"{kind}/{user_prefix(_listed_user(call))}" if grant is not None and grant.user else None
+    return f"{kind}/{user_prefix(named_user(call))}" if grant is not None and grant.user else None
 
 
 @Route(
     "GET /chat/{kind}",
     scope=READS_CHATS,
     place=by_handler,
-    reach=_owner_of_list,
+    reach=owner_in_request,
     answer="One page.",
     parameters=(
         LIMIT,
         Parameter("cursor", "The `earlier` of another page."),
-        Parameter("user", "Whose chats, if the caller has no user token."),
+        USER,
     ),
     timed_out="this replica has not caught up",
     on_timeout="ask another",
@@ -106,7 +109,7 @@ def _owner_of_list(call: Call, kind: str) -> str | None:
 async def list_user_chats(call: Call, kind: ChatKind) -> UserChats:
     """List the chats of a user."""
     find_chat(call, kind)
-    owner = _enter(call, kind, _listed_user(call))
+    owner = enter_user(call, kind, named_user(call))
     call.refuse_if_cut_off(call.queries.strict_guard(kind))
     cursor = Cursor.decode(call.query["cursor"]) if "cursor" in call.query else None
     if call.queries.write_refusal() is None:
@@ -124,7 +127,7 @@ async def list_user_chats(call: Call, kind: ChatKind) -> UserChats:
 )
 async def erase_user(call: Call, kind: ChatKind, user: UserPath) -> ErasureStarted:
     """Erase all chats of a user from the disks of all replicas, and revoke the user's tokens."""
-    return await begin_erasure(call, _enter(call, kind, user), limit_s=USER_ERASURE_S)
+    return await begin_erasure(call, enter_user(call, kind, user), limit_s=USER_ERASURE_S)
 
 
 @Route(
@@ -135,4 +138,4 @@ async def erase_user(call: Call, kind: ChatKind, user: UserPath) -> ErasureStart
 )
 async def read_user_erasure(call: Call, kind: ChatKind, user: UserPath) -> ErasureStatus:
     """See which replicas have finished erasing a user's chats."""
-    return erasure_status(call, _enter(call, kind, user))
+    return erasure_status(call, enter_user(call, kind, user))
