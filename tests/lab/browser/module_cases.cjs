@@ -291,6 +291,42 @@ test("a photo is uploaded once, and the model keeps seeing it", async () => {
   assert.equal(chat.messages[0].parts[0].url, url);
 });
 
+test("a large request gets the time of a slow uplink, and a small one does not", async (context) => {
+  context.mock.timers.enable({ apis: ["setTimeout"] });
+  async function copiesWithin(ms, text) {
+    const requests = inject(...Array(100).fill(frozen));
+    bot().send("chat", text).catch(assert.ifError);
+    for (let passed = 0; passed < ms; passed += 250) {
+      await new Promise(setImmediate);
+      context.mock.timers.tick(250);
+    }
+    return requests.filter(([, { body }]) => body?.includes(text)).length;
+  }
+  const threeBytesEach = "語".repeat(90_000);
+  assert.equal(await copiesWithin(270_000 / 16 + 1000, threeBytesEach), 1); // 128 kbit/s
+  assert.equal(await copiesWithin(1500, "hi"), 2);
+});
+
+test("a tab that opens hidden loads its chat, and streams only once it is shown", async () => {
+  const id = randomUUID();
+  await bot().send(id, "hang");
+  await until(() => states({ id }), ["running"]);
+  const page = (globalThis.document = Object.assign(new EventTarget(), { hidden: true }));
+  closers.push(() => delete globalThis.document);
+  const requests = inject();
+  const chat = watch(id);
+  await until(() => texts(chat), ["hang"]);
+  await states(chat);
+  assert.deepEqual(
+    requests.map(([url]) => url).filter((url) => /stream|changes/.test(url)),
+    [],
+  );
+  page.hidden = false;
+  page.dispatchEvent(new Event("visibilitychange"));
+  await until(() => texts(chat), ["hang", "Thinking."]);
+  await chat.stop();
+});
+
 test("the manual's page without the SDK", async (context) => {
   const lines = [];
   context.mock.method(console, "log", (...words) => lines.push(words.join(" ")));

@@ -7,7 +7,7 @@ const UNAVAILABLE_MS = 5000; // a failover takes less
 const FIRST_WAIT_MS = 750; // for a response to begin, before another replica is asked as well
 const REPEAT_WAIT_MS = 250; // less after a broken stream: a proxy may choose the frozen replica again
 const WAIT_MS_MAX = 10_000;
-const UPLOAD_BYTES_PER_MS = 100; // a large request waits longer
+const UPLOAD_BYTES_PER_MS = 10; // 80 kbit/s: fetch reports no progress, so a slower upload looks like silence
 const PAUSE_MS_MAX = 2000;
 const BROKEN_ANSWERS_MAX = 5;
 const DISAGREEMENTS_MAX = 3;
@@ -324,6 +324,8 @@ class Mirror {
   #disconnect;
   #stopping = 0;
   #wasWatched = false;
+  /** The chat was loaded in a hidden tab while its answer was being written. */
+  #mustResume = false;
   #version;
   /** The cursor of the page before the first message. */
   earlier = null;
@@ -380,14 +382,14 @@ class Mirror {
     return first === -1 ? messages : messages.slice(0, first);
   }
 
-  /** A hidden tab does not watch, because over HTTP/1.1 all tabs share six connections. */
+  /** A hidden tab only loads the chat, because over HTTP/1.1 all tabs share six connections. */
   watch = () => {
     const page = globalThis.document;
     let watching;
     this.#wasWatched = true;
     const update = () => {
       watching?.abort();
-      if (page?.hidden && this.#version !== undefined) return;
+      if (isHidden() && this.#version !== undefined) return;
       const { signal } = (watching = new AbortController());
       this.#follow(signal).catch((error) => signal.aborted || this.#fail(error));
     };
@@ -402,7 +404,8 @@ class Mirror {
   async #follow(signal) {
     let heard;
     let isLoading = false;
-    const isBehind = () => this.#version === undefined || (heard !== undefined && heard !== this.#version);
+    const hasNews = () => heard !== undefined && (heard !== this.#version || this.#mustResume);
+    const isBehind = () => this.#version === undefined || hasNews();
     const load = async () => {
       isLoading = true;
       try {
@@ -420,6 +423,7 @@ class Mirror {
       }
     };
     load();
+    if (isHidden()) return;
     for await (heard of this.#bot.changes(this.#chat.id, { signal })) {
       if (!isLoading) load();
     }
@@ -437,16 +441,21 @@ class Mirror {
     const last = shown.at(-1);
     const isUnsent = chat.error && last?.role === "user" && !messages.some((message) => message.id === last.id);
     this.#version = page.version;
+    this.#mustResume = page.running && isHidden();
     if (kept === 0) this.earlier = page.earlier;
     chat.messages = isUnsent ? [...messages, last] : messages;
     if (isUnsent) return;
     if (chat.error?.status === 0) chat.clearError();
-    if (page.running) chat.resumeStream();
+    if (page.running && !this.#mustResume) chat.resumeStream();
   }
 
   #fail(error) {
     this.#chat.setStatus({ status: "error", error });
   }
+}
+
+function isHidden() {
+  return globalThis.document?.hidden === true;
 }
 
 // Requests
@@ -534,7 +543,7 @@ class Replicas {
   /** The first good response. A slow request is not given up, as the network may be slow: another one joins it. */
   async #open(path, request, retries) {
     const attempts = new Set();
-    const uploadMs = (request.body?.length ?? 0) / UPLOAD_BYTES_PER_MS;
+    const uploadMs = new Blob([request.body ?? ""]).size / UPLOAD_BYTES_PER_MS;
     let waitMs = Math.min(FIRST_WAIT_MS + uploadMs, request.expectedMs ?? Infinity);
     let renewals = 0;
     const endWait = this.availability.beginWait(UNAVAILABLE_MS + uploadMs);
