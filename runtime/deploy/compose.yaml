@@ -12,11 +12,11 @@ x-replica: &replica
     ACTONCE_JOIN: a:7420,b:7420,c:7420
     ACTONCE_SECRET_FILE: /run/secrets/agent
     ACTONCE_SLOTS: auto
+  # The file belongs to root and its group. Only Docker 28 and later could give it to another user.
   secrets:
     - source: agent
-      uid: "10001"
-      gid: "10001"
-      mode: 0400
+      mode: 0440
+  group_add: ["0"]
   healthcheck:
     test: [CMD, actonce, healthcheck]
     interval: 10s
@@ -49,7 +49,7 @@ volumes:
   data-b:
   data-c:
 
-# From a variable, because Compose can set the owner and mode only of such a secret.
+# From a variable, because Compose can set the mode only of such a secret.
 secrets:
   agent:
     environment: AGENT_SECRET

@@ -130,6 +130,9 @@ class Site:
             "TEST_HOST": host_name or host.name,
             "TEST_ZONE": str(self.folder / "zone"),
         }
+        if "ACTONCE_ENV_FILE" in given:
+            (self.folder / ".env").touch()
+            environment["ACTONCE_ENV_FILE"] = str(self.folder / ".env")
         self.processes[index] = Process(self.folder, *host.arguments, environment=environment)
         return self.processes[index]
 

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from actonce.cli.main import commands
 from actonce.cli.run import run
 
-from .deployments import STARTER, Site, compose, compose_replicas, kubernetes, systemd
+from .deployments import DEPLOY, STARTER, Site, compose, compose_replicas, kubernetes, systemd
 
 FOUNDS = "first replica of a new mesh"
 needs_loopback_addresses = pytest.mark.skipif(sys.platform != "linux", reason="listens on 127.0.0.2 to 127.0.0.4")
@@ -51,6 +51,14 @@ def test_containers_have_a_process_that_reaps_orphans():
     assert replicas["spec"]["template"]["spec"]["shareProcessNamespace"]
 
 
+@pytest.mark.parametrize("folder", [STARTER, DEPLOY], ids=["web project", "checkout"])
+def test_the_secret_is_read_by_its_group_since_docker_27_cannot_give_it_an_owner(folder):
+    services = yaml.safe_load((folder / "compose.yaml").read_text())["services"].values()
+    readers = [(service["secrets"], service["group_add"]) for service in services if "secrets" in service]
+    assert len(readers) >= 3
+    assert readers == [([{"source": "agent", "mode": 0o440}], ["0"])] * len(readers)
+
+
 def manifest(kind, name):
     objects = yaml.safe_load_all((STARTER / "kubernetes.yaml").read_text())
     return next(one["spec"] for one in objects if (one["kind"], one["metadata"]["name"]) == (kind, name))
@@ -68,6 +76,18 @@ def test_a_pod_in_the_minority_leaves_the_service_and_is_not_restarted():
     assert (readiness["httpGet"]["path"], replica["livenessProbe"]["httpGet"]["path"]) == ("/readyz", "/healthz")
     assert readiness["periodSeconds"] * readiness["failureThreshold"] <= 2
     assert "publishNotReadyAddresses" not in manifest("Service", "assistant")
+
+
+def test_pods_parse_the_env_file_themselves_since_kubectl_keeps_its_quotes_and_comments():
+    assert {host.environment["ACTONCE_ENV_FILE"] for host in kubernetes()} == {"/etc/actonce/.env"}
+    replicas = manifest("StatefulSet", "assistant")["template"]["spec"]
+    backend = manifest("Deployment", "assistant-backend")["template"]["spec"]
+    assert "--env-file=/etc/actonce/.env" in backend["containers"][0]["command"]
+    for pod in (replicas, backend):
+        (volume,), (container,) = pod["volumes"], pod["containers"]
+        assert {"secret": {"name": "assistant-env"}} in volume["projected"]["sources"]
+        assert {"name": volume["name"], "mountPath": "/etc/actonce", "readOnly": True} in container["volumeMounts"]
+    assert "secret generic assistant-env --from-file=.env" in (STARTER / "README.md").read_text()
 
 
 def test_pods_send_orders_to_one_shop_that_has_a_volume_and_admits_only_them():

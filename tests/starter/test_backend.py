@@ -68,3 +68,15 @@ async def test_the_page_may_load_nothing_from_other_sites(browser):
     response = await browser().get("/?chat=1")
     assert response.text == "the page"
     assert "default-src 'self'" in response.headers["content-security-policy"]
+
+
+async def test_a_route_at_the_end_of_the_file_is_not_hidden_by_the_page(load, tmp_path):
+    (tmp_path / "web" / "dist").mkdir()
+    (tmp_path / "web" / "dist" / "index.html").write_text("the page")
+    with (tmp_path / "app" / "backend.py").open("a") as backend:
+        backend.write('\n\n@app.get("/api/login")\ndef login() -> str:\n    return "Sign in"\n')
+    transport = httpx.ASGITransport(load("app.backend").app)
+    async with httpx.AsyncClient(transport=transport, base_url="http://app.example") as visitor:
+        assert (await visitor.get("/api/login")).json() == "Sign in"
+        assert (await visitor.get("/")).text == "the page"
+        assert (await visitor.get("/missing", headers={"accept": "text/html"})).status_code == 404

@@ -5,7 +5,9 @@ x-required: ${AGENT_SECRET:?put a secret into .env as the README shows}
 x-app: &app
   build: .
   env_file: [{ path: .env, required: false }]
-  secrets: [{ source: agent, uid: "10001", gid: "10001", mode: 0400 }]
+  # The file belongs to root and its group. Only Docker 28 and later could give it to another user.
+  secrets: [{ source: agent, mode: 0440 }]
+  group_add: ["0"]
   cap_drop: [ALL]
   init: true
   restart: unless-stopped
@@ -87,7 +89,7 @@ volumes:
   orders:
   certificates:
 
-# From a variable, because Compose can set the owner and mode only of such a secret.
+# From a variable, because Compose can set the mode only of such a secret.
 secrets:
   agent:
     environment: AGENT_SECRET

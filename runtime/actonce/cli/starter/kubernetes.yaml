@@ -1,5 +1,5 @@
 # Three replicas in a StatefulSet, the backend, the shop and an Ingress, for Kubernetes 1.30 or later. See the README.
-# Put in your image (three times) and your host name (twice).
+# Put in your image (three times), your host name (twice) and the class of your Ingress controller.
 
 # For the replicas: one DNS record for each pod, ready or not. A pod is ready only once it has found another.
 apiVersion: v1
@@ -78,11 +78,11 @@ spec:
       containers:
         - name: replica
           image: registry.example.org/assistant:1
-          envFrom:
-            - secretRef: { name: assistant-env, optional: true }
           env: # the pod's host name is the replica's name
             - name: ACTONCE_BOOTSTRAP_EXPECT
               value: "3"
+            - name: ACTONCE_ENV_FILE
+              value: /etc/actonce/.env
             - name: ACTONCE_JOIN
               value: assistant-peers:7420
             - name: ACTONCE_SECRET_FILE
@@ -128,8 +128,8 @@ spec:
               readOnly: true
       volumes:
         - name: secret
-          secret:
-            secretName: assistant
+          projected:
+            sources: [secret: { name: assistant }, secret: { name: assistant-env }]
             defaultMode: 0440
   volumeClaimTemplates:
     - metadata:
@@ -177,9 +177,7 @@ spec:
       containers:
         - name: backend
           image: registry.example.org/assistant:1
-          command: [uvicorn, "app.backend:app", --host=0.0.0.0, --port=8000]
-          envFrom:
-            - secretRef: { name: assistant-env, optional: true }
+          command: [uvicorn, "app.backend:app", --host=0.0.0.0, --port=8000, --env-file=/etc/actonce/.env]
           env:
             - name: ACTONCE_AT
               value: assistant-0.assistant-peers:7420,assistant-1.assistant-peers:7420,assistant-2.assistant-peers:7420
@@ -207,8 +205,8 @@ spec:
               readOnly: true
       volumes:
         - name: secret
-          secret:
-            secretName: assistant
+          projected:
+            sources: [secret: { name: assistant }, secret: { name: assistant-env }]
             defaultMode: 0440
 ---
 apiVersion: v1
@@ -304,13 +302,10 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: assistant
-  # For ingress-nginx. Any other controller must also pass streams on unbuffered, and allow large, slow uploads.
-  annotations:
-    nginx.ingress.kubernetes.io/proxy-buffering: "off"
-    nginx.ingress.kubernetes.io/proxy-request-buffering: "off"
-    nginx.ingress.kubernetes.io/proxy-body-size: 1g
-    nginx.ingress.kubernetes.io/proxy-read-timeout: "300"
 spec:
+  # The controller must pass streams on unbuffered, and allow large, slow uploads. Traefik does, if its entry point has
+  # a `transport.respondingTimeouts.readTimeout` of some minutes: by default it ends an upload after 60 s.
+  ingressClassName: traefik
   tls:
     - hosts: [chat.example.org]
       secretName: assistant-tls
@@ -318,8 +313,10 @@ spec:
     - host: chat.example.org
       http:
         paths:
-          - { path: /ai-sdk, pathType: Prefix, backend: &replicas { service: { name: assistant, port: { name: actonce } } } }
-          - { path: /chat, pathType: Prefix, backend: *replicas }
-          - { path: /chat-stream, pathType: Prefix, backend: *replicas }
-          - { path: /chat-reminders, pathType: Prefix, backend: *replicas }
+          - { path: /ai-sdk/, pathType: Prefix, backend: &replicas { service: { name: assistant, port: { name: actonce } } } }
+          - { path: /chat/, pathType: Prefix, backend: *replicas }
+          - { path: /chat-stream/, pathType: Prefix, backend: *replicas }
+          - { path: /chat-reminders/, pathType: Prefix, backend: *replicas }
+          - { path: /signal, pathType: Exact, backend: *replicas }
+          - { path: /cancel/, pathType: Prefix, backend: *replicas }
           - { path: /, pathType: Prefix, backend: { service: { name: assistant-backend, port: { name: http } } } }

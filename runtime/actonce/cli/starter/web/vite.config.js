@@ -1,3 +1,4 @@
+import { existsSync } from "node:fs";
 import react from "@vitejs/plugin-react";
 import { createLogger, defineConfig } from "vite";
 
@@ -21,6 +22,16 @@ const toReplicas = {
   },
 };
 
+// The backend gets whatever is no part of the page.
+const toBackend = {
+  target: backend,
+  bypass({ url }) {
+    const [path] = url.split("?");
+    const isSource = /^\/(@|__|src\/|node_modules\/|index\.html$|$)/.test(path);
+    return isSource || existsSync(new URL(`public${path}`, import.meta.url)) ? url : undefined;
+  },
+};
+
 // The ports close for a moment at each reload, and the page then simply asks again.
 const logger = createLogger("warn");
 const customLogger = {
@@ -34,6 +45,6 @@ export default defineConfig({
   build: { chunkSizeWarningLimit: 1000 },
   server: {
     strictPort: true,
-    proxy: { "/api/": { target: backend }, "^/(ai-sdk/|chat/|chat-)": toReplicas },
+    proxy: { "^/((ai-sdk|chat|chat-stream|chat-reminders|cancel)/|signal$)": toReplicas, "/": toBackend },
   },
 });

@@ -1,0 +1,114 @@
+"""Caddy, Vite and the Ingress of the web project send each request to the same place."""
+
+import contextlib
+import os
+import re
+import shutil
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import httpx
+import pytest
+from tests.integrations.node_pages import find_node
+from tests.processes import WAIT_S
+from tests.release.program import ROOT
+
+from actonce.lab.processes import Child, free_port
+
+from .deployments import STARTER
+from .test_deployments import manifest
+from .test_tools import program
+
+MODULE = ROOT / "runtime" / "actonce" / "server" / "browser" / "actonce-chat.js"
+METHODS = ("GET", "POST", "PUT", "DELETE")
+OF_THE_BACKEND = ("/api/token", "/login", "/auth/callback", "/chat-rules", "/signals", "/cancellation")
+PRIVATE = ("/status", "/metrics", "/ui/", "/tasks", "/readyz", "/submit", "/erasures/reply/ada")
+
+
+def paths_of_the_module():
+    """Each string of the browser module that begins like a path, up to its query."""
+    literals = re.findall(r"""["`](/[a-z](?:[\w/-]|\$\{(?!query)[^}]*\})*)""", MODULE.read_text())
+    return {re.sub(r"\$\{[^}]*\}", "x", literal) for literal in literals}
+
+
+def expected():
+    replicas = dict.fromkeys([*paths_of_the_module(), "/cancel/reply/x"], "replica")
+    return replicas | dict.fromkeys(OF_THE_BACKEND + PRIVATE, "backend")
+
+
+@contextlib.contextmanager
+def server(name):
+    """Yields the address of a server that answers every request with its name."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(200)
+            self.send_header("Reached", name)
+            self.end_headers()
+
+        do_POST = do_PUT = do_DELETE = do_GET
+
+        def log_message(self, *_):
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as listener:
+        threading.Thread(target=listener.serve_forever, daemon=True).start()
+        yield f"127.0.0.1:{listener.server_port}"
+        listener.shutdown()
+
+
+def caddy(folder, port, replica, backend):
+    variables = {"SITE": f"http://127.0.0.1:{port}", "REPLICAS": replica, "BACKEND": backend}
+    homes = dict.fromkeys(("XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(folder))
+    return [program("caddy"), "run", "--config", str(STARTER / "Caddyfile")], variables | homes
+
+
+def vite(folder, port, replica, backend):
+    find_node()
+    for name in ("package.json", "vite.config.js"):
+        shutil.copy(STARTER / "web" / name, folder)
+    (folder / "node_modules").mkdir()
+    for package in Path(os.environ["NODE_PATH"]).iterdir():
+        (folder / "node_modules" / package.name).symlink_to(package)
+    command = [str(folder / "node_modules/.bin/vite"), "--host=127.0.0.1", f"--port={port}"]
+    return command, {"ACTONCE_AT": replica, "BACKEND_AT": backend}
+
+
+def test_the_paths_of_the_browser_module_are_found():
+    assert {"/signal", "/chat/x/x", "/ai-sdk/x/x/messages", "/chat-reminders/x/x"} <= paths_of_the_module()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("proxy", [caddy, vite])
+def test_a_proxy_gives_the_replicas_the_chat_routes_and_the_backend_all_others(proxy, tmp_path):
+    port = free_port()
+    options = {"headers": {"Authorization": "Bearer token"}, "timeout": WAIT_S, "trust_env": False}
+    with server("replica") as replica, server("backend") as backend:
+        command, variables = proxy(tmp_path, port, replica, backend)
+        with (
+            contextlib.closing(Child("proxy", tmp_path / "proxy.log", os.environ | variables)) as process,
+            httpx.Client(base_url=f"http://127.0.0.1:{port}", **options) as client,
+        ):
+
+            def reached(method, path):
+                with contextlib.suppress(httpx.ConnectError):
+                    return client.request(method, path).headers.get("Reached")
+
+            process.start(command, cwd=tmp_path)
+            process.until("an answer", lambda: reached("GET", "/api/health"), WAIT_S)
+            for method in METHODS:
+                assert {path: reached(method, path) for path in expected()} == expected(), method
+
+
+def test_the_ingress_gives_the_replicas_the_chat_routes_and_the_backend_all_others():
+    """Some controllers compare a prefix by its characters, not by its segments. So that is done here."""
+    (rule,) = manifest("Ingress", "assistant")["rules"]
+    longest_first = sorted(rule["http"]["paths"], key=lambda one: -len(one["path"]))
+
+    def reached(path):
+        for one in longest_first:
+            if path == one["path"] or (one["pathType"] == "Prefix" and path.startswith(one["path"])):
+                return {"assistant": "replica", "assistant-backend": "backend"}[one["backend"]["service"]["name"]]
+
+    assert {path: reached(path) for path in expected()} == expected()
