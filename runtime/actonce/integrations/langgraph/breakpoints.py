@@ -47,16 +47,16 @@ def breakpoints_in(graph: Any, state: StateSnapshot) -> Iterator[Breakpoint]:
             yield from breakpoints_in(dict(graph.get_subgraphs())[task.name], task.state)
         elif not task.interrupts:
             due.setdefault(task.name, []).append(task.id)
-    calls = open_calls(state)
+    calls = open_calls(state.values)
     tools = [name for name in due if calls and _is_tool_node(graph.nodes[name].bound)]
     if tools:
         yield Breakpoint(tools[0], state, calls, [task for name in tools for task in due.pop(name)], is_for_tools=True)
     yield from (Breakpoint(name, state, calls, due[name]) for name in due)
 
 
-def open_calls(state: StateSnapshot) -> list[Any]:
-    """The calls of the model's last message that no tool has answered."""
-    messages = state.values.get("messages") if isinstance(state.values, dict) else None
+def open_calls(values: Any) -> list[Any]:
+    """The calls of the model's last message in a state that no tool has answered."""
+    messages = values.get("messages") if isinstance(values, dict) else None
     answered = set()
     for message in reversed(messages if isinstance(messages, list) else []):
         if not isinstance(message, ToolMessage):
@@ -64,6 +64,14 @@ def open_calls(state: StateSnapshot) -> list[Any]:
             return [call for call in calls if call["id"] not in answered]
         answered.add(message.tool_call_id)
     return []
+
+
+def take_call_id(calls: list[Any], name: str, arguments: Any) -> Any:
+    """Remove the first call with this name and these arguments, and return its id. None if there is none."""
+    for index, call in enumerate(calls):
+        if call["name"] == name and repr(call["args"]) == repr(arguments):
+            return calls.pop(index)["id"]
+    return None
 
 
 def denial(call: Any, answer: Any) -> ToolMessage:

@@ -44,13 +44,12 @@ _enclosing_calls: ContextVar[tuple[NodeCall, ...]] = ContextVar("actonce_langgra
 def enclosing_work() -> tuple[str, ...]:
     """The ids of the tasks, and the keys of the calls, that run here. Once any has finished, this cannot rerun."""
     options = (var_child_runnable_config.get() or {}).get("configurable", {})
-    calls = [call.key for call in _enclosing_calls.get()]
-    return tuple(filter(None, [*tasks_in(options.get("checkpoint_ns", "")), *calls]))
+    return tuple(filter(None, [*tasks_in(options.get("checkpoint_ns", "")), *enclosing_calls()]))
 
 
-def is_in_call() -> bool:
-    """Whether this code runs in a tool call or an effect."""
-    return bool(_enclosing_calls.get())
+def enclosing_calls() -> list[str]:
+    """The keys of the tool calls and effects that run here, outermost first."""
+    return [call.key for call in _enclosing_calls.get()]
 
 
 def put_in_store(run: Run, put: StorePut) -> None:

@@ -24,8 +24,9 @@ from actonce.integrations.langgraph.compatibility import allow_subgraphs_without
 from actonce.integrations.langgraph.hooks import use_hooks
 from actonce.integrations.langgraph.importing import Import
 from actonce.integrations.langgraph.interrupts import check_interrupts
-from actonce.integrations.langgraph.invocation import Invocation, checked_speakers, named_thread, with_thread
+from actonce.integrations.langgraph.invocation import Invocation, named_thread, with_thread
 from actonce.integrations.langgraph.models import record_model_calls
+from actonce.integrations.langgraph.options import Options, check_subgraph, take_options
 from actonce.integrations.langgraph.owners import Owner
 from actonce.integrations.langgraph.run import RUN_KEY, current_run
 from actonce.integrations.langgraph.session import current_session, require_context
@@ -35,36 +36,44 @@ from actonce.integrations.langgraph.tools import mark_as_node, record_tool_calls
 
 _Graph = TypeVar("_Graph")
 
-_ONLY_STATE = "actonce_needs_only_state"
+_INVOKED_MODE = "actonce_invoked_mode"
 _FIRST_RUN_OPTIONS = ("checkpoint_id", "checkpoint_map")
 
 
 def durable(
-    graph: _Graph, *, quota: str | None = None, thread: str | None = None, stream: bool | Collection[str] = False
+    graph: _Graph,
+    *,
+    quota: str | None = None,
+    thread: str | None = None,
+    stream: bool | Collection[str] = False,
+    tool_details: bool = False,
+    approve: Approver | bool | None = None,
 ) -> _Graph:
     """Return a copy of a compiled graph for use in Actonce tasks. It has all the methods of the original.
 
     Its threads live in the task's conversation, and `thread_id` defaults to the conversation's key. When the handler
     runs again, as after a takeover, each call of `invoke` or `stream` continues where it stopped: finished nodes,
-    tasks, model calls and tool calls do not repeat. Those methods also take `approve=`, a function that is given an
-    `ApprovalRequest` for each interrupt and breakpoint. The graph then goes on with its answer: True approves,
-    `Command(resume=value)` gives an interrupt that value, and anything else denies.
+    tasks, model calls and tool calls do not repeat. A call may override `stream`, `tool_details` and `approve`.
 
     Args:
         graph: from `StateGraph.compile`, `@entrypoint` or a prebuilt agent. Its checkpointer is replaced, but for its
             serializer, and each thread is imported from it on first use. It gets a `Store` unless it has one.
         quota: the name of a quota of the agent, to which every model call of a run is charged.
         thread: gives the graph a thread of its own, beside those of the conversation's other graphs.
-        stream: `invoke` and `ainvoke` emit the models' text to the task's readers: that of all nodes, or of these.
-            Both methods take it too.
+        stream: `invoke` and `ainvoke` emit the models' text and the tool calls to the task's readers: those of all
+            nodes, or of these.
+        tool_details: the tool events also have the arguments, results and error texts.
+        approve: answers each interrupt and breakpoint within the call. True asks the chat's user. A function is given
+            an `ApprovalRequest`: True approves it, `Command(resume=value)` gives an interrupt that value, and anything
+            else denies. False leaves them to the handler.
 
     Raises:
-        ConfigError: this is not a compiled graph, `thread` is not a name, or `stream` names no node.
+        ConfigError: this is not a compiled graph, or an option has a value that it cannot use.
     """
     if not isinstance(graph, Pregel):
         raise ConfigError(f"durable() needs a compiled graph, not {type(graph).__name__}: pass builder.compile()")
-    if thread is not None and (type(thread) is not str or not thread):
-        raise ConfigError(f"thread={thread!r}: use a name, such as 'labeller'")
+    options = Options(quota=quota, thread=thread, stream=stream, tool_details=tool_details, approve=approve)
+    options.check(graph)
     original: Any = graph
     saver = original.checkpointer if isinstance(original.checkpointer, BaseCheckpointSaver) else None
     owner = getattr(graph, "_owner", None)
@@ -78,9 +87,8 @@ def durable(
     graphs = [original, *(subgraph for _, subgraph in original.get_subgraphs(recurse=True))]
     channels = [channel for part in graphs for channel in getattr(part, "channels", {}).items()]
     settings = {
-        "_quota": quota,
+        "_options": options,
         "_owner": owner,
-        "_speakers": checked_speakers(graph, stream),
         "_untracked": frozenset(name for name, channel in channels if isinstance(channel, UntrackedValue)),
     }
     cls: Any = type(type(graph).__name__, bases, settings)  # `with_config` keeps the class
@@ -110,9 +118,8 @@ def plain_copy(graph: Any, checkpointer: BaseCheckpointSaver[Any]) -> Any:
 class _Durable:
     """Goes before the graph's own class. Every way to run a graph leads through `stream` or `astream`."""
 
-    _quota: str | None
+    _options: Options
     _owner: Owner
-    _speakers: bool | Collection[str]
     _untracked: frozenset[str]
 
     def invoke(self, input: Any, config: RunnableConfig | None = None, **options: Any) -> Any:
@@ -123,69 +130,48 @@ class _Durable:
         """As `invoke`."""
         return await self._plain.ainvoke(input, config, **_marked(options))
 
-    def stream(
-        self, input: Any, config: RunnableConfig | None = None, *, approve: Approver | None = None, **options: Any
-    ) -> Iterator[Any]:
+    def stream(self, input: Any, config: RunnableConfig | None = None, **options: Any) -> Iterator[Any]:
         """As `invoke`. A run that is continued first yields the chunks that it has recorded."""
-        only_state = options.pop(_ONLY_STATE, False)
+        mode = options.pop(_INVOKED_MODE, None)
         if outer := current_run():
-            _refuse_approver(approve)
+            check_subgraph(self, options, outer.options)
             yield from self._plain.stream(input, merge_configs(config, {"configurable": {RUN_KEY: outer}}), **options)
             return
         require_context()
         use_hooks()
+        own = take_options(self, options, is_invoke=mode is not None)
         call = None
         while True:
-            call = Invocation(
-                self,
-                input,
-                config,
-                options,
-                needs_only_state=only_state,
-                has_approver=approve is not None,
-                previous=call,
-            )
-            if approve is None:
-                yield from call.stream()
-                return
+            call = Invocation(self, input, config, options, own, needs_only_state=mode == "values", previous=call)
             with closing(call.stream()) as chunks:
-                yield from (chunk for chunk in chunks if not is_question(chunk))
+                yield from (chunk for chunk in chunks if not (own.approve and is_question(chunk)))
             if not call.questions:
                 return
-            input = call.questions.answer_blocking(approve)
+            input = call.questions.answer_blocking()
             config = _for_next_run(config)
 
-    async def astream(
-        self, input: Any, config: RunnableConfig | None = None, *, approve: Approver | None = None, **options: Any
-    ) -> AsyncIterator[Any]:
+    async def astream(self, input: Any, config: RunnableConfig | None = None, **options: Any) -> AsyncIterator[Any]:
         """As `stream`."""
-        only_state = options.pop(_ONLY_STATE, False)
-        if current_run() is not None:
-            _refuse_approver(approve)
+        mode = options.pop(_INVOKED_MODE, None)
+        if outer := current_run():
+            check_subgraph(self, options, outer.options)
             async with aclosing(self._plain.astream(input, config, **options)) as chunks:
                 async for chunk in chunks:
                     yield chunk
             return
         require_context()
         use_hooks()
+        own = take_options(self, options, is_invoke=mode is not None)
         call = None
         while True:
-            call = Invocation(
-                self,
-                input,
-                config,
-                options,
-                needs_only_state=only_state,
-                has_approver=approve is not None,
-                previous=call,
-            )
+            call = Invocation(self, input, config, options, own, needs_only_state=mode == "values", previous=call)
             async with aclosing(call.astream()) as chunks:
                 async for chunk in chunks:
-                    if approve is None or not is_question(chunk):
+                    if not (own.approve and is_question(chunk)):
                         yield chunk
-            if approve is None or not call.questions:
+            if not call.questions:
                 return
-            input = await call.questions.answer(approve)
+            input = await call.questions.answer()
             config = _for_next_run(config)
 
     def batch(self, inputs: Any, config: Any = None, **options: Any) -> Any:
@@ -273,7 +259,7 @@ class _Durable:
 
 def _marked(options: dict[str, Any]) -> dict[str, Any]:
     """The options of `invoke`, which passes them on to `stream`."""
-    return {**options, _ONLY_STATE: options.get("stream_mode", "values") == "values"}
+    return {**options, _INVOKED_MODE: options.get("stream_mode", "values") or ()}
 
 
 def _is_for_subgraph(config: RunnableConfig | None) -> bool:
@@ -287,11 +273,6 @@ def _is_on_a_loop() -> bool:
     except RuntimeError:
         return False
     return True
-
-
-def _refuse_approver(approve: Approver | None) -> None:
-    if approve is not None:
-        raise ConfigError("a subgraph's interrupts go to the graph that runs it: pass approve= to that one")
 
 
 def _for_next_run(config: RunnableConfig | None) -> Any:

@@ -58,7 +58,7 @@ def _ask(original: Callable[..., Any], value: Any, **options: Any) -> Any:
     run, config = node
     task = config["configurable"]["checkpoint_ns"]
     name = config.get("metadata", {}).get("langgraph_node")
-    if run.has_approver and unstored_graph(run, config, keeps_old_keys=False):
+    if run.options.approve and unstored_graph(run, config, keeps_old_keys=False):
         raise ConfigError(f"approve= cannot answer the node {name!r}: compile its graph without checkpointer=False")
     with run.session.lock:  # parallel calls must get their numbers in the order of their answers
         for _ in range(ASKS_MAX):
@@ -66,7 +66,7 @@ def _ask(original: Callable[..., Any], value: Any, **options: Any) -> Any:
             try:
                 answer = original(value, **options)
             except GraphInterrupt as question:
-                if run.has_approver and _refuses_verdicts(options.get("response_schema")):
+                if run.options.approve and _refuses_verdicts(options.get("response_schema")):
                     question.args[0][0].response_schema["$comment"] = NEEDS_VALUE
                 raise
             if value is REPEATED or _was_shown(run, config, value, number):

@@ -23,6 +23,7 @@ from actonce.integrations.langgraph.approving import Questions
 from actonce.integrations.langgraph.callbacks import TaskWatcher, restore_usage
 from actonce.integrations.langgraph.importing import Import
 from actonce.integrations.langgraph.node_effects import perform_effect
+from actonce.integrations.langgraph.options import Options
 from actonce.integrations.langgraph.quota import Charges
 from actonce.integrations.langgraph.records import Checkpoint, Record
 from actonce.integrations.langgraph.resuming import INTERRUPT
@@ -30,6 +31,7 @@ from actonce.integrations.langgraph.run import RUN_KEY, Run, Verdicts
 from actonce.integrations.langgraph.session import current_session
 from actonce.integrations.langgraph.streams import EventTap, check_log_stream, event_handler
 from actonce.integrations.langgraph.text_stream import Said, TextStream
+from actonce.integrations.langgraph.tool_events import ToolEvents
 from actonce.integrations.langgraph.watched import given_objects
 
 _DONE = object()
@@ -56,6 +58,8 @@ class Invocation:
     """Read `stream` or `astream` once.
 
     Args:
+        options: the arguments for LangGraph.
+        own: those for the adapter.
         needs_only_state: the reader is `invoke`, which keeps only the last state and the interrupts.
         previous: the one whose questions the approver has answered.
     """
@@ -66,23 +70,25 @@ class Invocation:
         input: Any,
         config: RunnableConfig | None,
         options: dict[str, Any],
+        own: Options,
         *,
         needs_only_state: bool,
-        has_approver: bool,
         previous: Invocation | None,
     ) -> None:
         self._input = input
         self._config = with_thread(graph, config)
         self._options = {**options, "durability": "sync"}
-        self._speakers = _speakers(graph, self._options.pop("stream", None), is_invoke=needs_only_state)
+        self._own = own
+        self._asked_modes = options.get("stream_mode") or graph.stream_mode
+        self._has_added_tokens = False
         self._options["context"] = _context(graph, (options if previous is None else previous._options).get("context"))
-        self._said: Said = [] if previous is None else previous._said
+        self._said: Said = set() if previous is None else previous._said
         self._charges: Charges | None = None
         self._graph = graph
         self._is_explicit = named_thread(graph, config) is not None
         self._needs_only_state = needs_only_state
-        self._has_approver = has_approver
         self._verdicts: Verdicts = {} if previous is None else previous._verdicts
+        self._denied: dict[str | None, bool] = {} if previous is None else previous._denied
         self._is_resumed = False
         self._outer_config = var_child_runnable_config.get() or {}
         self._event_handler = event_handler(self._config) or event_handler(self._outer_config)
@@ -105,8 +111,7 @@ class Invocation:
                         chunk = next(chunks, _DONE)
                     if chunk is _DONE:
                         break
-                    if self._pass_on(chunk):
-                        yield chunk
+                    yield from self._passed_on(chunk)
         finally:
             if self._charges is not None:
                 run.context.from_thread(self._charges.close)
@@ -127,8 +132,8 @@ class Invocation:
             with self._ending():
                 async with aclosing(self._graph._plain.astream(self._input, self._config, **self._options)) as chunks:
                     while (chunk := await self._next_chunk(chunks)) is not _DONE:
-                        if self._pass_on(chunk):
-                            yield chunk
+                        for passed in self._passed_on(chunk):
+                            yield passed
         finally:
             if self._charges is not None:
                 await self._charges.close()
@@ -138,7 +143,8 @@ class Invocation:
     @cached_property
     def questions(self) -> Questions | None:
         """What the run has left open for its approver, once it has ended."""
-        return Questions(self._run, self._graph) if self._has_approver else None
+        own = self._own
+        return Questions(self._run, self._graph, own.approve, shows_tools=bool(own.stream)) if own.approve else None
 
     def _recovered_chunks(self) -> Iterator[Any]:
         yield from self._run.recovered_chunks(None if self._events is None else self._events.replay)
@@ -146,7 +152,7 @@ class Invocation:
             self._events.end()
 
     def _modes(self) -> set[str]:
-        given = self._options.get("stream_mode") or self._graph.stream_mode
+        given = self._asked_modes
         modes = {given} if isinstance(given, str) else set(given)
         if self._options.get("subgraphs"):
             modes.add("subgraphs")
@@ -166,9 +172,10 @@ class Invocation:
             thread_id=configurable["thread_id"],
             serde=graph.checkpointer.serde,
             modes=self._modes(),
+            options=self._own,
             has_free_start=builder is not None and not builder.branches.get(START),
         )
-        run.has_approver = self._has_approver
+        run.denied = self._denied
         run.verdicts = self._verdicts
         try:
             await Import(session, run.thread, graph._owner).perform(context)
@@ -207,12 +214,15 @@ class Invocation:
         run.mutations.watch(given_objects(run.context, context, whole["configurable"]), is_over=run.is_over)
         run.mutations.skip(run.thread.finished_tasks(""))
         handlers = [TaskWatcher(run, graph._untracked), *restore_usage(run, whole)]
-        if self._speakers:
-            handlers.append(TextStream(run, self._speakers, self._said))
-            modes = self._options["stream_mode"]  # models stream their tokens only for a reader
-            self._options["stream_mode"] = [*([modes] if isinstance(modes, str) else modes), "messages"]
-        if graph._quota is not None:
-            self._charges = Charges(run, graph._quota)
+        if self._own.stream:
+            text = TextStream(run, self._own.stream, self._said)
+            handlers += [text, ToolEvents(run, text, has_details=self._own.tool_details)]
+            if "messages" not in run.modes:  # models stream their tokens only for a reader
+                modes = self._asked_modes
+                self._options["stream_mode"] = [*([modes] if isinstance(modes, str) else modes), "messages"]
+                self._has_added_tokens = True
+        if self._own.quota is not None:
+            self._charges = Charges(run, self._own.quota)
             handlers += self._charges.handlers
         self._config = merge_configs(self._config, {"callbacks": handlers})
 
@@ -249,7 +259,7 @@ class Invocation:
     def _check_next_nodes(self) -> None:
         """LangGraph would end a run whose next node a deploy has removed, as if it were complete."""
         latest = self._run.thread.latest("")
-        if latest is None or (self._run.is_over and not self._has_approver):
+        if latest is None or (self._run.is_over and not self._own.approve):
             return
         for channel in (*latest.channels, *(channel for _, channel, _ in self._run.thread.writes_of(latest))):
             if channel.startswith(_TRIGGER) and channel not in self._graph.channels:
@@ -287,15 +297,20 @@ class Invocation:
             await run.await_effects()
         return chunk
 
-    def _pass_on(self, chunk: Any) -> bool:
-        """Record a chunk. Returns whether the reader gets it."""
+    def _passed_on(self, chunk: Any) -> list[Any]:
+        """Record a chunk. Returns it in the form that the reader has asked for, or nothing."""
+        if self._has_added_tokens:
+            if (chunk[-2] if isinstance(chunk, tuple) else chunk["type"]) == "messages":
+                return []
+            if isinstance(chunk, tuple) and not isinstance(self._asked_modes, list):  # only a list labels its chunks
+                chunk = (chunk[0], chunk[-1]) if "subgraphs" in self._run.modes else chunk[-1]
         if not self._needs_only_state:  # the reader may stop here, and its task end before this generator is closed
             self._run.save()
         elif _is_unread(chunk):
-            return False
+            return []
         if self._is_resumed:
             _remove_cache_mark(chunk)
-        return self._run.add_chunk(chunk)
+        return [chunk] if self._run.add_chunk(chunk) else []
 
     @contextmanager
     def _ending(self) -> Iterator[None]:
@@ -314,25 +329,6 @@ class Invocation:
             run.save()
 
 
-def _speakers(graph: Any, stream: Any, *, is_invoke: bool) -> Any:
-    """The call's `stream=`, or else the graph's."""
-    if stream is None:
-        return is_invoke and graph._speakers
-    if stream and not is_invoke:
-        raise ConfigError("stream= is for invoke and ainvoke: the reader of a graph's own stream calls ctx.emit")
-    return checked_speakers(graph, stream)
-
-
-def checked_speakers(graph: Any, stream: Any) -> Any:
-    """Raises `ConfigError` unless this is a bool, or names nodes."""
-    if not isinstance(stream, bool):
-        graphs = [graph, *(subgraph for _, subgraph in graph.get_subgraphs(recurse=True))]
-        nodes = {name for one in graphs for name in getattr(one, "nodes", ())} - {START}
-        if not isinstance(stream, list | tuple | set) or not nodes.issuperset(stream):
-            raise ConfigError(f"stream={stream!r}: pass True, or a list of nodes out of {sorted(nodes)}")
-    return stream
-
-
 def _context(graph: Any, given: Any) -> Any:
     """LangGraph would make this object itself, out of reach, and anew after each approval."""
     schema = graph.context_schema
@@ -341,10 +337,8 @@ def _context(graph: Any, given: Any) -> Any:
 
 
 def _is_unread(chunk: Any) -> bool:
-    """`invoke` reads no tokens, and the updates only for their interrupts."""
-    if isinstance(chunk, tuple):
-        return chunk[-2] == "messages" or (chunk[-2] == "updates" and INTERRUPT not in chunk[-1])
-    return isinstance(chunk, dict) and chunk.get("type") == "messages"
+    """`invoke` reads the updates only for their interrupts."""
+    return isinstance(chunk, tuple) and chunk[-2] == "updates" and INTERRUPT not in chunk[-1]
 
 
 def _remove_cache_mark(chunk: Any) -> None:

@@ -24,9 +24,9 @@ class Notes:
         """Take in one of an earlier attempt."""
         self._recovered.append(note)
 
-    def recovered(self, kind: str) -> list[Any]:
+    def recovered(self, *kinds: str) -> list[Any]:
         """The values that earlier attempts have noted, in order."""
-        return [self._values.load(note.value, self._serde) for note in self._recovered if note.kind == kind]
+        return [self._values.load(note.value, self._serde) for note in self._recovered if note.kind in kinds]
 
     def add(self, kind: str, value: Any, *, until: tuple[str, ...] = ()) -> None:
         """Record a value once one of these events has come. Raises `TypeError` if the serializer refuses it."""

@@ -18,6 +18,7 @@ from actonce.integrations.langgraph.items import write_item
 from actonce.integrations.langgraph.journal import Journal, next_checkpoint
 from actonce.integrations.langgraph.mutations import Mutations
 from actonce.integrations.langgraph.notes import Notes
+from actonce.integrations.langgraph.options import Options
 from actonce.integrations.langgraph.records import (
     Call,
     Checkpoint,
@@ -73,6 +74,7 @@ class Run:
         thread_id: object,
         serde: SerializerProtocol,
         modes: set[str],
+        options: Options,
         has_free_start: bool,
     ) -> None:
         self.context = context
@@ -89,8 +91,10 @@ class Run:
         self.call_counts: dict[tuple[int, int], tuple[object, Counter[str]]] = {}
         """For each execution of a node: an object that keeps its id taken, and the calls that it has made."""
         self.modes = modes
-        self.has_approver = False
+        self.options = options
         self.verdicts: Verdicts = {}
+        self.denied: dict[str | None, bool] = {}
+        """By the id of a tool call, whether the approver's latest answer was a denial."""
         self._used_answers: list[Call] = []
         self.early: list[Ref] = []
         """What the finished tasks and calls of the superstep that it resumes have streamed."""

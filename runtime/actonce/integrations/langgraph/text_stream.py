@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, cast
 from uuid import UUID
 
 from langchain_core.callbacks import BaseCallbackHandler
 from langgraph.constants import TAG_NOSTREAM
 
+from actonce.integrations.events import Event, bounded, emit
 from actonce.integrations.langgraph.callbacks import NAMESPACE
-from actonce.integrations.langgraph.calls import is_in_call, tasks_in
+from actonce.integrations.langgraph.calls import enclosing_calls, tasks_in
 from actonce.integrations.langgraph.journal import SEALED
 from actonce.integrations.langgraph.run import Run
 
-TEXT_CHARS_MAX = 60_000
-"""Keeps an event below its limit of 256 KiB, at four bytes a character."""
 _SAID = "said"
+_SHOWN = "shown"
 
-Said = list[tuple[str, str | None, str]]
-"""The namespace of the task, the id and the text of each message that the readers have had."""
+Said = set[tuple[str, str | None, str]]
+"""What the readers have had: the namespace of the task, with a message's id and text, or an event's key and type."""
 
 
 @dataclass(slots=True)
@@ -30,7 +30,7 @@ class _Message:
 
 
 class TextStream(BaseCallbackHandler):
-    """Parallel models take turns, in the order of their first tokens.
+    """Parallel models take turns, in the order of their first tokens. Other events wait for the end of a message.
 
     Args:
         nodes: the only ones that speak, with all that runs in them; or True for any.
@@ -46,11 +46,35 @@ class TextStream(BaseCallbackHandler):
         self._said = said
         self._private: set[UUID | None] = set()
         self._models: dict[UUID, str] = {}
-        self._queue: dict[object, _Message] = {}
-        for task, message_id, text in run.notes.recovered(_SAID):
-            said.append((task, message_id, text))
-            self._queue[object()] = _Message([text], text)
+        self._queue: dict[object, _Message | Event] = {}
+        for task, key, shown in run.notes.recovered(_SAID, _SHOWN):
+            said.add((task, key, shown if isinstance(shown, str) else shown["type"]))
+            self._queue[object()] = _Message([shown], shown) if isinstance(shown, str) else shown
         self._send()
+
+    def public_task(self, options: dict[str, Any]) -> str | None:
+        """The namespace of the task that calls the model or tool with these callback options. None if it is private."""
+        task: str = (options.get("metadata") or {}).get(NAMESPACE, "")
+        names = {part.partition(":")[0] for part in task.split("|")}
+        is_named = isinstance(self._nodes, bool) or not names.isdisjoint(self._nodes)
+        is_private = options.get("parent_run_id") in self._private or TAG_NOSTREAM in (options["tags"] or ())
+        return task if task and is_named and not is_private else None
+
+    def show(self, task: str, key: str, event: Event) -> None:
+        """Emit an event, unless the task has emitted one with this key and type."""
+        with self._run.session.lock:
+            if (task, key, event["type"]) not in self._said:
+                self._said.add((task, key, str(event["type"])))
+                self.note(_SHOWN, task, key, event)
+                self._queue[object()] = event
+                self._send()
+
+    def note(self, kind: str, task: str, key: str | None, value: object) -> None:
+        """Record a value once the task or call that runs here can no longer run again."""
+        *outer, own = (*tasks_in(task), *enclosing_calls())
+        for caller in outer:  # what it has said before must not come later in a rerun
+            self._run.journal.rename(f"said in {caller}", own)
+        self._run.notes.add(kind, (task, key, value), until=(SEALED, *outer, own, f"said in {own}"))
 
     def on_tool_start(self, *_: Any, run_id: UUID, **options: Any) -> None:
         """What a tool's models and agents say is its result."""
@@ -65,18 +89,14 @@ class TextStream(BaseCallbackHandler):
 
     def on_chat_model_start(self, *_: Any, run_id: UUID, **options: Any) -> None:
         """Decide whether it speaks to the user."""
-        task = (options.get("metadata") or {}).get(NAMESPACE, "")
-        names = {part.partition(":")[0] for part in task.split("|")}
-        is_named = isinstance(self._nodes, bool) or not names.isdisjoint(self._nodes)
-        is_inner = options.get("parent_run_id") in self._private or is_in_call()
-        if is_named and not is_inner and not _is_structured(options) and TAG_NOSTREAM not in (options["tags"] or ()):
+        if (task := self.public_task(options)) and not enclosing_calls() and not _is_structured(options):
             self._models[run_id] = task
 
     def on_llm_new_token(self, token: Any, *, run_id: UUID, chunk: Any = None, **options: Any) -> None:
         """Only blocks of text count, not reasoning or the arguments of calls."""
         with self._run.session.lock:
             if run_id in self._models and chunk is not None and self._is_new(self._models[run_id], chunk.message):
-                self._queue.setdefault(run_id, _Message()).unsent.append(str(chunk.message.text))
+                self._message(run_id, []).unsent.append(str(chunk.message.text))
                 self._send()
 
     def on_llm_end(self, response: Any, *, run_id: UUID, **options: Any) -> None:
@@ -99,28 +119,26 @@ class TextStream(BaseCallbackHandler):
 
     def _finish(self, run_id: UUID, task: str, message: Any) -> None:
         text = str(message.text)
-        self._said.append((task, message.id, text))
-        *outer, own = tasks_in(task)
-        for caller in outer:  # what it has said before must not come later in a rerun
-            self._run.journal.rename(f"said in {caller}", own)
-        self._run.notes.add(_SAID, self._said[-1], until=(SEALED, *outer, own, f"said in {own}"))
-        self._queue.setdefault(run_id, _Message([text])).whole = text
+        self._said.add((task, message.id, text))
+        self.note(_SAID, task, message.id, text)
+        self._message(run_id, [text]).whole = text
         self._send()
 
-    def _send(self) -> None:
-        for key, message in list(self._queue.items()):
-            text = "".join(message.unsent)
-            message.unsent.clear()
-            for start in range(0, len(text), TEXT_CHARS_MAX):
-                self._emit({"type": "delta", "text": text[start : start + TEXT_CHARS_MAX]})
-            if message.whole is None:
-                return
-            cut = {"truncated": True} if len(message.whole) > TEXT_CHARS_MAX else {}
-            self._emit({"type": "message", "text": message.whole[:TEXT_CHARS_MAX]} | cut)
-            del self._queue[key]
+    def _message(self, run_id: UUID, unsent: list[str]) -> _Message:
+        return cast(_Message, self._queue.setdefault(run_id, _Message(unsent)))
 
-    def _emit(self, event: dict[str, Any]) -> None:
-        self._run.call_inside(self._run.context.emit, event)
+    def _send(self) -> None:
+        for key, queued in list(self._queue.items()):
+            if isinstance(queued, _Message):
+                if text := "".join(queued.unsent):
+                    self._run.call_inside(emit, {"type": "delta", "text": text})
+                queued.unsent.clear()
+                if queued.whole is None:
+                    return
+                self._run.call_inside(emit, {"type": "message", **bounded("text", queued.whole)})
+            else:
+                self._run.call_inside(emit, queued)
+            del self._queue[key]
 
 
 def _is_structured(options: dict[str, Any]) -> bool:

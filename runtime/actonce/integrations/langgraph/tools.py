@@ -13,7 +13,7 @@ import dataclasses
 import functools
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Any
 
@@ -39,10 +39,15 @@ def mark_as_node(node: ToolNode) -> None:
     setattr(node, _MARK, True)
 
 
-def asking_tool(run: Run, interrupt_id: str) -> Any:
-    """The name of the tool that has raised this interrupt, or None."""
-    record = run.thread.calls.get(interrupt_id)
-    return None if record is None or record.result is None else run.session.values.load(record.result, run.serde)
+def asking_call(run: Run, interrupt_id: str) -> tuple[Any, Any, Any]:
+    """The name, id and arguments of the tool call that has raised this interrupt. The first two may be None."""
+
+    def load(key: str, default: Any) -> Any:
+        record = run.thread.calls.get(key)
+        return default if record is None or record.result is None else run.session.values.load(record.result, run.serde)
+
+    call_id, arguments = load(f"{interrupt_id} call", (None, {}))
+    return load(interrupt_id, None), call_id, arguments
 
 
 @functools.cache
@@ -131,7 +136,7 @@ class _Sibling:
     def __init__(self, run: Run, tool_call: Any, runtime: Any) -> None:
         siblings = _siblings.get()
         self._run = run
-        self._tool = tool_call["name"]
+        self._call = tool_call
         self._options = runtime.config["configurable"]
         self._end = siblings[id(tool_call)]
         self._earlier = list(siblings.values())[: list(siblings).index(id(tool_call))]
@@ -150,14 +155,16 @@ class _Sibling:
                 raise error
 
     def note_question(self, pause: GraphInterrupt) -> None:
-        """Record the tool's name for the approver, unless a tool within it has asked."""
+        """Record the call for the approver, unless a tool within it has asked."""
         run = self._run
+        call = self._call
         root = self._options["checkpoint_map"][""]
-        with run.session.lock:
-            name = run.session.values.add(self._tool, run.serde)
-            for one in pause.args[0]:
-                if one.id not in run.thread.calls:
-                    run.add(Call(thread=run.thread.id, checkpoint=root, key=one.id, result=name), until=(SEALED,))
+        with run.session.lock, suppress(TypeError):  # a node may pass arguments that the serializer refuses
+            new = [one.id for one in pause.args[0] if one.id not in run.thread.calls]
+            for suffix, value in (("", call["name"]), (" call", (call["id"], dict(call["args"])))):
+                for key in new:
+                    ref = run.session.values.add(value, run.serde)
+                    run.add(Call(thread=run.thread.id, checkpoint=root, key=key + suffix, result=ref), until=(SEALED,))
 
     @contextmanager
     def running(self) -> Iterator[None]:
