@@ -61,6 +61,7 @@ class Completion(BaseHTTPRequestHandler):
         with contextlib.suppress(ConnectionError):
             for delta in self.server.deltas(self.headers["Authorization"].removeprefix("Bearer "), request["messages"]):
                 self.wfile.write(f"data: {json.dumps({'choices': [{'index': 0, 'delta': delta}]})}\n\n".encode())
+            self.wfile.write(b'data: {"choices": [{"index": 0, "delta": {}, "finish_reason": "stop"}]}\n\n')
             self.wfile.write(b"data: [DONE]\n\n")
 
     def log_message(self, *_):

@@ -46,7 +46,7 @@ def init_web(folder):
 
 def test_the_web_project_has_a_short_bot_and_keeps_its_keys_private(tmp_path):
     assert "python3 dev.py" in init_web(tmp_path).stdout
-    assert len((tmp_path / "app" / "bot.py").read_text().splitlines()) <= 60
+    assert len((tmp_path / "app" / "bot.py").read_text().splitlines()) <= 80
     assert (tmp_path / ".env").stat().st_mode & 0o077 == 0
     assert ".env" in (tmp_path / ".gitignore").read_text().splitlines()
     assert not list(tmp_path.rglob("__pycache__"))

@@ -1,0 +1,33 @@
+"""The daily limit on calls of the model, which all users and replicas share. DAILY_MODEL_CALLS sets it."""
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from openai import APIError, APITimeoutError
+
+from actonce import Agent, Context
+
+DAILY_CALLS = os.environ.get("DAILY_MODEL_CALLS")
+QUOTA = "model" + os.environ.get("RESTORED_AT", "")  # after a restore, Actonce counts the old quota's day as spent
+
+
+def declare_limit(agent: Agent) -> None:
+    """Each replica holds a share. If one stays down, the others get its share from the next day on."""
+    if DAILY_CALLS:
+        agent.quota(QUOTA, int(DAILY_CALLS), "day", reclaim="1h")
+
+
+@asynccontextmanager
+async def counted_call(ctx: Context) -> AsyncIterator[None]:
+    """Count the request that this block sends, or raise QuotaError."""
+    if not DAILY_CALLS:
+        yield
+        return
+    async with ctx.quota(QUOTA, timeout="3s") as spend:  # a replica needs a moment to get more from the others
+        try:
+            yield
+        except APIError as error:
+            if not isinstance(error, APITimeoutError):
+                spend.unsent()  # it costs nothing, and the provider's outage must not use up the day
+            raise
