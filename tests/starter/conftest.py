@@ -5,6 +5,8 @@ import sys
 
 import pytest
 from click.testing import CliRunner
+from tests.marks import require
+from tests.starter.provider import Provider
 
 from actonce.cli.main import commands
 
@@ -25,7 +27,17 @@ def load(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
-    for name in ("OPENAI_API_KEY", "OPENAI_BASE_URL", "SHOP_URL"):
+    for name in ("OPENAI_API_KEY", "OPENAI_BASE_URL", "SHOP_URL", "MODEL", "DAILY_MODEL_CALLS", "CONTEXT_CHARS"):
         monkeypatch.delenv(name, raising=False)
     yield load
     forget()
+
+
+@pytest.fixture
+def provider(load, monkeypatch):
+    """The server of the project's model."""
+    require("openai")
+    with Provider() as server:
+        monkeypatch.setenv("OPENAI_BASE_URL", server.url)
+        monkeypatch.setenv("no_proxy", "127.0.0.1")
+        yield server
