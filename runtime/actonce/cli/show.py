@@ -236,6 +236,7 @@ def status_page(facts: dict[str, Any]) -> RenderableType:
     if "cells" in facts:
         parts += [Text(), table(CELL_COLUMNS, map(_cell_row, facts["cells"])), Text()]
     parts += [Text(cell(f"degraded: {fact}"), style="yellow") for fact in facts["degraded"]]
+    parts += [Text(cell(f"notice: {notice}"), style="yellow") for notice in facts.get("notices", ())]
     return Group(*parts, Text(), *(Text(cell(note), style="dim") for note in facts["notes"][-NOTES:]))
 
 
@@ -255,6 +256,7 @@ def status_lines(facts: dict[str, Any]) -> list[str]:
         *(f"ignored {line}" for line in _ignored_lines(facts)),
         *map(_cell_line, facts.get("cells", ())),
         *(f"degraded: {fact}" for fact in facts["degraded"]),
+        *(f"notice: {notice}" for notice in facts.get("notices", ())),  # release 0.5.0 reports none
         *(f"note: {note}" for note in facts["notes"][-NOTES:]),
     ]
 

@@ -231,6 +231,7 @@ class Engine(Parts):
         self.shortage_log.tick()
         if now < self.gate.until and self.ledger.slots.owned:
             self.deletions.tick()
+            self.expiry_notices.sample_once()
             self.due_schedules.tick()
             self.deadlocks.tick()
             self.revoked_tokens.tick()

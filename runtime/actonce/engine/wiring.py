@@ -33,6 +33,7 @@ from actonce.features.chats.service import Chats
 from actonce.features.conversations.api import MessageServices
 from actonce.features.conversations.deletion import Deletions
 from actonce.features.conversations.erasure import Erasures
+from actonce.features.conversations.expiry_notices import ExpiryNotices
 from actonce.features.conversations.messages import MESSAGE, Messages
 from actonce.features.conversations.passing import Passing
 from actonce.features.conversations.purge import Purge
@@ -706,6 +707,9 @@ class Parts:
             memory=self.memory,
             conversations=self.conversations,
         )
+        self.expiry_notices = ExpiryNotices(
+            agent=self.agent, ledger=self.ledger, store=self.memory.store, default_s=self.settings.retention_s
+        )
         self.deletions = Deletions(
             world=self.world,
             agent=self.agent,
@@ -925,6 +929,9 @@ class Parts:
         self.executor.launcher.register(partial(perform, self.services))
         self.executor.memory.register(self.conversations)
         self.inbox.titled.subscribe(self.conversations.record_message)
+        self.inbox.titled.subscribe(lambda conversation, title: self.expiry_notices.check_chat(conversation))
+        if self.expiry_notices.lasting_chats:
+            self.executor.ended.subscribe(self.expiry_notices.task_ended)
         self.executor.is_withdrawn.register(self.occurrences.is_withdrawn)
         self.claims.sleepers.wake_check.register(self.waits)
         self.waits.add_source(SIGNAL, self.signals)

@@ -182,6 +182,7 @@ def read_status(engine: Engine) -> Steps[Status]:
         "settled": membership.settled.value if membership.settled else None,
         "acting": may_act(engine),
         "degraded": degraded(engine),
+        "notices": list(engine.expiry_notices.by_kind.values()),
         "view": view_facts(membership.view),
         "replicas": [
             _self_facts(engine),

@@ -201,7 +201,7 @@ class OverdueRow(TurnPreview):
 
 
 class Status(TypedDict):
-    """The overview behind `actonce status`. `degraded` holds the health warnings."""
+    """The overview behind `actonce status`. `degraded` holds the health warnings, and `notices` other advice."""
 
     agent: str
     replica: str
@@ -209,6 +209,7 @@ class Status(TypedDict):
     settled: str | None
     acting: bool
     degraded: list[str]
+    notices: list[str]
     view: ViewStatus
     replicas: list[ReplicaRow]
     overlay: OverlayStatus

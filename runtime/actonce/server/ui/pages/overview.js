@@ -29,6 +29,7 @@ export function view({ rows }) {
     ...status.degraded.filter(hasNoBanner),
     ...otherCells().flatMap((row) => row.warnings.filter(hasNoBanner).map((text) => `cell ${row.name}: ${text}`)),
   ];
+  const shown = [...warnings, ...(status.notices ?? [])]; // a notice leaves the mesh healthy
   const hint = "Submit one with `actonce submit KIND PAYLOAD`, and it appears here.";
   return [
     heading("Overview", { status: health(replicas, warnings), actions: pauseButton() }),
@@ -45,11 +46,11 @@ export function view({ rows }) {
         card("Backlog", { aside: "unfinished tasks" }, backlogChart(activity.history)),
       ),
     ),
-    warnings.length > 0 &&
+    shown.length > 0 &&
       card(
         "Warnings",
         {},
-        warnings.map((text) => callout("warn", prose(text))),
+        shown.map((text) => callout("warn", prose(text))),
       ),
     status.overdue.length > 0 &&
       card("Waiting to start", { flush: true, aside: "due for 10 s or more" }, overdueTable(status.overdue)),
