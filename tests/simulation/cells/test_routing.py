@@ -6,12 +6,14 @@ import json
 from collections import Counter
 from contextlib import suppress
 from types import SimpleNamespace
+from urllib.parse import quote
 
 import anyio
 import pytest
 from tests.simulation.cells.chatting import MOVING, STAYING
 from tests.simulation.cells.deployment import AGENT, SECRET, Deployment
 from tests.simulation.cells.network import SimNetwork
+from tests.simulation.chats.keeping import holders
 
 from actonce import Agent, StreamReset
 from actonce.client.cells import CellSession
@@ -20,7 +22,7 @@ from actonce.client.network import Message
 from actonce.client.operations import Operations, TaskOperations
 from actonce.client.session import Session
 from actonce.core.cells import Phase, slot_of
-from actonce.core.errors import NotConfirmed, NotSettled, WrongState
+from actonce.core.errors import ConfigError, NotConfirmed, NotSettled, WrongState
 from actonce.core.http_protocol import http_token
 from actonce.core.user_keys import user_prefix
 from actonce.features.cells.split import Split
@@ -62,7 +64,7 @@ class Site(Deployment):
         agent.task("plain")(answer)
         agent.task("chat", conversation=lambda message: message["chat"])(answer)
         agent.task("open", conversation=lambda message: message["chat"])(answer)
-        agent.chat("chat", stop_on_close=True)
+        agent.chat("chat", stop_on_close=True, manage=True)
         agent.chat("open", history="client")
         agent.webhook("events", kind="chat", id_field="text")
         return agent
@@ -438,3 +440,31 @@ def test_the_retry_after_a_timeout_finds_its_turn_through_any_cell(user, status)
         assert ((await site.complete("b", "slow", user=user)).status, len(site.tasks)) == (status, 1)
 
     run(scenario)
+
+
+@pytest.mark.parametrize("session", [Session, CellSession])
+def test_a_user_and_a_backend_rename_and_delete_chats_through_either_cell(session):
+    async def scenario(site):
+        client = site.client("a", session)
+        users = [f"user-{number}" for number in range(4)]
+        tokens = {user: await client.user_token("chat", user) for user in users}
+        for user, chat in itertools.product(users, ("own", "a/b c?", "kept")):
+            text = "hi" if chat == "kept" else "my passport"
+            assert (await site.http("a", f"POST /chat/chat/{quote(chat)}", {"text": text}, tokens[user])).status == 202
+        await anyio.sleep(2)
+        await site.split()
+        owners = site.engine("a").cell.slots.layout.owners
+        assert {owners[slot_of(f"chat/{user_prefix(user)}")] for user in users} == {"home", "two"}
+        for user, token in tokens.items():
+            assert (await site.http("d", "PUT /chat/chat/own/title", {"title": "a passport"}, token)).status == 200
+            assert (await site.http("d", "DELETE /chat/chat/own", token=token)).status == 200
+            assert [await client.delete_chat("chat", user, "a/b c?") for _ in range(2)] == [True, False]
+            assert [await client.rename_chat("chat", user, chat, "Tea") for chat in ("kept", "own")] == [True, False]
+            listed = (await site.http("b", "GET /chat/chat", token=token)).json["chats"]
+            assert [(chat["id"], chat["title"]) for chat in listed] == [("kept", "Tea")]
+        with pytest.raises(ConfigError, match="manage=True"):
+            await client.delete_chat("open", users[0], "kept")
+        await anyio.sleep(20)
+        assert holders(site.home, "passport") + holders(site.two, "passport") == []
+
+    run(scenario, split=False)

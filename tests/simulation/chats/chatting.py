@@ -139,6 +139,21 @@ class User:
         return owner
 
 
+async def person(operator, name="ada", at="a"):
+    user = operator.operator()
+    user.at = at
+    user.token = (await user.ask("POST /user-tokens", {"kind": "reply", "user": name}))["token"]
+    return user
+
+
+async def chats(user, field="id"):
+    return [chat[field] for chat in (await user.ask("GET /chat/reply"))["chats"]]
+
+
+async def answer(user, text, chat):
+    return (await user.follow(await user.send(text, conversation=chat)))[-1]["answer"]
+
+
 async def read_events(response, until=None):
     assert response.status == 200, response.body
     events = []

@@ -6,26 +6,11 @@ from dataclasses import replace
 
 import pytest
 from tests.runtime.harness import run
-from tests.simulation.chats.chatting import SETTINGS, Shop, content, echo, read_events, start
+from tests.simulation.chats.chatting import SETTINGS, Shop, answer, chats, content, echo, person, read_events, start
 
 from actonce.features.conversations.erasure import Erasures
 
 ERASE = "POST /user-erasures/reply/ada"
-
-
-async def person(operator, name="ada", at="a"):
-    user = operator.operator()
-    user.at = at
-    user.token = (await user.ask("POST /user-tokens", {"kind": "reply", "user": name}))["token"]
-    return user
-
-
-async def chats(user, field="id"):
-    return [chat[field] for chat in (await user.ask("GET /chat/reply"))["chats"]]
-
-
-async def answer(user, text, chat):
-    return (await user.follow(await user.send(text, conversation=chat)))[-1]["answer"]
 
 
 async def diary(ctx, message):
