@@ -533,6 +533,9 @@ class Agent(SourceDeclarations, MergeDeclarations):
         pass_file_urls: bool = False,
         manage: bool = False,
         show_reasoning: bool = False,
+        pass_turn_ids: bool = False,
+        pass_page_data: bool = False,
+        interrupt_approvals: bool = False,
     ) -> None:
         """Serve `kind` as a chat on every replica: to OpenAI's, AG-UI's and Vercel's clients, and with a transcript.
 
@@ -557,6 +560,12 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 provider that fetches it. By default a line of text names the address.
             manage: whether a user token, or a backend on a user's behalf, may rename and delete that user's chats.
             show_reasoning: whether users see the events ``{"type": "reasoning", "text": delta}``.
+            pass_turn_ids: whether each earlier answer in "messages" has its task id as "turn", and a "state" if it has
+                failed or was stopped. Keep memory under those ids, since users may then regenerate in spite of it.
+            pass_page_data: whether the payload's "page" has the "metadata" and "body" that a page of the AI SDK sends.
+                The user can set both to anything.
+            interrupt_approvals: whether a message during an approval stops the asking turn, and becomes the next one.
+                By default it is not passed on. A plain yes or no still answers the approval.
                 Deleting a chat erases it.
         """
         check_name("a kind of task", kind)
@@ -577,6 +586,9 @@ class Agent(SourceDeclarations, MergeDeclarations):
             pass_file_urls=pass_file_urls,
             manage=manage,
             show_reasoning=show_reasoning,
+            pass_turn_ids=pass_turn_ids,
+            pass_page_data=pass_page_data,
+            interrupt_approvals=interrupt_approvals,
         )
 
     def sink(self, name: str, sink: Sink) -> Sink:

@@ -32,6 +32,9 @@ class ChatSpec:
     pass_file_urls: bool = False
     manage: bool = False
     show_reasoning: bool = False
+    pass_turn_ids: bool = False
+    pass_page_data: bool = False
+    interrupt_approvals: bool = False
 
     def __post_init__(self) -> None:
         _check_function("payload", self.payload, "conversation", "text")
@@ -44,6 +47,10 @@ class ChatSpec:
             raise ConfigError(f"history={self.history!r}: say who keeps it, 'agent' or 'client'")
         if self.history == "client" and (self.payload is not None or self.text is not None):
             raise ConfigError("history='client' needs the default payload, for its 'messages': drop payload= and text=")
+        if self.pass_turn_ids and self.history != "client":
+            raise ConfigError("pass_turn_ids adds to the payload's 'messages': use history='client', or drop it")
+        if self.pass_page_data and self.payload is not None:
+            raise ConfigError("pass_page_data needs the default payload, for its 'page': drop payload=")
         if not isinstance(self.stop_on_close, bool | None):
             raise ConfigError(f"stop_on_close={self.stop_on_close!r}: use True, False or None")
         for option in fields(self):

@@ -13,18 +13,11 @@ from actonce.features.chats.passages import arguments_of
 from actonce.features.chats.questions import Question
 from actonce.server.http.chats.ai_sdk_ids import answer_id
 from actonce.server.http.chats.ai_sdk_messages import StoredMessage, usage_metadata
-from actonce.server.http.chats.ai_sdk_parts import (
-    ENDED_AFTER_ACTION,
-    NO_LONGER_OPEN,
-    WAS_STOPPED,
-    Part,
-    json_or_text,
-    question_call,
-)
+from actonce.server.http.chats.ai_sdk_parts import NO_LONGER_OPEN, WAS_STOPPED, Part, json_or_text, question_call
 from actonce.server.http.chats.ai_sdk_requests import ASKED_AGAIN, UiPart
 from actonce.server.http.chats.dialogue import approval_id
 from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower, data_line, tool_call_id
-from actonce.server.http.chats.messages import RESTART_NOTICE
+from actonce.server.http.chats.messages import ENDED_AFTER_ACTION, RESTART_NOTICE
 from actonce.tasks.minority import CutOff
 
 Chunk: TypeAlias = dict[str, Any]

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
 
 from actonce.core.errors import KeyReused, WrongState
 from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.questions import Reason, bounded, notes_in
 from actonce.server.http.chats.ai_sdk_files import with_sent_files
-from actonce.server.http.chats.ai_sdk_ids import keep_id, turn_with_id
-from actonce.server.http.chats.ai_sdk_requests import UiApproval, UiRequest
+from actonce.server.http.chats.ai_sdk_ids import keep_id, tasks_from, turn_with_id
+from actonce.server.http.chats.ai_sdk_requests import UiApproval, UiRequest, read_page_data
 from actonce.server.http.chats.conversation import Conversation
 from actonce.server.http.chats.dialogue import receive, resolve
 from actonce.server.http.chats.following import TurnFollower
 from actonce.server.http.chats.messages import Said, Utterance
-from actonce.server.http.chats.rewrites import answer_of_twins
+from actonce.server.http.chats.rewrites import answer_of_twins, refuse_if_acted
 
 
 async def send_last_message(chat: Conversation, body: UiRequest, *, seen: str | None = None) -> TurnFollower | str:
@@ -32,14 +34,40 @@ async def send_last_message(chat: Conversation, body: UiRequest, *, seen: str | 
             await chat.confirm_turns()  # the first copy may have got 503, and the stream's start says "accepted"
         answer = TurnFollower(chat, turns[-1].task)
         key = turns[-1].task.partition("/")[2]
-    elif (answer := await answer_of_twins(chat, turns[-1:])) is None:
-        *history, _ = await with_sent_files(chat, [one.id for one in body.messages], [*history, message])
-        said = Utterance(message=message, history=history, key=key, has_id=True, is_whole=is_edit)
-        answer = await receive(chat, said)
+    else:
+        replaces = await _replaced_turns(chat, message_id, turns, key) if is_edit or regenerates else []
+        answer = await answer_of_twins(chat, turns[-1:])
+        if answer is None:
+            said = Utterance(
+                message=message, history=history, key=key, has_id=True, is_whole=is_edit, replaces=replaces
+            )
+            answer = await receive(chat, await _completed(chat, body, said))
     if isinstance(answer, TurnFollower):
         rewrites = is_edit or regenerates or len(turns) > 1
         await keep_id(chat, answer.turn, key=key, message_id=message_id, text=message.text, rewrites=rewrites)
     return answer
+
+
+async def _replaced_turns(chat: Conversation, message_id: str, turns: Sequence[ChatTurn], key: str) -> list[str]:
+    """Find `Utterance.replaces`. A copy of this request may have become the turn with `key` meanwhile.
+
+    Raises:
+        WrongState: one of them has acted.
+    """
+    tasks = await tasks_from(chat, message_id, next(iter(turns), None)) if chat.chat.pass_turn_ids else []
+    if chat.task_of(key) in tasks:
+        return []
+    await refuse_if_acted(chat, tasks)
+    return tasks
+
+
+async def _completed(chat: Conversation, body: UiRequest, said: Utterance) -> Utterance:
+    """Add what only a new turn needs."""
+    call = chat.call
+    *history, _ = await with_sent_files(chat, [one.id for one in body.messages], [*said.history, said.message])
+    turns = await call.work_on_body(body.turns) if chat.chat.pass_turn_ids else {}
+    page = await call.work_on_body(partial(read_page_data, call.request.body)) if chat.chat.pass_page_data else None
+    return replace(said, history=history, turns=turns, page=page)
 
 
 async def _turns_of(chat: Conversation, message_id: str, message: Said) -> tuple[list[ChatTurn], str]:

@@ -73,6 +73,24 @@ async def keep_id(chat: Conversation, turn: ChatTurn, *, key: str, message_id: s
         chat.call.commands.record_sent(turn.task, subject, sent)
 
 
+async def tasks_from(chat: Conversation, message_id: str, first: ChatTurn | None) -> list[str]:
+    """List the shown turns that answer a message and all later ones, newest first.
+
+    Args:
+        first: the message's first turn. It gives the place of a message that another tab has removed.
+    """
+    tasks: list[str] = []
+    async with aclosing(shown_turns(chat)) as turns:
+        async for turn in turns:
+            if first is not None and place(turn) < place(first):
+                return tasks
+            if turn.payload is not None:
+                tasks.append(turn.merged_into or turn.task)
+            if sent_as(turn).id == message_id:
+                return tasks
+    return tasks if first is not None else []
+
+
 async def turn_with_id(chat: Conversation, message_id: str, below: Cursor | None = None) -> ChatTurn | None:
     """The latest that the chat shows."""
     async with aclosing(shown_turns(chat, below)) as turns:

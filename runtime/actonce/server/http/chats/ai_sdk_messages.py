@@ -147,7 +147,10 @@ async def _user_message(chat: Conversation, turn: ChatTurn) -> StoredMessage:
         text = None
     if text or not parts:
         parts.append({"type": "text", "text": text or ""})
-    return StoredMessage(id=sent_as(turn).id, role="user", parts=parts)
+    message = StoredMessage(id=sent_as(turn).id, role="user", parts=parts)
+    if metadata := await chat.metadata_of(turn):
+        message["metadata"] = metadata
+    return message
 
 
 async def stored_answer(chat: Conversation, turn: ChatTurn, name: str, start: int, end: int | None) -> StoredMessage:

@@ -14,12 +14,11 @@ from actonce.features.chats.passages import Passage, Reasoning, arguments_of, re
 from actonce.features.chats.questions import Question, Reason, notes_in
 from actonce.server.http.chats.dialogue import approval_id
 from actonce.server.http.chats.following import tool_call_id
+from actonce.server.http.chats.messages import ENDED_AFTER_ACTION
 
 Part: TypeAlias = dict[str, Any]
 NO_LONGER_OPEN = "this approval was no longer open"
 WAS_STOPPED = "the turn was stopped"
-ENDED_AFTER_ACTION = "*This answer has ended early, but an action had already been started.*"
-"""Also for the model: one that saw its message unanswered would carry that out again."""
 _STEP: Part = {"type": "step-start"}
 
 

@@ -1,13 +1,18 @@
 """The body that the chat transport of Vercel's AI SDK sends."""
 
+import json
 from itertools import chain, repeat
 from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from actonce.core.errors import PayloadInvalid, PayloadTooLarge
 from actonce.features.chats.events import PARAGRAPH
-from actonce.server.http.chats.messages import File, Said, how_to_reply
+from actonce.server.http.chats.messages import File, PageData, Said, how_to_reply
+from actonce.server.http.json_body import parse_json
 
+PAGE_DATA_BYTES_MAX = 16 * 1024
+_OWN_FIELDS = ("id", "messages", "trigger", "messageId")
 ASKED_AGAIN = "~"
 """In the id of an approval that a later message repeats, before a number. A click finds only the first with its id."""
 
@@ -80,3 +85,31 @@ class UiRequest(Struct, rename="camel"):
     def said(self) -> list[Said]:
         next_answers = chain((one.id for one in self.messages[2:]), repeat(""))
         return [one.said(next_answer) for one, next_answer in zip(self.messages, next_answers, strict=False)]
+
+    def turns(self) -> dict[int, str]:
+        """Read `Utterance.turns` from the ids of the answers."""
+        answers = ((index, one.id) for index, one in enumerate(self.messages) if one.role == "assistant")
+        return {index: task for index, name in answers if (task := name.rpartition("#")[0])}
+
+
+def read_page_data(request: bytes) -> PageData:
+    """Read the metadata of the last message of a `UiRequest`, and the fields that the page has added to it.
+
+    Raises:
+        PayloadInvalid, PayloadTooLarge: they cannot be passed on.
+    """
+    fields = parse_json(request)
+    metadata = fields["messages"][-1].get("metadata")
+    if not isinstance(metadata, dict | None):
+        raise PayloadInvalid('the metadata of a message must be an object, such as {"model": "small"}')
+    page = PageData(metadata or {}, {name: value for name, value in fields.items() if name not in _OWN_FIELDS})
+    try:
+        size = len(json.dumps(page, ensure_ascii=False, allow_nan=False).encode())
+    except (ValueError, RecursionError) as error:
+        raise PayloadInvalid(f"the message's metadata or the request's body is not plain JSON: {error}") from None
+    if size > PAGE_DATA_BYTES_MAX:
+        raise PayloadTooLarge(
+            f"the message's metadata and the request's added fields have {size:,} bytes, and may have "
+            f"{PAGE_DATA_BYTES_MAX:,}. The message was not stored: send large data as a file"
+        )
+    return page

@@ -1,7 +1,7 @@
 """One conversation of a chat, as a request may use it. Every chat route gets at turns through `Conversation`."""
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -30,7 +30,8 @@ from actonce.server.http.allowances import SMALL_MESSAGE_BYTES, URGENT_FACTOR
 from actonce.server.http.call import Call
 from actonce.server.http.chats.chunks import cut_files, cut_payload
 from actonce.server.http.chats.files import check_own_files, data_chars, with_newest_files
-from actonce.server.http.chats.messages import File, Said, as_typed, for_model, text_in_content
+from actonce.server.http.chats.messages import File, Origin, PageData, Said, as_typed, for_model, text_in_content
+from actonce.server.http.chats.origins import find_origins
 from actonce.server.http.reach import check_owner
 from actonce.server.http.responses import Refused
 from actonce.server.large_values import REPORT_BYTES_MAX
@@ -241,11 +242,19 @@ class Conversation:
         return self.call.queries.new_id() if key is None else digest(self.id, key_text(key))
 
     async def prepare(
-        self, text: str, *, files: Sequence[File] = (), history: Sequence[Said] | None = None, sender: object = None
+        self,
+        text: str,
+        *,
+        files: Sequence[File] = (),
+        history: Sequence[Said] | None = None,
+        turns: Mapping[int, str] | None = None,
+        page: PageData | None = None,
+        sender: object = None,
     ) -> Message:
         """For a route without a `history`, the transcript stands in.
 
         Args:
+            turns: as `Utterance.turns`.
             sender: with whose turns it may share its history on disk, if not with those of this conversation.
 
         Raises:
@@ -261,14 +270,36 @@ class Conversation:
         if self.chat.history != "client":
             history = ()
         elif history is None:
-            history = await self._history_in_transcript()
-        build = partial(self._build, Said("user", text, tuple(files)), history, owner=sender or self.id)
+            history, turns = await self._history_in_transcript()
+        origins = {}
+        if self.chat.pass_turn_ids and turns:
+            origins = await find_origins(self.call, self.id, turns, stops=self._turn_to_interrupt())
+        said = Said("user", text, tuple(files))
+        build = partial(self._build, said, history, origins, page or PageData({}, {}), owner=sender or self.id)
         message = await build(files_max=files_max)
         if not files and not self._has_room_for(message) and any(one.files for one in history):
             return await build(files_max=0)  # a client keeps a refused file in its history
         return message
 
-    async def _build(self, said: Said, history: Sequence[Said], *, owner: object, files_max: int) -> Message:
+    def _turn_to_interrupt(self) -> str:
+        """Find the turn that a message would stop under `interrupt_approvals`; "" if there is none."""
+        current = self.call.queries.current_chat_turn(self.id) if self.chat.interrupt_approvals else None
+        return current.task if current is not None and current.approvals else ""
+
+    def ahead_of_approval(self, message: Message) -> Message:
+        """Make a message interrupt an open approval, if the chat opts in. Both are then one write."""
+        return replace(message, terms=replace(message.terms, interrupts=True)) if self._turn_to_interrupt() else message
+
+    async def _build(
+        self,
+        said: Said,
+        history: Sequence[Said],
+        origins: Mapping[int, Origin],
+        page: PageData,
+        *,
+        owner: object,
+        files_max: int,
+    ) -> Message:
         text, files = said.text, said.files
         queries = self.call.queries
         may_cut = queries.mesh_version() >= PIECES_VERSION and self.chat.payload is None
@@ -283,11 +314,13 @@ class Conversation:
             payload: Any = {"chat": self.key, "text": text}
             if self.user:
                 payload["user"] = self.user
+            if self.chat.pass_page_data:
+                payload["page"] = page._asdict()
             if files:
                 payload["files"] = [file._asdict() for file in files]
             if self.chat.history == "client":
                 earlier = with_newest_files(history, own=files, bytes_max=files_max)
-                messages.extend(for_model([*earlier, said], pass_file_urls=self.chat.pass_file_urls))
+                messages.extend(for_model([*earlier, said], pass_file_urls=self.chat.pass_file_urls, origins=origins))
                 payload["messages"] = messages
             if self.chat.payload is not None:
                 payload = call_payload_function("payload", spec.kind, partial(self.chat.payload, self.key), text)
@@ -324,13 +357,17 @@ class Conversation:
     def _has_room_for(self, message: Message) -> bool:
         return self.call.allowance.may_store(message.new_bytes) and not self._is_disk_tight_for(message)
 
-    async def _history_in_transcript(self) -> list[Said]:
+    async def _history_in_transcript(self) -> tuple[list[Said], dict[int, str]]:
+        """Build the history, and `Utterance.turns`."""
         await self.catch_up()
         history = []
+        turns = {}
         for row in (await self.transcript(limit=RECENT_TURNS))["turns"]:
-            if row["state"] not in ("failed", "stopped"):
+            if self.chat.pass_turn_ids or row["state"] not in ("failed", "stopped"):
                 history += [Said("user", row["text"] or ""), Said("assistant", row["answer"] or "")]
-        return history
+                if row["merged_into"] is None:
+                    turns[len(history) - 1] = row["task"]
+        return history, turns
 
     async def submit(self, message: Message, task_key: str, *, follows: bool = False) -> Submitted:
         """Add a turn, unless the key is known. With `follows`, the request goes on to wait for its answer.
@@ -344,7 +381,7 @@ class Conversation:
         known = self.find_turn(self.task_of(task_key))
         guard = self.guard if known is None or known.done is None else "available"
         self.call.refuse_if_cut_off(guard)
-        first_counts = self.chat.history == "client"  # a repeat may come with a longer history
+        first_counts = self.chat.history == "client" or self.chat.pass_page_data  # a repeat may differ in these
         if first_counts and known is not None and await self.text_of(known) not in (None, message.text):
             raise KeyReused("this key was used before for another message")
         if self.call.is_end_user and known is None:
@@ -422,6 +459,14 @@ class Conversation:
             case {"files": list(files)}:
                 return [file for file in map(_file_in, files) if file is not None]
         return []
+
+    async def metadata_of(self, turn: ChatTurn) -> dict[str, Any]:
+        """Read the metadata that a page has sent with the user's message."""
+        if turn.payload is not None and self.chat.pass_page_data:
+            match await self.call.values.read_fields(turn.payload, before=("files", "messages")):
+                case {"page": {"metadata": dict(metadata)}}:
+                    return metadata
+        return {}
 
     async def without_withdrawn(self, rows: list[TurnRow]) -> list[TurnRow]:
         """Leaves out the turns that the client's latest history lacks, because they were edited or regenerated."""

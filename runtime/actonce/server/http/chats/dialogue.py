@@ -29,7 +29,14 @@ async def receive(chat: Conversation, said: Utterance) -> TurnFollower | str:
     Raises:
         Refused: 409 if it is unclear whether the message is a repeat, or its question is no longer open.
     """
-    message = await chat.prepare(said.message.text, files=said.message.files, history=said.history, sender=said.sender)
+    message = await chat.prepare(
+        said.message.text,
+        files=said.message.files,
+        history=said.history,
+        turns=said.turns,
+        page=said.page,
+        sender=said.sender,
+    )
     await chat.catch_up()
     verdict = said.message.verdict
     recent: list[ChatTurn] = []
@@ -41,7 +48,10 @@ async def receive(chat: Conversation, said: Utterance) -> TurnFollower | str:
             return await _continue(chat, *repeated)
         current = chat.call.queries.current_chat_turn(chat.id)
         if verdict is not None and current is not None and current.approvals:
-            return await _reply(chat, said, current, needs_history=_sends_history(chat, said, recent))
+            needs_history = _sends_history(chat, said, recent)
+            is_about_something_else = needs_history and said.reference is None
+            if not (is_about_something_else and chat.chat.interrupt_approvals):
+                return await _reply(chat, said, current, needs_history=needs_history)
         if verdict is not None and said.reference is not None:
             chat.call.refuse_if_cut_off(chat.guard)  # the others may have asked it
             raise Refused(409, f"approval {said.reference} is no longer open, so this reply has changed nothing")
@@ -61,11 +71,11 @@ async def send(
         if (answer := await answer_if_rewritten(chat, said, message)) is not None:
             return answer
         current = chat.call.queries.current_chat_turn(chat.id)
-        passes = may_queue or message.terms.interrupts
+        passes = may_queue or message.terms.interrupts or chat.chat.interrupt_approvals
         if current is not None and current.task != task and current.approvals and not passes:
             return current.approvals[0]
     reminders = await _unseen_reminders(chat, said) if chat.chat.history == "client" else ""
-    await chat.submit(message, said.key, follows=True)
+    await chat.submit(message if may_queue else chat.ahead_of_approval(message), said.key, follows=True)
     return TurnFollower(chat, task, preface=reminders)
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from actonce.core.replies import read_verdict
@@ -14,6 +14,8 @@ from actonce.features.chats.questions import Question, digest
 RESTART_NOTICE = "\n\n---\n*Disregard the text above. The answer starts again:*\n\n"
 ACTED_NOTICE = "*The same message has already led to an action, so it was not run again. To run it, send it once more.*"
 BUSY_NOTICE = "*The same message is still being answered, so it was not run again. To run it, send it once more.*"
+ENDED_AFTER_ACTION = "*This answer has ended early, but an action had already been started.*"
+"""Also for the model: one that saw its message unanswered would carry that out again."""
 ROLES = {"system": "system", "developer": "system", "user": "user", "assistant": "assistant"}
 """Messages with other roles, as those of tools, are left out."""
 _REFERENCE = re.compile(r"\(approval ([0-9a-f]{8})\)")
@@ -92,6 +94,32 @@ class Said(NamedTuple):
         return next(reversed(_REFERENCE.findall(self.text)), None)
 
 
+class Origin(NamedTuple):
+    """The turn from which an earlier answer has come. Only one that has failed or was stopped has a `state`."""
+
+    turn: str
+    state: str = ""
+    has_acted: bool = False
+
+    def as_message(self, text: str) -> dict[str, Any]:
+        """Build the answer for the handler. A page that has closed its stream lacks the notice of an action."""
+        if self.has_acted and ENDED_AFTER_ACTION not in text:
+            text = PARAGRAPH.join(filter(None, (text, ENDED_AFTER_ACTION)))
+        return {
+            "role": "assistant",
+            "content": text,
+            "turn": self.turn,
+            **({"state": self.state} if self.state else {}),
+        }
+
+
+class PageData(NamedTuple):
+    """What a page sends besides its messages."""
+
+    metadata: dict[str, Any]
+    body: dict[str, Any]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Utterance:
     """A user's message, and what its request says about it."""
@@ -117,6 +145,11 @@ class Utterance:
     """What is known of the person behind an anonymous request."""
     by_user: bool = False
     """Its conversation is named after a person, who may have several chats."""
+    turns: Mapping[int, str] = field(default_factory=dict)
+    """The turns that the client names for its answers, by their index in `history`."""
+    replaces: Sequence[str] = ()
+    """The turns that it removes from the chat, newest first. Known only in a chat with `pass_turn_ids`."""
+    page: PageData | None = None
 
     @property
     def last_answer(self) -> Said | None:
@@ -161,12 +194,16 @@ def marked_chat(history: Sequence[Said]) -> str | None:
     return next((mark[1] for mark in marks if mark is not None), None)
 
 
-def for_model(messages: Sequence[Said], *, pass_file_urls: bool = False) -> list[dict[str, Any]]:
+def for_model(
+    messages: Sequence[Said], *, pass_file_urls: bool = False, origins: Mapping[int, Origin] | None = None
+) -> list[dict[str, Any]]:
     """In the format of OpenAI's chat completions, without our own lines, which a model would imitate."""
     converted = []
-    for role, written, files in messages:
+    for index, (role, written, files) in enumerate(messages):
         text = _without_own_lines(written) if role == "assistant" else written
-        if role in ROLES and (text or files):
+        if origins and index in origins:
+            converted.append(origins[index].as_message(text))
+        elif role in ROLES and (text or files):
             parts = [{"type": "text", "text": text}] if text else []
             parts += [(FileData(*file) if pass_file_urls else file).as_part() for file in files]
             converted.append({"role": ROLES[role], "content": parts if files else text})

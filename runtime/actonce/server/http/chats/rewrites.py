@@ -12,6 +12,7 @@ from functools import partial
 from itertools import pairwise, takewhile
 
 import anyio
+import anyio.lowlevel
 
 from actonce.core.errors import WrongState
 from actonce.engine.status.chats import ChatTurn
@@ -31,6 +32,10 @@ CANNOT_FORGET = (
     "this request leaves out or changes earlier messages, which the agent keeps and cannot forget: "
     "send only the new message, without the history, or start a new chat"
 )
+CANNOT_UNDO = (
+    "this message or a later one has already led to an action, so it cannot be edited or answered again: "
+    "send a new message"
+)
 NOT_RETRIED = 400
 """The status of an error that must not be retried. Vercel's SDK retries 409, and LangChain.js 422."""
 _NOT_SHOWN = "To get the answer after a retry, send an Idempotency-Key or name the conversation."
@@ -43,7 +48,7 @@ async def answer_if_rewritten(chat: Conversation, said: Utterance, message: Mess
     """The answer that takes the place of a new turn, if the message has a twin that must not run again.
 
     Raises:
-        WrongState: it replaces a turn that the agent remembers.
+        WrongState: it replaces a turn that the agent remembers, or that has acted.
         Refused: it is a retry, and its twin may be another person's.
     """
     if chat.chat.history == "agent":
@@ -60,7 +65,9 @@ async def answer_if_rewritten(chat: Conversation, said: Utterance, message: Mess
         stored = message.payload if message.cut is None else message.cut.ref.encode()  # which has its digest
         twins = [turn for turn in recent if turn.payload is not None and same_value(turn.payload, stored)]
     answer = await answer_of_twins(chat, twins)
-    if answer is None:
+    if answer is None and said.replaces:
+        await _stop_replaced_turns(chat, said.replaces)
+    elif answer is None:
         await _stop_withdrawn_turn(chat, said)
     return answer
 
@@ -75,9 +82,26 @@ async def answer_of_twins(chat: Conversation, twins: Sequence[ChatTurn]) -> Turn
             if turn.state != "done":
                 return ACTED_NOTICE
             return TurnFollower(chat, twin.task, preface=ACTED_NOTICE + PARAGRAPH)
-        if turn.state == "done" and (chat.chat.history == "agent" or twin.merged_into or await chat.has_memory()):
+        if turn.state == "done" and (chat.chat.history == "agent" or twin.merged_into or await _may_remember(chat)):
             return TurnFollower(chat, twin.task)
     return None
+
+
+async def _may_remember(chat: Conversation) -> bool:
+    """A handler that keeps its memory by turn id does not read that of a replaced turn."""
+    return not chat.chat.pass_turn_ids and await chat.has_memory()
+
+
+async def refuse_if_acted(chat: Conversation, replaced: Sequence[str]) -> None:
+    """Keep each turn that has acted in its chat. A model that no longer saw it could act again.
+
+    Raises:
+        WrongState: one of these turns has acted.
+    """
+    for task in replaced:
+        if chat.call.queries.chat_activity(task).has_acted:
+            raise WrongState(CANNOT_UNDO)
+        await anyio.lowlevel.checkpoint()
 
 
 def refusal_of_retry(notice: str) -> Refused:
@@ -121,6 +145,18 @@ async def until_asked_or_done(chat: Conversation, turn: ChatTurn) -> None:
         with ExitStack() as watch, chat.call.until_cut_off(chat.guard):
             watch.callback(chat.call.commands.watch_turn(turn.task, changed.set))
             await changed.wait()
+
+
+async def _stop_replaced_turns(chat: Conversation, replaced: Sequence[str]) -> None:
+    """Cancel the unfinished ones, and wait for their outcomes: until then they may act on another replica."""
+    unfinished = [task for task in replaced if chat.turn(task).done is None]
+    if unfinished:
+        async with chat.confirming():
+            for task in unfinished:  # the latest first, or it would start
+                await chat.call.command(partial(chat.call.commands.cancel, task))
+            for task in unfinished:
+                await chat.call.command(partial(chat.call.commands.result, task), cancellable=True)
+    await refuse_if_acted(chat, replaced)
 
 
 async def _stop_withdrawn_turn(chat: Conversation, said: Utterance) -> None:

@@ -70,7 +70,7 @@ async def send_message(call: Call, kind: ChatKind, conversation: ConversationKey
     """Send a message to a chat."""
     chat = Conversation(call, kind, conversation)
     key = body.key if body.key is not None else header_text(call, "idempotency-key") or None
-    submitted = await chat.submit(await chat.prepare(body.text), chat.task_key(key))
+    submitted = await chat.submit(chat.ahead_of_approval(await chat.prepare(body.text)), chat.task_key(key))
     is_new = submitted.new or key is None
     return json_response(202 if is_new else 200, Submitted(task=submitted.task, new=is_new))
 
