@@ -295,7 +295,8 @@ def _tell_where(run: Run, error: BaseException, *, late: bool) -> None:
     """Where a handler stood when its time was up, or when what it awaited was cancelled. Whoever cancels it knows."""
     if late or not is_cancelled():
         why = f"timed out after {run.spec.timeout_s:g} s" if late else "awaits what was cancelled"
-        log.warning("task %s, attempt %d %s: %s", run.task, run.attempt, why, storable(trace(error)))
+        cure = "If it needs longer, pass a larger timeout= to @agent.task." if late else ""
+        log.warning("task %s, attempt %d %s: %s%s", run.task, run.attempt, why, storable(trace(error)), cure)
 
 
 def _describe(run: Run, error: BaseException) -> str:

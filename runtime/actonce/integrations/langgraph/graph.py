@@ -57,7 +57,8 @@ def durable(
 
     Args:
         graph: from `StateGraph.compile`, `@entrypoint` or a prebuilt agent. Its checkpointer is replaced, but for its
-            serializer, and each thread is imported from it on first use. It gets a `Store` unless it has one.
+            serializer, and each thread is imported from it on first use. So is one that is assigned to the copy later.
+            It gets a `Store` unless it has one.
         quota: the name of a quota of the agent, to which every model call of a run is charged.
         thread: gives the graph a thread of its own, beside those of the conversation's other graphs.
         stream: `invoke` and `ainvoke` emit the models' text and the tool calls to the task's readers: those of all
@@ -75,13 +76,10 @@ def durable(
     options = Options(quota=quota, thread=thread, stream=stream, tool_details=tool_details, approve=approve)
     options.check(graph)
     original: Any = graph
-    saver = original.checkpointer if isinstance(original.checkpointer, BaseCheckpointSaver) else None
     owner = getattr(graph, "_owner", None)
     if owner is None or thread is not None:
-        previous = getattr(owner, "previous", None) if isinstance(saver, Checkpointer) else saver
-        owner = Owner(graph, thread=thread, previous=previous, caller=sys._getframe(1))
-    checkpointer = Checkpointer(serde=None if saver is None else saver.serde)
-    checkpointer._owner = owner
+        owner = Owner(graph, thread=thread, previous=_old_saver(original.checkpointer), caller=sys._getframe(1))
+    checkpointer = _checkpointer_for(owner, original.checkpointer)
     store = store_for(original.store)
     bases = (type(graph),) if isinstance(graph, _Durable) else (_Durable, type(graph))
     graphs = [original, *(subgraph for _, subgraph in original.get_subgraphs(recurse=True))]
@@ -107,6 +105,19 @@ def durable(
     return cast(_Graph, copy)
 
 
+def _old_saver(given: Any) -> BaseCheckpointSaver[Any] | None:
+    """The checkpointer from which a graph imports its threads, if the app gives it this one."""
+    if isinstance(given, Checkpointer):
+        return None if given._owner is None else given._owner.previous
+    return given if isinstance(given, BaseCheckpointSaver) else None
+
+
+def _checkpointer_for(owner: Owner, given: Any) -> Checkpointer:
+    checkpointer = Checkpointer(serde=given.serde if isinstance(given, BaseCheckpointSaver) else None)
+    checkpointer._owner = owner
+    return checkpointer
+
+
 def plain_copy(graph: Any, checkpointer: BaseCheckpointSaver[Any]) -> Any:
     """The graph as it was before `durable`, with this checkpointer."""
     cls = next(cls for cls in type(graph).__mro__ if not issubclass(cls, _Durable))
@@ -121,6 +132,26 @@ class _Durable:
     _options: Options
     _owner: Owner
     _untracked: frozenset[str]
+    _actonce_is_durable = True
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        """A checkpointer or a store that the app assigns counts like one that it has passed to `compile`."""
+        if vars(self).get(name, value) is not value:
+            if name == "checkpointer":
+                self._owner.previous = _old_saver(value)
+                value = _checkpointer_for(self._owner, value)
+            elif name == "store":
+                value = store_for(value)
+        super().__setattr__(name, value)
+
+    def copy(self, update: dict[str, Any] | None = None) -> Any:
+        """As the graph's own method. A copy with another checkpointer imports its threads from that one."""
+        update = dict(update or {})
+        if "store" in update:
+            update["store"] = store_for(update["store"])
+        if "checkpointer" not in update:
+            return self._plain.copy(update)
+        return durable(plain_copy(self, update["checkpointer"]).copy(update), **vars(self._options))
 
     def invoke(self, input: Any, config: RunnableConfig | None = None, **options: Any) -> Any:
         """Run the graph, or continue the run that an earlier attempt of this task began."""

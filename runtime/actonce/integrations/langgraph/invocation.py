@@ -23,7 +23,7 @@ from actonce.integrations.langgraph.approving import Questions
 from actonce.integrations.langgraph.callbacks import TaskWatcher, restore_usage
 from actonce.integrations.langgraph.importing import Import
 from actonce.integrations.langgraph.node_effects import perform_effect
-from actonce.integrations.langgraph.options import Options
+from actonce.integrations.langgraph.options import Options, warn_once
 from actonce.integrations.langgraph.quota import Charges
 from actonce.integrations.langgraph.records import Checkpoint, Record
 from actonce.integrations.langgraph.resuming import INTERRUPT
@@ -144,6 +144,11 @@ class Invocation:
     def questions(self) -> Questions | None:
         """What the run has left open for its approver, once it has ended."""
         own = self._own
+        if own.approve is None and own.stream and self._run.is_interrupted:
+            warn_once(
+                "a durable graph has stopped at an interrupt, which stream=True does not show: pass approve=True to "
+                "ask the chat's user, or approve=False if the handler reads '__interrupt__' itself"
+            )
         return Questions(self._run, self._graph, own.approve, shows_tools=bool(own.stream)) if own.approve else None
 
     def _recovered_chunks(self) -> Iterator[Any]:

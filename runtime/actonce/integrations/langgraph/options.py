@@ -20,7 +20,7 @@ _OF_CALLS = ("stream", "tool_details", "approve")
 _OF_LANGGRAPH = frozenset(inspect.signature(Pregel.stream).parameters)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Options:
     """The arguments of `durable`. A call may override the last three."""
 

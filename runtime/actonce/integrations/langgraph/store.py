@@ -26,6 +26,7 @@ from langgraph.store.base import (
 from actonce import ConfigError, MemoryInvalid
 from actonce.integrations.langgraph.calls import put_in_store
 from actonce.integrations.langgraph.items import read_item, read_items, read_namespaces, refresh_of, write_item
+from actonce.integrations.langgraph.options import warn_once
 from actonce.integrations.langgraph.records import StorePut
 from actonce.integrations.langgraph.run import current_run
 from actonce.integrations.langgraph.session import require_context
@@ -42,7 +43,7 @@ class Store(BaseStore):
 
     Writes commit with the task's result, and of concurrent writes to one key the latest counts. A `ttl` runs from the
     last write, or the last read without `refresh_ttl=False`. There is no vector index: as in LangGraph's other stores
-    without one, `search` ignores its `query`. It returns the most recently updated items first.
+    without one, `search` ignores its `query`, and warns of that. It returns the most recently updated items first.
 
     Every method raises `ConfigError` outside a task.
     """
@@ -119,6 +120,11 @@ def _unpack(item: bytes) -> dict[str, Any]:
 
 def _search(op: SearchOp) -> list[SearchItem]:
     context = require_context()
+    if op.query:
+        warn_once(
+            "the replicated store has no vector index, so search ignores query= and returns the newest items: use "
+            "filter= or a larger limit=, or compile the graph with a store on a database server that has an index"
+        )
     items = [
         SearchItem(**_unpack(stored))
         for namespace in read_namespaces(context, op.namespace_prefix)

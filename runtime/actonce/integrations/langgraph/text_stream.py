@@ -14,6 +14,7 @@ from actonce.integrations.events import Event, bounded, emit
 from actonce.integrations.langgraph.callbacks import NAMESPACE
 from actonce.integrations.langgraph.calls import enclosing_calls, tasks_in
 from actonce.integrations.langgraph.journal import SEALED
+from actonce.integrations.langgraph.options import warn_once
 from actonce.integrations.langgraph.run import Run
 
 _SAID = "said"
@@ -91,6 +92,8 @@ class TextStream(BaseCallbackHandler):
         """Decide whether it speaks to the user."""
         if (task := self.public_task(options)) and not enclosing_calls() and not _is_structured(options):
             self._models[run_id] = task
+            if "langsmith:nostream" in (options["tags"] or ()):
+                warn_once("LangGraph ignores the tag 'langsmith:nostream': tag with 'nostream', or pass stream=[NODE]")
 
     def on_llm_new_token(self, token: Any, *, run_id: UUID, chunk: Any = None, **options: Any) -> None:
         """Only blocks of text count, not reasoning or the arguments of calls."""
