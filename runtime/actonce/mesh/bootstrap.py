@@ -157,7 +157,9 @@ class Bootstrap:
     def _holds_history(self) -> bool:
         """Whether the document has entries that only a mesh writes. Submissions may precede the mesh."""
         state = self._ledger.state
-        if state.mesh_version > FIRST_VERSION or state.upgrades or state.rosters or state.quotas or state.floors:
+        if state.mesh_version > FIRST_VERSION or state.upgrades or state.rosters or state.floors:
+            return True
+        if any(quota.gifts for quota in state.quotas.values()):  # not shares: with `reclaim`, every start writes one
             return True
         return any(task.claim is not None for task in self._ledger.tasks.resident.values())
 

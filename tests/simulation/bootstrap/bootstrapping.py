@@ -20,9 +20,9 @@ PERMITS = 30
 class Fleet(Lab):
     """Replicas with identical options. `seeds` are the names in their join list."""
 
-    def __init__(self, names="abc", *, seeds=None, expect=3, seed=1):
+    def __init__(self, names="abc", *, seeds=None, expect=3, seed=1, reclaim=None):
         agent = Agent("kevin")
-        agent.quota("llm", limit=PERMITS, per=2.0)
+        agent.quota("llm", limit=PERMITS, per=2.0, reclaim=reclaim)
         agent.task("pay", guard="majority")(self._pay)
         super().__init__(agent, names, seed=seed)
         self.seeds = seeds or names

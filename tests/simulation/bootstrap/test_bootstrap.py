@@ -33,6 +33,16 @@ def test_the_founders_vote_and_share_the_permits_in_any_start_order(order):
     run(scenario)
 
 
+def test_the_lease_that_a_replica_announces_at_its_start_is_no_evidence_of_a_mesh():
+    async def scenario():
+        fleet = Fleet(reclaim="1h")
+        fleet.start_all()
+        await fleet.check_one_mesh()
+        assert await fleet.outcome("pay", 1, name="b") == (True, None)
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("scenario", first_is_quick(SCENARIOS), ids=lambda scenario: scenario.__name__)
 def test_scenario(scenario):
     run(scenario)
