@@ -10,12 +10,13 @@ from actonce import Agent, Context
 
 DAILY_CALLS = os.environ.get("DAILY_MODEL_CALLS")
 QUOTA = "model" + os.environ.get("RESTORED_AT", "")  # after a restore, Actonce counts the old quota's day as spent
+LOST_AFTER = "1h"
 
 
 def declare_limit(agent: Agent) -> None:
     """Each replica holds a share. If one stays down, the others get its share from the next day on."""
     if DAILY_CALLS:
-        agent.quota(QUOTA, int(DAILY_CALLS), "day", reclaim="1h")
+        agent.quota(QUOTA, int(DAILY_CALLS), "day", reclaim=LOST_AFTER)
 
 
 @asynccontextmanager
