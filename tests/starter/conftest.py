@@ -1,6 +1,7 @@
 """The project that `actonce init --web` writes."""
 
 import importlib
+import shutil
 import sys
 
 import pytest
@@ -11,8 +12,15 @@ from tests.starter.provider import Provider
 from actonce.cli.main import commands
 
 
+@pytest.fixture(scope="session")
+def new_project(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("project")
+    assert CliRunner().invoke(commands, ["init", "--web", str(folder)]).exit_code == 0
+    return folder
+
+
 @pytest.fixture
-def load(tmp_path, monkeypatch):
+def load(new_project, tmp_path, monkeypatch):
     """Imports a module of a new project anew, as after a deploy."""
 
     def forget():
@@ -23,7 +31,7 @@ def load(tmp_path, monkeypatch):
         forget()
         return importlib.import_module(name)
 
-    assert CliRunner().invoke(commands, ["init", "--web", str(tmp_path)]).exit_code == 0
+    shutil.copytree(new_project, tmp_path, dirs_exist_ok=True)
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)

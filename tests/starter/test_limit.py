@@ -8,7 +8,7 @@ from tests.runtime.harness import Lab, run
 from tests.starter.chatting import Chat
 from tests.starter.provider import Refusal, Stream, call
 
-from actonce import Agent, Context, QuotaError, TaskFailed
+from actonce import Agent, ConfigError, Context, QuotaError, TaskFailed
 from actonce.testing import Harness
 
 pytestmark = pytest.mark.slow
@@ -28,11 +28,13 @@ def bot(load, provider, monkeypatch):
 def test_all_chats_share_the_limit_and_are_told_of_it_until_midnight(bot, provider):
     assert [Chat(bot, name).say("Hello") for name in "ab"] == ["Done.", "Done."]
     began = bot.now
-    assert "daily limit" in Chat(bot, "c").say("Hello")
+    late = Chat(bot, "c")
+    assert "daily limit" in late.say("Hello")
     assert (bot.now - began).total_seconds() < 5
     assert len(provider.requests) == 2
     bot.skip("2h")
-    assert Chat(bot, "c").say("Hello") == "Done."
+    assert late.say("Hello") == "Done."
+    assert "daily limit" not in str(provider.messages)
 
 
 def test_a_user_who_meets_the_limit_after_an_order_is_told_that_it_ran(bot, provider):
@@ -167,3 +169,10 @@ def test_the_share_of_a_lost_replica_is_back_on_the_next_day(on_a_site, is_repla
         assert site.calls == LIMIT
 
     on_a_site(scenario)
+
+
+@pytest.mark.parametrize("value", ["0", "1,000"])
+def test_a_limit_that_is_no_count_names_its_variable(load, provider, monkeypatch, value):
+    monkeypatch.setenv("DAILY_MODEL_CALLS", value)
+    with pytest.raises(ConfigError, match=f"DAILY_MODEL_CALLS={value}: give a whole number"):
+        load("app.bot")
