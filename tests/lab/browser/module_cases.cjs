@@ -178,6 +178,30 @@ test("after an outage the message is still there, and runs once", async () => {
   assert.deepEqual([texts(chat).length, await states(chat)], [2, ["done"]]);
 });
 
+test("a refused edit or regeneration leaves the messages as they were", async () => {
+  const chat = open();
+  for (const text of ["one", "two"]) await chat.sendMessage({ text });
+  const before = structuredClone(chat.messages);
+  const messageId = before[0].id;
+  for (const rewrite of [() => chat.sendMessage({ text: "1", messageId }), () => chat.regenerate({ messageId })]) {
+    inject(status(409));
+    await rewrite();
+    assert.deepEqual([chat.messages, chat.error.status], [before, 409]);
+  }
+  await chat.sendMessage({ text: "1", messageId });
+  assert.deepEqual([texts(chat), chat.error], [["1", "You said: 1"], undefined]);
+});
+
+test("an edit that is sent again after an outage still replaces its message", async () => {
+  const chat = open({ patienceMs: 200 });
+  await chat.sendMessage({ text: "one" });
+  inject(...Array(100).fill(refused));
+  await chat.sendMessage({ text: "1", messageId: chat.messages[0].id });
+  inject();
+  await chat.regenerate();
+  assert.deepEqual(texts(await bot().messages(chat.id)), ["1", "You said: 1"]);
+});
+
 /** Until the returned function is called, every request meets this fault. */
 function outage(fault) {
   globalThis.fetch = fault;

@@ -15,7 +15,14 @@ const TRY_ELSEWHERE = [408, 502, 503, 504];
 const DONE = "[DONE]";
 const RESTART = "data-actonce-restart";
 const SENT_FILE = "actonce:sent";
-const WITHOUT_CONTENT = ["start", "start-step", "text-start", "tool-output-denied", "tool-output-error"];
+const WITHOUT_CONTENT = [
+  "start",
+  "start-step",
+  "text-start",
+  "reasoning-start",
+  "tool-output-denied",
+  "tool-output-error",
+];
 
 /** A refusal, with its HTTP `status`. That is 0 if no replica has answered. */
 export class ChatError extends Error {
@@ -62,7 +69,6 @@ class Bot {
     if (!Chat || !DefaultChatTransport)
       throw new TypeError("chat() needs { Chat, DefaultChatTransport } of the AI SDK");
     const answers = new Answers(this.#replicas);
-    let beforeRegenerating = [];
     const chat = new Chat({
       sendAutomaticallyWhen: ({ messages }) => hasAnswersToSend(messages, answers.sentApprovals),
       ...options,
@@ -71,17 +77,13 @@ class Bot {
         fetch: answers.fetch,
         prepareSendMessagesRequest: async (request) => {
           await mirror.stopped; // a stop that is still on its way could cancel this message
-          return repeatable(request, await mirror.unloadedBefore(request.messages), beforeRegenerating);
+          return repeatable(request, await mirror.unloadedBefore(request.messages), rewrite);
         },
       }),
       onData: (part) => part.type === RESTART || options.onData?.(part),
     });
     discardLostRuns(chat);
-    const regenerate = chat.regenerate.bind(chat);
-    chat.regenerate = (request) => {
-      beforeRegenerating = chat.messages;
-      return regenerate(request);
-    };
+    const rewrite = trackRewrites(chat);
     const mirror = new Mirror(this, chat, answers);
     Object.defineProperty(chat, "hasEarlier", { get: () => mirror.earlier !== null });
     return Object.assign(chat, { watch: mirror.watch, loadEarlier: mirror.loadEarlier, stop: mirror.stop });
@@ -164,6 +166,8 @@ function withEvent(answer, { type, ...event }) {
   switch (type) {
     case "delta":
       return { ...answer, text: answer.text + event.text, approvals: [], state: "running" };
+    case "reasoning":
+      return { ...answer, reasoning: (answer.reasoning ?? "") + event.text };
     case "tool_call":
       return { ...answer, tools: [...answer.tools, event] };
     case "tool_result":
@@ -268,16 +272,39 @@ function continuedParts(body) {
   return message?.role === "assistant" ? message.parts : [];
 }
 
-/** A request to regenerate names the answer that it replaces, so that its copies replace no other. */
-function repeatable({ api, id, messages, trigger, messageId, body }, unloaded, beforeRegenerating) {
-  const task = trigger === "regenerate-message" ? taskOf(beforeRegenerating[messages.length]?.id) : undefined;
+/** Puts the messages back after a refused edit or regeneration. Returns what `repeatable` needs of the latest. */
+function trackRewrites(chat) {
+  const rewrite = { before: [], editedId: undefined };
+  const regenerate = chat.regenerate.bind(chat);
+  const sendMessage = chat.sendMessage.bind(chat);
+  const undoIfRefused = async (send) => {
+    const before = (rewrite.before = chat.messages);
+    await send();
+    if (chat.error?.status >= 400 && chat.error.status < 500) chat.messages = before;
+  };
+  chat.regenerate = (request) => undoIfRefused(() => regenerate(request));
+  chat.sendMessage = (message, request) => {
+    if (message?.messageId == null) return sendMessage(message, request);
+    rewrite.editedId = message.messageId;
+    return undoIfRefused(() => sendMessage(message, request));
+  };
+  return rewrite;
+}
+
+/**
+ * A request to regenerate names the answer that it replaces, so that its copies replace no other.
+ * Without an answer it repeats the message, and an edit stays an edit.
+ */
+function repeatable({ api, id, messages, trigger, messageId, body }, unloaded, { before, editedId }) {
+  const task = trigger === "regenerate-message" ? taskOf(before[messages.length]?.id) : undefined;
+  const repeatsEdit = !task && messages.at(-1)?.id === editedId;
   return {
     api: api + query({ task }),
     body: {
       ...body,
       id,
       messages: [...unloaded, ...messages].map(withoutSentFiles),
-      messageId,
+      messageId: repeatsEdit ? editedId : messageId,
       trigger: task ? trigger : "submit-message",
     },
   };

@@ -118,7 +118,7 @@ def _alias_note(chat: Conversation, message: Message) -> Reply:
 def _is_id_reused(chat: Conversation, messages: Sequence[Message], turn: ChatTurn, recent: Sequence[ChatTurn]) -> bool:
     """Whether the id of the last message no longer names `turn`. A script may give all its messages one id."""
     *history, last = messages
-    if any(one.id == last.id and after.role == "assistant" for one, after in pairwise(history)):
+    if any(one.id == last.id and after.role in ("assistant", "reasoning") for one, after in pairwise(history)):
         return True
     note = _alias_note(chat, last)
     return any(note in later.replies.values() for later in recent if later.stamp > turn.stamp)

@@ -32,6 +32,8 @@ CANNOT_FORGET = (
     "this request leaves out or changes earlier messages, which the agent keeps and cannot forget: "
     "send only the new message, without the history, or start a new chat"
 )
+CANNOT_EDIT = "the agent keeps this chat's messages and cannot forget one, so it cannot be edited: send a new message"
+"""For the user of a page, whose request says that it is an edit."""
 CANNOT_UNDO = (
     "this message or a later one has already led to an action, so it cannot be edited or answered again: "
     "send a new message"
@@ -193,7 +195,7 @@ async def _compare_with_transcript(chat: Conversation, said: Utterance) -> list[
             twins.append(chat.turn(row["task"]))
         if row["state"] not in _UNSUCCESSFUL:
             if not is_same and not row["approvals"] and _was_in_this_chat(chat, said, row):
-                raise WrongState(CANNOT_FORGET)
+                raise WrongState(CANNOT_EDIT if said.has_id and said.is_whole else CANNOT_FORGET)
             break
     return twins[::-1]
 
