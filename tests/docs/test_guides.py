@@ -43,7 +43,7 @@ RESULTS: dict[str, object] = {
 }
 """Guide -> result of its first `actonce submit` command."""
 
-NEEDS_EXTRA = {"channels", "langgraph", "openai-agents", "pydantic-ai"}
+NEEDS_EXTRA = {"bring-your-agent", "channels", "langgraph", "openai-agents", "pydantic-ai"}
 """Slow tests, which have the libraries, run the examples of these guides."""
 
 

@@ -1,0 +1,196 @@
+"""Each bot.py of the guide "Bring your agent", in a new project, with an agent that finds and refunds orders."""
+
+import sys
+from pathlib import Path
+
+import pytest
+from tests.docs.pages import DOCS, blocks
+from tests.integrations.anthropic_server import anthropic_server
+from tests.integrations.model_server import NO_TELEMETRY, ModelServer, call_tools, say
+from tests.marks import require
+from tests.starter.chatting import events_of
+
+from actonce import TaskFailed
+from actonce.testing import Harness
+
+pytestmark = pytest.mark.slow
+
+CODE = [code for language, code in blocks(DOCS / "howto" / "bring-your-agent.md") if language == "python"]
+TOOLS = '''
+refunds = []
+
+async def find_order(order: int) -> str:
+    """Find an order."""
+    return "a lamp"
+
+async def refund(order: int, euros: int) -> str:
+    """Refund an order."""
+    refunds.append(euros)
+    return "refunded"
+'''
+AGENTS = {
+    "langgraph": """
+from langchain.agents import create_agent
+from langchain.agents.middleware import HumanInTheLoopMiddleware
+from actonce.integrations.langgraph import effect
+
+asking = HumanInTheLoopMiddleware({"refund": True})
+graph = create_agent("openai:model", [find_order, effect(refund)], middleware=[asking])
+""",
+    "agents": """
+from agents import Agent, OpenAIChatCompletionsModel, function_tool
+from openai import AsyncOpenAI
+from actonce.integrations.openai_agents import effect
+
+tools = [function_tool(find_order), function_tool(effect(refund), needs_approval=True)]
+assistant = Agent(name="clerk", model=OpenAIChatCompletionsModel("model", AsyncOpenAI()), tools=tools)
+""",
+    "pydantic_ai": """
+from actonce.integrations.pydantic_ai import effect
+
+assistant.tool_plain(find_order)
+assistant.tool_plain(requires_approval=True)(effect(refund))
+""",
+    "anthropic": """
+from anthropic import beta_async_tool
+
+PROMPT = "You are a clerk."
+find_order, refund = beta_async_tool(find_order), beta_async_tool(refund)
+""",
+}
+"""By its library, the rest of the agent that a team brings."""
+BOTS = {"langgraph": "durable(graph", "agents": "await run(", "pydantic_ai": "assistant.run(", "anthropic": "ask_model"}
+"""By its library, a text that only that bot.py has."""
+CALLS = [("find_order", {"order": 7}, "call_1"), ("refund", {"order": 7, "euros": 40}, "call_2")]
+
+
+def block_with(text):
+    (code,) = (code for code in CODE if text in code)
+    return code
+
+
+class Model:
+    """Makes the two calls, and then says how many answers of its own the history has. Speaks both protocols."""
+
+    def __init__(self):
+        self.requests = []
+        self.stop_reasons = []
+        """Those of Anthropic's next responses, in place of the right ones."""
+
+    def as_openai(self, request):
+        call, text = self._next(request)
+        return call_tools(call) if call else say(text)
+
+    def as_anthropic(self, request):
+        call, text = self._next(request)
+        content = [{"type": "text", "text": text}]
+        if call:
+            content = [{"type": "tool_use", "name": call[0], "input": call[1], "id": call[2]}]
+        return content, self.stop_reasons.pop(0) if self.stop_reasons else "tool_use" if call else "end_turn"
+
+    def _next(self, request):
+        self.requests.append(request)
+        count = sum(message["role"] == "assistant" for message in request["messages"])
+        return CALLS[count] if count < len(CALLS) else None, f"Answer {count}."
+
+
+@pytest.fixture
+def model(monkeypatch):
+    model = Model()
+    with ModelServer(model.as_openai) as server, anthropic_server(model.as_anthropic) as url:
+        variables = {"ANTHROPIC_BASE_URL": url, "ANTHROPIC_API_KEY": "unused", **server.environment(), **NO_TELEMETRY}
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+        yield model
+
+
+@pytest.fixture
+def port(load, model):
+    """Follows the guide for a library, and returns a strict harness and the list of refunds."""
+
+    def port(library):
+        require(library)
+        start = block_with("ActonceDurability(") if library == "pydantic_ai" else ""
+        Path("app/mine.py").write_text(start + TOOLS + AGENTS[library])
+        Path("app/bot.py").write_text(block_with(BOTS[library]))
+        return Harness(load("app.bot").agent, strict=True), sys.modules["app.mine"].refunds
+
+    return port
+
+
+def ask_for_refund(bot, *, approved=True):
+    turn = bot.submit("reply", {"chat": "ada", "text": "Refund order 7."})
+    (card,) = events_of(turn, "approval")
+    assert card["name"] == "refund"
+    assert "40" in str(card["arguments"])
+    turn.signal(card.get("signal", "approval"), approved)
+    return turn
+
+
+@pytest.mark.parametrize("library", BOTS)
+def test_a_crash_repeats_no_call_and_the_next_turn_has_the_history(port, model, library):
+    harness, refunds = port(library)
+    with harness as bot:
+        bot.crash(at="before return")
+        turn = ask_for_refund(bot)
+        assert turn.result() == "Answer 2."
+        assert [event["name"] for event in events_of(turn, "tool_call")] == ["find_order", "refund"]
+        assert (refunds, len(model.requests)) == ([40], 3)
+        assert bot.submit("reply", {"chat": "ada", "text": "Thanks."}).result() == "Answer 3."
+
+
+@pytest.mark.parametrize("library", BOTS)
+def test_a_crash_during_the_refund_fails_the_turn_and_refunds_once(port, model, library):
+    harness, refunds = port(library)
+    with harness as bot:
+        bot.crash(at="during effect")
+        with pytest.raises(TaskFailed, match="EffectInDoubt"):
+            ask_for_refund(bot).result()
+    assert (refunds, len(model.requests)) == ([40], 2)
+
+
+@pytest.mark.parametrize("library", BOTS)
+def test_a_declined_refund_is_not_made(port, library):
+    harness, refunds = port(library)
+    with harness as bot:
+        assert ask_for_refund(bot, approved=False).result() == "Answer 2."
+    assert refunds == []
+
+
+@pytest.mark.parametrize("library", BOTS)
+def test_the_daily_limit_of_the_project_holds(port, model, library, monkeypatch):
+    monkeypatch.setenv("DAILY_MODEL_CALLS", "3")
+    harness, _ = port(library)
+    with harness as bot:
+        today = bot.now.date()
+        assert ask_for_refund(bot).result() == "Answer 2."
+        assert bot.now.date() == today
+        bot.submit("reply", {"chat": "ada", "text": "Thanks."})
+        assert len(model.requests) == 3 or bot.now.date() > today
+
+
+def test_the_recipe_asks_again_after_a_cut_stream(port, model):
+    model.stop_reasons = [None]
+    harness, refunds = port("anthropic")
+    with harness as bot:
+        assert ask_for_refund(bot).result() == "Answer 2."
+    assert (refunds, len(model.requests)) == ([40], 4)
+
+
+def test_the_recipe_runs_no_call_that_the_token_limit_may_have_cut(port, model):
+    model.stop_reasons = ["tool_use", "max_tokens"]
+    harness, refunds = port("anthropic")
+    with harness as bot, pytest.raises(TaskFailed, match="max_tokens"):
+        bot.submit("reply", {"chat": "ada", "text": "Refund order 7."}).result()
+    assert (refunds, len(model.requests)) == ([], 2)
+
+
+def test_the_recipe_sends_back_only_the_fields_that_the_model_sent(port, model):
+    harness, _ = port("anthropic")
+    with harness as bot:
+        ask_for_refund(bot)
+        bot.submit("reply", {"chat": "ada", "text": "Thanks."})
+    _, call, result, *_, answer, _ = (message["content"] for message in model.requests[-1]["messages"])
+    assert call == [{"type": "tool_use", "id": "call_1", "name": "find_order", "input": {"order": 7}}]
+    assert result == [{"type": "tool_result", "tool_use_id": "call_1", "content": "a lamp"}]
+    assert answer == [{"type": "text", "text": "Answer 2."}]
