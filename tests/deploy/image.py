@@ -22,7 +22,8 @@ def build_context(project, folder):
     folder.mkdir(parents=True)
     for rule in rules:
         if rule.startswith("!"):
-            copy(project / rule[1:], folder / rule[1:])
+            if (project / rule[1:]).exists():
+                copy(project / rule[1:], folder / rule[1:])
         else:
             for path in list(folder.glob(rule)):
                 (shutil.rmtree if path.is_dir() else os.remove)(path)
@@ -78,6 +79,6 @@ class Image:
             origin = self.stages[patterns.pop(0).removeprefix("--from=")]
         for pattern in patterns:
             found = list(origin.glob(pattern.lstrip("/")))
-            assert found, f"COPY finds no {pattern}"
+            assert found or "*" in pattern, f"COPY finds no {pattern}"
             for source in found:
                 copy(source, self.workdir / target)

@@ -9,15 +9,13 @@ from tests.release.program import ROOT
 
 SOURCE = ("crdt/actonce_crdt", "transports/actonce_transports", "runtime/actonce")
 LIMIT_S = 600
-NPM_AS_OF = "2026-12-30"
-"""The page has no lock file. Move this day on when its package.json asks for later releases."""
 SET_BY_USERS = ("ACTONCE_", "OPENAI_", "PYTHON", "PYTEST_", "GIT_DIR", "NODE_PATH", "VIRTUAL_ENV")
 
 
 def bare_environment():
     """Without the checkout or a model's key. Only the versions are ours, so that a new release breaks no test."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(SET_BY_USERS)}
-    versions = {"PIP_CONSTRAINT": (ROOT / "constraints.txt").as_uri(), "NPM_CONFIG_BEFORE": NPM_AS_OF}
+    versions = {"PIP_CONSTRAINT": (ROOT / "constraints.txt").as_uri()}
     return kept | versions | {"PIP_NO_COMPILE": "0"}  # 0: do not compile
 
 

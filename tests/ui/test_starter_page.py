@@ -1,9 +1,9 @@
 """The page of `actonce init --web` in Chromium, started by the project's own dev.py."""
 
-import hashlib
 import json
 import os
 import re
+import runpy
 import signal
 import socket
 import sys
@@ -52,8 +52,9 @@ def write_project(folder):
     modules.mkdir()
     for package in Path(os.environ["NODE_PATH"]).iterdir():
         (modules / package.name).symlink_to(package)
-    for requirements, target in (("pyproject.toml", folder / ".venv"), ("web/package.json", modules)):
-        (target / ".installed").write_text(hashlib.sha256((folder / requirements).read_bytes()).hexdigest())
+    installer = runpy.run_path(str(folder / "install.py"))
+    for target in installer["INPUTS"]:
+        (target / ".installed").write_text(installer["digest"](target))
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from actonce.cli.failure import Failure
-from actonce.cli.web_project import project_files
+from actonce.cli.web_project import project_files, upgrade_project
 
 BOT = '''\
 import asyncio
@@ -70,7 +70,8 @@ KEPT = (".gitignore", ".env")
 )
 @click.argument("folder", default=".", type=click.Path(path_type=Path, file_okay=False))
 @click.option("--web", is_flag=True, help="Write a chat app for the browser, with its deployment files.")
-def init(folder: Path, web: bool) -> None:
+@click.option("--upgrade", is_flag=True, help="Put this Actonce into a project that --web has written.")
+def init(folder: Path, web: bool, upgrade: bool) -> None:
     """Write a small chat agent and its test.
 
     FOLDER, by default the current one, gets bot.py and test_bot.py, and a .gitignore unless it has one. If either
@@ -79,7 +80,14 @@ def init(folder: Path, web: bool) -> None:
     With --web, FOLDER gets a project instead: a bot for any OpenAI-compatible model, a React page, a backend, tests
     and deployment files. `python dev.py` starts it, and needs Node.js. No file is overwritten, but an existing
     .gitignore gets the project's lines.
+
+    With --upgrade, such a project gets this Actonce's wheel and browser module in place of its own, and pyproject.toml
+    names the new wheel. No other file changes.
     """
+    if upgrade:
+        for file in upgrade_project(folder):
+            click.echo(f"wrote {file}")
+        return
     if web:
         _write_project(folder)
         commands = ["python3 dev.py  # installs what is missing, starts everything, and prints the page's address"]

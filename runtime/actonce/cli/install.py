@@ -7,11 +7,13 @@ import shlex
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import click
 
 from actonce.cli.distribution import own_distribution
 from actonce.cli.failure import Failure
+from actonce.cli.project_file import add_extras
 
 
 @click.command(epilog="Example: actonce install telegram otel")
@@ -21,6 +23,9 @@ def install(extras: tuple[str, ...]) -> None:
 
     They go into the environment of this command, with its pip or else with uv. Actonce itself stays as it is, wherever
     you got it. It is on no package index, so never give pip its bare name: that may fetch somebody else's package.
+
+    If the environment lies in a project whose pyproject.toml requires Actonce, the extras are added there too. So the
+    next `uv sync` keeps their libraries, and an image gets them.
     """
     distribution = own_distribution()
     for extra in extras:
@@ -36,3 +41,6 @@ def install(extras: tuple[str, ...]) -> None:
         raise Failure(f"{sys.executable} has no pip, and uv is not on PATH. Install these: {shlex.join(requirements)}")
     if subprocess.run([*installer, *requirements], check=False).returncode != 0:
         raise Failure("the libraries were not installed: see the installer's message above")
+    project = Path(sys.prefix).parent / "pyproject.toml"
+    if add_extras(project, extras):
+        click.echo(f"added to the requirement of Actonce in {project}")

@@ -66,3 +66,32 @@ def test_the_web_project_keeps_an_env_file_and_has_git_ignore_it(tmp_path):
     assert init_web(tmp_path).exit_code == 0
     assert (tmp_path / ".env").read_text() == "KEY=mine"
     assert (tmp_path / ".gitignore").read_text().startswith("mine\n.env\n")
+
+
+def contents(folder):
+    return {str(file.relative_to(folder)): file.read_bytes() for file in folder.rglob("*") if file.is_file()}
+
+
+def test_an_upgrade_replaces_the_wheel_and_the_browser_module_and_keeps_the_edits_of_the_team(tmp_path):
+    init_web(tmp_path)
+    settings, (wheel,) = tmp_path / "pyproject.toml", (tmp_path / "vendor").iterdir()
+    settings.write_text(settings.read_text().replace('"actonce @', '"sqlalchemy",\n    "actonce[otel] @'))
+    (tmp_path / "app" / "bot.py").write_text("ours")
+    (tmp_path / "vendor" / "ours-1.0-py3-none-any.whl").write_text("ours")
+    upgraded = contents(tmp_path)
+
+    old = wheel.rename(wheel.with_name("actonce-0.5.0-py3-none-any.whl"))
+    settings.write_text(
+        settings.read_text().replace(wheel.name, old.name).replace("packed from", "packed from the old")
+    )
+    (tmp_path / "web" / "src" / "actonce-chat.js").write_text("old")
+    assert CliRunner().invoke(commands, ["init", "--upgrade", str(tmp_path)]).exit_code == 0
+    assert contents(tmp_path) == upgraded
+
+
+@pytest.mark.parametrize("files", [{}, {"pyproject.toml": b"[project]\n\xff"}], ids=["empty", "another project"])
+def test_an_upgrade_of_another_folder_changes_nothing(tmp_path, files):
+    for name, content in files.items():
+        (tmp_path / name).write_bytes(content)
+    result = CliRunner().invoke(commands, ["init", "--upgrade", str(tmp_path)])
+    assert (result.exit_code, "names no wheel in vendor/" in result.stderr, contents(tmp_path)) == (1, True, files)

@@ -81,6 +81,34 @@ def test_a_failed_installer_fails_the_command(installer, monkeypatch):
     assert install("mcp").exit_code == 1
 
 
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ('"actonce @ {root:uri}/vendor/a.whl"', '"actonce[mcp,otel] @ {root:uri}/vendor/a.whl"'),
+        ("'Actonce [otel, nats]>=0.5'", "'actonce[otel,nats,mcp]>=0.5'"),
+        ('"actonce"', '"actonce[mcp,otel]"'),
+        ('"actonce[otel,mcp]"', '"actonce[otel,mcp]"'),
+        ('"actonce-tools"', '"actonce-tools"'),
+    ],
+)
+def test_the_extras_are_added_to_the_project_around_the_environment(before, after, installer, monkeypatch, tmp_path):
+    text = '# "actonce" is ours\r\n[project]\r\nkeywords = ["actonce"]\r\ndependencies = ["httpx", %s] # why\r\n'
+    (tmp_path / "pyproject.toml").write_bytes((text % before).encode())
+    monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
+    with_modules(monkeypatch, "pip")
+    result = install("mcp", "otel", "mcp")
+    assert (result.exit_code, "pyproject.toml" in result.stdout) == (0, before != after)
+    assert (tmp_path / "pyproject.toml").read_bytes() == (text % after).encode()
+
+
+@pytest.mark.parametrize("text", ["[project", "project = 1", "[project]\ndependencies = [1]", "[tool.poetry]"])
+def test_a_project_file_that_is_not_understood_is_left_alone(text, installer, monkeypatch, tmp_path):
+    (tmp_path / "pyproject.toml").write_text(text)
+    monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
+    with_modules(monkeypatch, "pip")
+    assert (install("mcp").exit_code, (tmp_path / "pyproject.toml").read_text()) == (0, text)
+
+
 def test_the_product_and_its_guides_name_real_extras_and_never_the_bare_name():
     bare_name = re.compile(r"(pip install|uv add)( -\S+)* ['\"]?actonce\b|actonce\[[\w,-]+\](?! @)")
     advised = set()

@@ -2,21 +2,26 @@
 
 FROM node:22-slim AS page
 WORKDIR /web
-COPY web/package*.json ./
-RUN npm install --no-audit --no-fund
+COPY web/package.json web/package-lock.json ./
+RUN npm ci --no-audit --no-fund
 COPY web ./
 RUN npm run build
 
 FROM python:3.13-slim
 # A new volume takes its owner from the folder that it covers.
 RUN useradd --uid 10001 --user-group --home-dir /var/lib/actonce --create-home app \
-    && install -d -o app -g app /var/lib/orders
+    && install -d -o app -g app /var/lib/orders /var/lib/replicas/a /var/lib/replicas/b /var/lib/replicas/c
 WORKDIR /srv
 
 # The libraries come before the code, so that an edit of the code does not install them again.
-COPY pyproject.toml ./
+COPY pyproject.toml constraints.txt uv.lock* ./
 COPY vendor vendor
-RUN mkdir app && touch app/__init__.py && pip install --no-cache-dir --editable .
+RUN mkdir app && touch app/__init__.py \
+    && if [ -f uv.lock ]; then \
+        pip install --no-cache-dir uv \
+        && uv export --no-cache --quiet --locked --no-hashes --no-emit-local --output-file constraints.txt; \
+    fi \
+    && pip install --no-cache-dir --constraint constraints.txt --editable .
 
 COPY app app
 COPY --from=page /web/dist web/dist

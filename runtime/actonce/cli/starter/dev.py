@@ -1,9 +1,7 @@
 """Install what is missing, and run three replicas, the backend and the page. Each reloads when you save."""
 
 import argparse
-import hashlib
 import os
-import shutil
 import signal
 import socket
 import subprocess
@@ -12,14 +10,10 @@ import threading
 import time
 import urllib.request
 from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent
-WEB = ROOT / "web"
-VENV = ROOT / ".venv"
-PYTHON = str(VENV / "bin" / "python")
+from install import PYTHON, ROOT, WEB, install
+
 HOST = "127.0.0.1"
 STOP_SECONDS = 40
 
@@ -55,35 +49,6 @@ def check_ports(ports: Iterable[int], option: str) -> None:
             socket.create_server((HOST, port)).close()
         except (OSError, OverflowError):
             sys.exit(f"Port {port} is not free. Stop what uses it, or choose another with {option}.")
-
-
-def install() -> None:
-    if shutil.which("npm") is None:
-        sys.exit("The page needs Node.js 20.19 or later, with npm: https://nodejs.org")
-    if not Path(PYTHON).exists():
-        check_call([sys.executable, "-m", "venv", str(VENV)], ROOT)
-    pip = [PYTHON, "-m", "pip", "install", "--disable-pip-version-check"]
-    if not (VENV / "bin" / "pip").exists() and shutil.which("uv"):  # an environment that uv has made lacks pip
-        pip = ["uv", "pip", "install", "--python", PYTHON]
-    npm = ["npm", "install", "--no-fund", "--no-audit"]
-    with ThreadPoolExecutor() as pool:
-        page = pool.submit(install_if_changed, WEB / "package.json", WEB / "node_modules", npm)
-        install_if_changed(ROOT / "pyproject.toml", VENV, [*pip, "--quiet", "--editable", ".[dev]"])
-        page.result()
-
-
-def install_if_changed(requirements: Path, target: Path, command: list[str]) -> None:
-    stamp = target / ".installed"
-    digest = hashlib.sha256(requirements.read_bytes()).hexdigest()
-    if not stamp.exists() or stamp.read_text() != digest:
-        print(f"Installing what {requirements.relative_to(ROOT)} needs ...\n", end="", flush=True)
-        check_call(command, requirements.parent)
-        stamp.write_text(digest)
-
-
-def check_call(command: list[str], folder: Path) -> None:
-    if subprocess.call(command, cwd=folder) != 0:
-        sys.exit(f"This has failed: {' '.join(command)}")
 
 
 def announce(page: int, replica: int) -> None:
