@@ -60,6 +60,8 @@ class Note(Enum):
     """Loose: a rerun took another post or child for this one, which only its own input may match from now on."""
     REPEATED = "repeated"
     """Loose: an operator wants this effect made again, under a new key."""
+    BARRED = "barred"
+    """Loose: whether this effect, which a tool has left in doubt, keeps the task from beginning effects like it."""
     ACCEPTED = "accepted"
     """Loose: an operator lets an exact agent's task differ from the records before this."""
     VOIDED = "voided"

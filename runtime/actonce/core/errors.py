@@ -56,7 +56,7 @@ have their own roots, `actonce_crdt.CrdtError` and `actonce_transports.Transport
 
 from __future__ import annotations
 
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from actonce.core.durations import Duration, read_seconds
 from actonce.core.url_keys import mask_url_keys
@@ -207,12 +207,25 @@ class ScheduleInvalid(NonRetryable):
     """A schedule was refused, for an argument or a limit. Nothing changed, and the message says how to correct it."""
 
 
-class EffectInDoubt(ActonceError):
+class _ReportsIsinstance(type):
+    """Tells an error that a program has tested for its class: see `features/effects/repeats.py`."""
+
+    def __instancecheck__(cls, instance: Any) -> bool:
+        is_instance = super().__instancecheck__(instance)
+        if is_instance:
+            instance._on_isinstance()
+        return is_instance
+
+
+class EffectInDoubt(ActonceError, metaclass=_ReportsIsinstance):
     """The function of `ctx.effect` may or may not have acted, and is not called again. `key` names the effect."""
 
     def __init__(self, reason: str, key: str = "") -> None:
         super().__init__(reason)
         self.key = key
+
+    def _on_isinstance(self) -> None:
+        pass
 
 
 class EffectFailed(ActonceError):

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from datetime import datetime
-from functools import partial
+from functools import cached_property, partial
 from types import FunctionType
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
@@ -27,6 +27,7 @@ from actonce.engine.context_calls import Calls, Child
 from actonce.engine.eager import eager
 from actonce.features.conversations.api import Conversation
 from actonce.features.effects.options import Effect
+from actonce.features.effects.repeats import RepeatGuard
 from actonce.features.memory.api import MemoryView
 from actonce.features.quotas.api import Spending, SyncSpending
 from actonce.features.schedules.definitions import Arguments, pack_scheduled
@@ -137,6 +138,8 @@ class Context:
             KeyReused: a step that cannot be told from this one is already running.
             GateClosed: another replica has the task; this handler is being cancelled.
         """
+        if "_repeat_guard" in self.__dict__:
+            self._repeat_guard.update_bars()
         # Deliberately not async: concurrent steps, as in a `gather`, are ordered as they are written.
         return self._backend.step(name, fn, args, kwargs).perform()
 
@@ -243,6 +246,12 @@ class Context:
             ConfigError: the name is invalid, or a step encloses the call.
         """
         return self._backend.call(Calls.patched, name)
+
+    @cached_property
+    def _repeat_guard(self) -> RepeatGuard:
+        """The adapters put their tools and effects into its blocks."""
+        notify = self._backend.notify
+        return RepeatGuard(bar_key=partial(notify, Calls.bar_key), bar_label=partial(notify, Calls.bar_label))
 
     def _legacy_posts(self, sink: str) -> dict[str, list[bytes]]:
         """The stored bodies of this task's posts, by the earlier release that has begun them. Channels read them."""
@@ -688,6 +697,10 @@ class SyncContext:
     def patched(self, name: str) -> bool:
         """As `Context.patched`."""
         return self._context.patched(name)
+
+    @property
+    def _repeat_guard(self) -> RepeatGuard:
+        return self._context._repeat_guard
 
     def _legacy_posts(self, sink: str) -> dict[str, list[bytes]]:
         return self._context._legacy_posts(sink)

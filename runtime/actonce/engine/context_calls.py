@@ -131,6 +131,12 @@ class Calls:
     def rerun_would_stop(self, text: str, *, stops: bool = True) -> None:
         self.steps.warn(text, stops=stops)
 
+    def bar_key(self, key: str, is_barred: bool) -> None:
+        self.effects.bar(key, is_barred)
+
+    def bar_label(self, label: str) -> None:
+        self.effects.bar_label(label)
+
     def observe(self, call: object, event: Began | Ended) -> None:
         if self.steps.call_log is not None:
             self.steps.call_log.report(call, event)

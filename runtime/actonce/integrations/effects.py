@@ -6,7 +6,7 @@ import functools
 import inspect
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypeVar, overload
@@ -54,9 +54,20 @@ def tool_call(key: str) -> Iterator[None]:
     """
     token = _tool_call.set(_ToolCall(key))
     try:
-        yield
+        with guarding_tool():
+            yield
     finally:
         _tool_call.reset(token)
+
+
+def guarding_tool() -> AbstractContextManager[None]:
+    """For adapters: the block around a tool and its error handling, which ends before their outcome is recorded.
+
+    Raises:
+        EffectInDoubt: a repeat of an effect in doubt was refused, and a catch-all has taken that error.
+    """
+    context = current_context()
+    return nullcontext() if context is None else context._repeat_guard.tool()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -133,6 +144,9 @@ def effect(
     Put it on the plain function, sync or async, below the framework's own decorator. In a task, each call goes through
     `Context.effect`, and can read `actonce.idempotency_key()`. Outside a task, the function is simply called.
 
+    Once a call is in doubt, its task begins no effect with the same name or the same arguments, unless the code that
+    catches the error names `EffectInDoubt`. So no retry, fallback or model acts twice.
+
     Args:
         name: the effect's name. It defaults to the function's.
         on_doubt, lookup, timeout: as in `Effect`.
@@ -185,9 +199,10 @@ class _Marked:
         if performer := _performer.get():
             return run_blocking(functools.partial(performer, self._describe(self.function, args, kwargs)))
         options = self._next_options()
-        if isinstance(context, SyncContext):
-            return make_effect(context, options, self.function, args, kwargs)
-        return run_blocking(lambda ctx: make_effect(ctx, options, self.function, args, kwargs))
+        with context._repeat_guard.effect(options):
+            if isinstance(context, SyncContext):
+                return make_effect(context, options, self.function, args, kwargs)
+            return run_blocking(lambda ctx: make_effect(ctx, options, self.function, args, kwargs))
 
     async def call_async(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         context = current_context()
@@ -197,7 +212,8 @@ class _Marked:
         if performer := _performer.get():
             return await run_async(functools.partial(performer, self._describe(function, args, kwargs)))
         options = self._next_options()
-        return await run_async(lambda ctx: make_effect(ctx, options, function, args, kwargs))
+        with context._repeat_guard.effect(options):
+            return await run_async(lambda ctx: make_effect(ctx, options, function, args, kwargs))
 
     def _describe(self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> EffectCall:
         return EffectCall(name=self.name, options=self.options, function=function, args=args, kwargs=kwargs)

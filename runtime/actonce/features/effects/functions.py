@@ -24,7 +24,8 @@ from actonce.features.effects.api import EffectServices
 from actonce.features.effects.endpoints import EndpointPool, endpoint_pool
 from actonce.features.effects.function_sink import SINK_PREFIX, Failure, FunctionSink, describe_call
 from actonce.features.effects.options import Effect
-from actonce.features.effects.outbox import Plan, Settle
+from actonce.features.effects.outbox import Plan, Refuse, Settle
+from actonce.features.effects.repeats import refusal
 from actonce.features.replay.identity import of_call
 from actonce.features.replay.operations import Operation
 from actonce.features.replay.records import EFFECT
@@ -35,7 +36,7 @@ from actonce.features.steps.functions import call, inside, result_type, within
 from actonce.features.steps.options import Step, keyed_name
 from actonce.features.telemetry.meters import Outcome
 from actonce.tasks.values import reserve
-from actonce_crdt import Json, Note
+from actonce_crdt import Json, Note, pack_value
 
 UNLIMITED_CALL_S = 60.0
 """How long the lock of a fenced task allows for a function without a timeout."""
@@ -99,6 +100,18 @@ class FunctionEffects:
     def restart(self, step: str) -> None:
         """The step's function is called again, and will ask for the same effects."""
         self._used = {name: where for name, where in self._used.items() if where != step}
+
+    def bar(self, key: str, is_barred: bool) -> None:
+        """Set or lift the bar on new effects that could repeat this one. Any thread."""
+        replay = self._steps.replay
+        if replay.history.barred.get(key, False) != is_barred:
+            replay.history.barred[key] = is_barred
+            replay.note(Note.BARRED, key, pack_value(is_barred))
+
+    def bar_label(self, label: str) -> None:
+        """Set the bar for the effect with this label, if it has one."""
+        if label:
+            self.bar(self._key(label), True)
 
     async def _perform_as_step(self, made: _Made, step: Call) -> Any:
         steps = self._steps
@@ -204,6 +217,7 @@ class FunctionEffects:
             policy=made.options.on_doubt or ("ask" if steps.run.spec.on_doubt == "ask" else "raise"),
         )
         self._running.add(key)
+        was_barred = key in steps.replay.history.barred
         try:
             result = await send.outcome()
         except Exception as error:
@@ -211,6 +225,8 @@ class FunctionEffects:
             raise
         finally:
             self._running.discard(key)
+        if was_barred:  # the caller gets its outcome after all
+            self.bar(key, False)
         if made.options.key is not None:
             self._used[label] = made.enclosing
         return result
@@ -307,6 +323,10 @@ class _Send(api.Effect):
         return rebuild_error(self._recorded_error, self.steps.errors.home).error
 
     def _prepare(self, reply: Callable[[Plan], None]) -> None:
+        for earlier, is_barred in self.steps.replay.history.barred.copy().items():
+            if is_barred and self.services.outbox.may_repeat(earlier, self.key, self.sink_name, self._stored):
+                reply(Refuse(refusal(self.sink_name.removeprefix(SINK_PREFIX), earlier)))
+                return
         steps = self.steps.services.steps
         steps.commit_errors(self.run, self.enclosing)
         self.resolution = self.services.outbox.resolution(self.key)

@@ -84,6 +84,8 @@ class EffectLog(Protocol):
 
     def resolution(self, key: str) -> str: ...
 
+    def may_repeat(self, earlier: str, key: str, sink: str, body: bytes) -> bool: ...
+
     def leaving(self, run: Run, key: str) -> None: ...
 
     def refused(self, run: Run, key: str) -> None: ...
@@ -347,6 +349,14 @@ class Outbox:
         """How an effect without a receipt was resolved so far, or ""."""
         effect = self._ledger.tasks.effect(key)
         return effect.doubt.settled if effect is not None and effect.receipt is None and effect.doubt else ""
+
+    def may_repeat(self, earlier: str, key: str, sink: str, body: bytes) -> bool:
+        """Whether the effect `key` is new, and has the sink or the body of an earlier one that may have happened."""
+        effect = self._ledger.tasks.effect(earlier)
+        if effect is None or effect.intent is None or self._ledger.tasks.effect(key) is not None:
+            return False
+        is_undone = self.resolution(earlier) in ("refused", "skipped", "resend")
+        return not is_undone and (effect.intent.sink == sink or effect.intent.body == body)
 
     def _forget(self, run: Run, key: str) -> None:
         for kept in (self._tried, self._adopted, self._resends):

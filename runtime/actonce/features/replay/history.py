@@ -93,6 +93,8 @@ class History:
         self.reads: dict[str, Step] = {}
         self.pins: dict[str, Pin] = {}
         self.repeated: set[str] = set()
+        self.barred: dict[str, bool] = {}
+        """By the key of an effect: see `features/effects/repeats.py`."""
         self.asked_again: set[str] = set()
         """The keys under which questions are sent again after a deploy."""
         self.statements: set[bytes] = set()
@@ -239,6 +241,8 @@ class History:
                 self.argument_changes[subject] = step
             case Note.REPEATED:
                 self.repeated.add(subject)
+            case Note.BARRED:
+                self.barred[subject] = unpack_value(step.result)
             case Note.ACCEPTED:
                 self.accepted = moment_of(step)
             case Note.VOIDED:

@@ -55,6 +55,7 @@ class _ModelCall:
         node = current_node()
         assert node is not None
         run, config = node
+        run.context._repeat_guard.check()  # a node that calls its tools itself has no `guarding_tool`
         self._run = run
         self._checkpoints: dict[str, str] = config["configurable"]["checkpoint_map"]
         self._key = answer_key(run, config, request)

@@ -43,7 +43,7 @@ async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCal
     await call.enter()
     options = effect.options(key=f"{call.key}.{call.pauses}", returns=Any)
     envelope = _Envelope(call, run)
-    with call.running(), call.keeping_doubt():
+    with context._repeat_guard.effect(options), call.running(), call.keeping_doubt():
         try:
             outcome = await make_effect(context, options, envelope.around(effect.function), effect.args, effect.kwargs)
         except Exception:

@@ -21,6 +21,7 @@ from langgraph.errors import GraphInterrupt
 from langgraph.prebuilt import ToolNode
 
 from actonce import NonRetryable
+from actonce.integrations.effects import guarding_tool
 from actonce.integrations.langgraph.breakpoints import denial
 from actonce.integrations.langgraph.calls import SCRATCHPAD, NodeCall, is_in, tasks_in, unstored_graph
 from actonce.integrations.langgraph.interrupts import has_asked
@@ -72,7 +73,7 @@ def _recording(run_one: Callable[..., Any]) -> Callable[..., Any]:
         call = NodeCall(run, runtime.config, _name_of(tool_call))
         if call.is_finished:
             return call.recorded_result()
-        with call.running():
+        with call.running(), guarding_tool():
             result = run_one(node, tool_call, input_type, dataclasses.replace(runtime, config=call.config))
         if call.can_be_skipped and not _is_only_call(node, runtime.state):
             call.finish(result, answers=call.answers)
@@ -92,7 +93,7 @@ def _recording_async(run_one: Callable[..., Any]) -> Callable[..., Any]:
         call = NodeCall(run, runtime.config, _name_of(tool_call))
         if call.is_finished:
             return call.recorded_result()
-        with call.running():
+        with call.running(), guarding_tool():
             result = await run_one(node, tool_call, input_type, dataclasses.replace(runtime, config=call.config))
         if call.can_be_skipped and not _is_only_call(node, runtime.state):
             call.finish(result, answers=call.answers)

@@ -19,7 +19,7 @@ from pydantic_ai.durable_exec import (
 )
 
 from actonce import Step, hooked
-from actonce.integrations.effects import is_effect
+from actonce.integrations.effects import guarding_tool, is_effect
 from actonce.integrations.pydantic_ai.inner_runs import run_substep
 from actonce.integrations.pydantic_ai.keys import current_attempt, outer_call, running_context, shortened
 from actonce.integrations.pydantic_ai.loops import bound_to_this_loop, on_handler_loop
@@ -155,18 +155,20 @@ async def run_step(
     """The recorded result of this step, or else that of `body`, which runs on the handler loop."""
     step = Step(shortened(name, NAME_BYTES_MAX), key=key, returns=Any)
     has_run = False
+    guarding = guarding_tool if hasattr(params, "tool_args") else nullcontext
 
     async def call() -> Any:
         nonlocal has_run
         has_run = True
-        with observe(params) as observation:
+        with observe(params) as observation, guarding():
             result = await body()
             observation.returned(response_in(params, result))
         return result
 
     try:
-        if state is None:
-            return await on_handler_loop(lambda ctx: ctx.step(step, call))
-        return await on_handler_loop(lambda _: state.step(step, call, {} if notes is None else notes))
+        with guarding():  # an error hook may be given the step's recorded error
+            if state is None:
+                return await on_handler_loop(lambda ctx: ctx.step(step, call))
+            return await on_handler_loop(lambda _: state.step(step, call, {} if notes is None else notes))
     finally:
         record_durable_unit(executed=has_run)

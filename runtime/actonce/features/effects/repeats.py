@@ -1,0 +1,140 @@
+"""Keeps an agent framework, or its model, from making an effect in doubt again under a new key.
+
+An effect that a tool has left in doubt is *barred*: its task begins no effect with the same name or the same arguments.
+The bar is a note, so it outlasts the attempt. It is lifted if the code that stops the error names `EffectInDoubt`.
+Python does not report which `except` clause has matched, so that is read from the error's traceback, whose first frame
+is the last that the error has reached. Where no name is found, the bar stays.
+"""
+
+from __future__ import annotations
+
+import copy
+import inspect
+import traceback
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from types import FrameType
+from weakref import WeakKeyDictionary
+
+from actonce.core import errors
+from actonce.core.blocks import contextmanager
+from actonce.features.effects.options import Effect
+from actonce.features.steps.options import Step, keyed_name
+
+_IS_REFUSAL = "is_refusal"
+
+_unfinished: ContextVar[list[str] | None] = ContextVar("actonce_unfinished_effects", default=None)
+"""The labels of the effects that the tool which runs here is waiting for."""
+
+_tested_at: WeakKeyDictionary[errors.EffectInDoubt, int] = WeakKeyDictionary()
+"""The length of an error's traceback when `isinstance` last found it to be an `EffectInDoubt`."""
+
+
+class EffectInDoubt(errors.EffectInDoubt):
+    """The class of a watched error. For an instance of the very class, `isinstance` would not call the metaclass."""
+
+    def _on_isinstance(self) -> None:
+        _tested_at[self] = _frames_passed(self)
+
+
+def refusal(name: str, barred_key: str) -> errors.EffectInDoubt:
+    """The error for a new effect that could repeat a barred one."""
+    error = errors.EffectInDoubt(
+        f"effect {barred_key!r} may or may not have happened, so {name!r} is not called: it could act twice. "
+        "Do not try again: see `actonce doubts list`",
+        barred_key,
+    )
+    setattr(error, _IS_REFUSAL, True)
+    return error
+
+
+class RepeatGuard:
+    """Bars the effects that the tools of one attempt leave in doubt. It lives in the handler's process."""
+
+    def __init__(self, *, bar_key: Callable[[str, bool], None], bar_label: Callable[[str], None]) -> None:
+        self._bar_key = bar_key
+        self._bar_label = bar_label
+        self._errors: dict[str, errors.EffectInDoubt] = {}
+        """The latest error for each effect's key."""
+
+    @contextmanager
+    def effect(self, options: Effect) -> Iterator[None]:
+        """The block around one call of `ctx.effect`."""
+        self.update_bars()
+        label = "" if options.key is None else keyed_name(Step(options.name, key=options.key))
+        unfinished = _unfinished.get()
+        unfinished = [] if unfinished is None else unfinished
+        unfinished.append(label)
+        try:
+            yield
+        except errors.EffectInDoubt as error:
+            self._watch(error)
+            raise
+        except BaseException as error:
+            is_cancelled = not isinstance(error, Exception)  # as by a framework's timeout
+            if is_cancelled or isinstance(error, errors.EffectFailed):  # its resends may have had no answer
+                self._bar_label(label)
+            raise
+        finally:
+            unfinished.remove(label)
+
+    @contextmanager
+    def tool(self) -> Iterator[None]:
+        """The block around a tool and its error handling. It must end before their outcome is recorded."""
+        unfinished: list[str] = []
+        token = _unfinished.set(unfinished)
+        try:
+            yield
+        except errors.EffectInDoubt as error:  # that of a plain `ctx.effect`, or one that a replay has rebuilt
+            self._watch(error)
+            raise
+        except Exception:
+            self.check()
+            raise
+        finally:
+            _unfinished.reset(token)
+            for label in unfinished.copy():  # a timeout has abandoned their threads
+                self._bar_label(label)
+            self.update_bars()
+        self.check()
+
+    def check(self) -> None:
+        """Raise the error of a refused repeat that a catch-all has taken, so that its model stops trying."""
+        for error in list(self._errors.values()):
+            if hasattr(error, _IS_REFUSAL) and not is_caught_by_name(error):
+                fresh = copy.copy(error)  # LangGraph ignores an error object that it has given to a handler once
+                self._watch(fresh)
+                raise fresh from error
+
+    def update_bars(self) -> None:
+        """Lift or renew each bar, by where its error is now. Call this before anything is recorded."""
+        for key, error in list(self._errors.items()):
+            self._bar_key(key, not is_caught_by_name(error))
+
+    def _watch(self, error: errors.EffectInDoubt) -> None:
+        if type(error) is errors.EffectInDoubt:
+            error.__class__ = EffectInDoubt
+        self._errors[error.key] = error
+        self._bar_key(error.key, True)
+
+
+def is_caught_by_name(error: errors.EffectInDoubt) -> bool:
+    """Whether the last function that the error has reached names its class, or has had `isinstance` test for it."""
+    if error.__traceback__ is None:
+        return False
+    return _tested_at.get(error) == _frames_passed(error) or _names_the_class(error.__traceback__.tb_frame)
+
+
+def _frames_passed(error: BaseException) -> int:
+    return sum(1 for _ in traceback.walk_tb(error.__traceback__))
+
+
+def _names_the_class(frame: FrameType) -> bool:
+    """Whether its code has the name, or a variable or an attribute that holds the class, alone or in a tuple."""
+    if frame.f_globals.get("__name__", "").startswith("actonce."):
+        return False
+    names = frame.f_code.co_names
+    variables = [*frame.f_locals.values(), *map(frame.f_globals.get, names)]
+    attributes = [inspect.getattr_static(value, name, None) for value in variables for name in names]
+    classes = (one for value in variables + attributes for one in (value if type(value) is tuple else [value]))
+    return "EffectInDoubt" in names or any(one is errors.EffectInDoubt for one in classes)
