@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack
 from functools import partial
 from typing import Any
@@ -13,7 +13,8 @@ from actonce import Context
 class ObservedModel:
     """Stands in for a `Model` during one call. All else is the model's own."""
 
-    def __init__(self, model: Any, context: Context) -> None:
+    def __init__(self, model: Any, context: Context, check_tools: Callable[[list[Any]], None]) -> None:
+        self._check_tools = check_tools
         self._model = model
         self._context = context
 
@@ -22,7 +23,7 @@ class ObservedModel:
 
     async def get_response(self, *args: Any, **kwargs: Any) -> Any:
         """As `Model.get_response`."""
-        with self._context.observe("model", partial(_request, *args, **kwargs)) as observation:
+        with self._context.observe("model", self._shown(*args, **kwargs)) as observation:
             response = await self._model.get_response(*args, **kwargs)
             observation.returned(response)
         return response
@@ -30,7 +31,7 @@ class ObservedModel:
     async def stream_response(self, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
         """As `Model.stream_response`."""
         with ExitStack() as observing:
-            observation = observing.enter_context(self._context.observe("model", partial(_request, *args, **kwargs)))
+            observation = observing.enter_context(self._context.observe("model", self._shown(*args, **kwargs)))
             stream = self._model.stream_response(*args, **kwargs)
             try:
                 async for event in stream:
@@ -42,10 +43,14 @@ class ObservedModel:
                 if hasattr(stream, "aclose"):
                     await stream.aclose()
 
+    def _shown(
+        self, system_instructions: str | None, input: Any, model_settings: Any, tools: list[Any], *_: Any, **__: Any
+    ) -> Callable[[], dict[str, Any]]:
+        self._check_tools(tools)
+        return partial(_request, system_instructions, input, tools)
 
-def _request(
-    system_instructions: str | None, input: Any, model_settings: Any, tools: list[Any], *args: Any, **kwargs: Any
-) -> dict[str, Any]:
+
+def _request(system_instructions: str | None, input: Any, tools: list[Any]) -> dict[str, Any]:
     system = [{"role": "system", "content": system_instructions}] if system_instructions else []
     items = [{"role": "user", "content": input}] if isinstance(input, str) else input
     return {"messages": [*system, *items], "tools": [tool.name for tool in tools]}

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import logging
 from dataclasses import replace
-from functools import lru_cache
 from typing import Any
 
 from agents import RunContextWrapper
@@ -13,8 +11,7 @@ from actonce import ConfigError, current_context
 from actonce.integrations.openai_agents.scopes import Scope, current_scope, digest, entered
 from actonce.integrations.openai_agents.session import is_foreign
 from actonce.integrations.twins import traits_of
-
-log = logging.getLogger("actonce.handlers")
+from actonce.integrations.warning import warn_once
 
 
 class ScopingRunner:
@@ -47,7 +44,7 @@ def _scope_of_run(method: str, agent: Any, input: Any, options: dict[str, Any]) 
     if scope is None:
         context = current_context()
         if context is not None and not context.in_step:
-            _warn_once(
+            warn_once(
                 f"Runner.{method} of agent {agent.name!r} records nothing, so a retry or a takeover repeats its model "
                 f"and tool calls: use `{method}` of actonce.integrations.openai_agents"
             )
@@ -82,14 +79,9 @@ def _check_history(scope: Scope, agent: Any, options: dict[str, Any]) -> None:
                 f"a {name} would get a turn's items again in every replay: pass session=ConversationSession(), and "
                 "take its items over with `await import_history(session.get_items)`"
             )
-        _warn_once(f"the {name} of agent {agent.name!r} gets its items twice if tool {scope.recording_tool!r} reruns")
+        warn_once(f"the {name} of agent {agent.name!r} gets its items twice if tool {scope.recording_tool!r} reruns")
     if options.get("conversation_id") is not None:
-        _warn_once(
+        warn_once(
             f"agent {agent.name!r} has a conversation_id, so the provider stores a request twice if a takeover "
             "repeats it: use session=ConversationSession() or previous_response_id"
         )
-
-
-@lru_cache(maxsize=1024)
-def _warn_once(text: str) -> None:
-    log.warning("%s", text)

@@ -14,14 +14,15 @@ from agents import Runner
 
 from actonce import ConfigError, Context, SyncContext, current_context
 from actonce.integrations.approvals import Approver
-from actonce.integrations.events import emit
+from actonce.integrations.events import check_tool_details, emit
 from actonce.integrations.handler_loop import run_async, run_blocking
 from actonce.integrations.openai_agents.approvals import Signals, decide, wait_for_approval
 from actonce.integrations.openai_agents.errors import control_error
-from actonce.integrations.openai_agents.events import default_event
+from actonce.integrations.openai_agents.events import DefaultEvents
 from actonce.integrations.openai_agents.scopes import Keys, Scope, current_scope, digest, entered, numbered
 from actonce.integrations.openai_agents.seams import connect
 from actonce.integrations.twins import Twins, traits_of
+from actonce.integrations.warning import warn_once
 
 
 @dataclass(slots=True)
@@ -43,7 +44,8 @@ async def run(
     *,
     quota: str | None = None,
     stream: bool | Callable[[Any], object] = False,
-    approve: Approver | None = wait_for_approval,
+    tool_details: bool = False,
+    approve: Approver | bool | None = wait_for_approval,
     effects: Collection[str] = (),
     key: object = None,
     **options: Any,
@@ -57,6 +59,7 @@ async def run(
         agent: also accepted under the SDK's name, `starting_agent`.
         quota: the quota that pays for the model calls.
         stream: emit the run's progress. A function gets each of the SDK's events and returns what to emit, or None.
+        tool_details: add the tools' arguments, results and error texts to the events of `stream=True`.
         approve: gets an `ApprovalRequest` for each call that needs approval. Only True approves it, and a text is the
             reason for a rejection. With None, an interrupted result is returned as `Runner.run` returns it.
         effects: names of tools to treat as if they had `@effect`, such as those of an MCP server.
@@ -75,7 +78,8 @@ async def run(
         input=input,
         quota=quota,
         stream=stream,
-        approve=approve,
+        tool_details=tool_details,
+        approve=_approver(approve),
         effects=effects,
         key=key,
         options=options,
@@ -103,7 +107,8 @@ def run_streamed(
     *,
     quota: str | None = None,
     stream: bool | Callable[[Any], object] = False,
-    approve: Approver | None = wait_for_approval,
+    tool_details: bool = False,
+    approve: Approver | bool | None = wait_for_approval,
     effects: Collection[str] = (),
     key: object = None,
     **options: Any,
@@ -121,7 +126,8 @@ def run_streamed(
         input=input,
         quota=quota,
         stream=stream,
-        approve=approve,
+        tool_details=tool_details,
+        approve=_approver(approve),
         effects=effects,
         key=key,
         options=options,
@@ -156,6 +162,10 @@ class StreamedRun:
         if name.startswith("_") or self._request.result is None:
             raise AttributeError(f"a streamed run has no {name!r} before its stream_events() are read")
         return getattr(self._request.result, name)
+
+
+def _approver(approve: Approver | bool | None) -> Approver | None:
+    return wait_for_approval if approve is True else approve or None
 
 
 def _one_agent(agent: Any, starting_agent: Any) -> Any:
@@ -217,6 +227,7 @@ class _Request:
     input: Any
     quota: str | None
     stream: bool | Callable[[Any], object]
+    tool_details: bool
     approve: Approver | None
     effects: Collection[str]
     key: object
@@ -225,12 +236,17 @@ class _Request:
     """The SDK's, of the latest resumption."""
     is_cancelled: bool = False
     signals: Signals = field(default_factory=Signals)
+    _default_events: DefaultEvents = field(init=False)
 
     def __post_init__(self) -> None:
+        self._default_events = DefaultEvents(has_details=self.tool_details)
         if self.input is None:
             raise TypeError("a run needs an input")
         if isinstance(self.effects, str):
             raise ConfigError(f"effects must be a list of tool names, such as [{self.effects!r}]")
+        check_tool_details(self.tool_details, stream=self.stream)
+        if self.stream and self.stream is not True and not callable(self.stream):
+            warn_once(f"run(stream={self.stream!r}) counts as True: to choose the events, pass a function")
 
     @property
     def needs_decision(self) -> bool:
@@ -272,15 +288,17 @@ class _Request:
                         async for event in events:
                             self._emit(scope, event)
                             yield event
-                    except BaseException:
+                    except BaseException as error:
                         self.result.cancel()
+                        if self.stream and scope is not None and isinstance(error, Exception):
+                            self._default_events.end_open_calls(scope, control_error(error) or error)
                         raise
                 input = await self._resumption(scope)
 
     def _emit(self, scope: Scope | None, event: Any) -> None:
-        convert = self.stream if callable(self.stream) else default_event
-        value = convert(event) if self.stream else None
-        if value is not None and scope is not None:
+        with entered(scope):
+            value = self.stream(event) if callable(self.stream) else self._default_events.of(event)
+        if self.stream and value is not None:
             emit(value)
 
     async def _resumption(self, scope: Scope | None) -> Any:
@@ -307,6 +325,7 @@ class _Request:
                 keys = outer.guardrail.next_run(self.agent.name, self.input, former=keys)
             scope = Scope(context=context, keys=keys) if outer is None else replace(outer, keys=keys, guardrail=None)
         effects = scope.effects.union(self.effects)
+        scope = replace(scope, expected_tools=(self.agent, frozenset(self.effects)))
         return replace(
             scope, quota=self.quota or scope.quota, effects=effects, is_reserved=True, keeps_events=keeps_events
         )

@@ -45,6 +45,8 @@ class Keys:
         """The key that release 0.2.0 gave this run, if that is another."""
         self.variant: str | None = None
         """Of a run inside a tool: a digest of what it is given besides its input. Without one, nothing is recorded."""
+        self.succeeded: set[str] = set()
+        """The ids of the run's tool calls that have returned a result, and no message about an error."""
         self._model_calls = 0
         self._counts = Counter[str]()
         self._tool_calls: dict[tuple[str, str, str], Keys] = {}
@@ -101,6 +103,8 @@ class Scope:
     keys: Keys
     quota: str | None = None
     effects: frozenset[str] = frozenset()
+    expected_tools: tuple[Any, frozenset[str]] = (None, frozenset())
+    """The agent of a run, and the names in that run's own `effects=`."""
     changes: ContextChanges = field(default_factory=ContextChanges)
     states: dict[int, Any] = field(default_factory=dict)
     is_reserved: bool = False

@@ -27,7 +27,7 @@ from actonce.integrations.openai_agents.models import recorded_response, recorde
 from actonce.integrations.openai_agents.observed import ObservedModel
 from actonce.integrations.openai_agents.runner import ScopingRunner
 from actonce.integrations.openai_agents.scopes import GuardrailCall, Scope, current_scope, entered
-from actonce.integrations.openai_agents.tools import check_tools, recorded_invocation
+from actonce.integrations.openai_agents.tools import check_effects, check_tools, note_failure, recorded_invocation
 
 _MARK = "__actonce_durable__"
 
@@ -76,7 +76,7 @@ def _in_scope(original: Callable[..., Any], durable: Callable[..., Any]) -> Call
 
 def _get_model(scope: Scope, original: Callable[..., Any], agent: Any, *args: Any, **kwargs: Any) -> Any:
     check_tools(scope, agent)
-    model = ObservedModel(original(agent, *args, **kwargs), scope.context)
+    model = ObservedModel(original(agent, *args, **kwargs), scope.context, partial(check_effects, scope, agent))
     return model if scope.quota is None else MeteredModel(model, scope.quota)
 
 
@@ -97,6 +97,7 @@ def _invoke_tool(
 
 async def _describe_failure(scope: Scope, original: Callable[..., Any], *, error: BaseException, **kwargs: Any) -> Any:
     """None makes the SDK raise the error instead of telling the model. Any other answer is stored with the call."""
+    note_failure()
     message = await original(error=error, **kwargs) if control_error(error) is None else None
     return mask_url_keys(message) if isinstance(message, str) else message
 

@@ -4,23 +4,43 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
+from contextvars import ContextVar
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, TypeVar
 
+import anyio
 from agents import ApplyPatchTool, ComputerTool, CustomTool, FunctionTool, LocalShellTool, ShellTool
 from agents.tool import _FunctionToolInvocationResult as Invocation
 
-from actonce import ConfigError, Step
-from actonce.integrations.effects import effect, is_effect, tool_call
+from actonce import ConfigError, SinkUnknown, Step
+from actonce.integrations.effects import effect, guarding_tool, is_effect, tool_call
 from actonce.integrations.openai_agents.run_context import NO_CHANGES, snapshot
 from actonce.integrations.openai_agents.scopes import Scope, entered
 from actonce.integrations.openai_agents.tool_outputs import dump_output, load_output
 from actonce.integrations.openai_agents.usage import counting_usage, restore_usage
 from actonce.integrations.openai_agents.values import to_text
 from actonce.integrations.twins import state_of
+from actonce.integrations.warning import warn_once
 
 _Tool = TypeVar("_Tool")
 _UNRECORDED = "_actonce_unrecorded"
+_TIMER_RESOLUTION_S = 0.001
+
+
+@dataclass(slots=True)
+class _Outcome:
+    """The SDK marks the message about a tool's error or timeout only if it has written that itself."""
+
+    has_failed: bool = False
+
+
+_outcome: ContextVar[_Outcome] = ContextVar("actonce_openai_tool_outcome")
+
+
+def note_failure() -> None:
+    """The tool call that runs here has failed, and the model gets a message in place of its result."""
+    _outcome.get(_Outcome()).has_failed = True
 
 
 def unrecorded(tool: _Tool) -> _Tool:
@@ -55,10 +75,53 @@ def check_tools(scope: Scope, agent: Any) -> None:
             )
 
 
+def check_effects(scope: Scope, agent: Any, offered: list[Any]) -> None:
+    """Warn of a name in `effects=` that protects no tool. That is certain only if the run reaches no other agent."""
+    first_agent, names = scope.expected_tools
+    if names and agent is first_agent and not agent.handoffs and not any(map(_is_container, agent.tools)):
+        tools = {tool.name for tool in (*agent.tools, *offered)}
+        if unknown := sorted(names - tools):
+            warn_once(f"effects={unknown} protects nothing: the tools of agent {agent.name!r} are {sorted(tools)}")
+
+
+def _is_container(tool: Any) -> bool:
+    """Whether this tool may run an agent that has effects."""
+    return bool(getattr(tool, "_is_agent_tool", False) or getattr(tool, _UNRECORDED, False))
+
+
 async def recorded_invocation(
     scope: Scope, invoke: Callable[[], Awaitable[Any]], *, tool: Any, tool_context: Any, arguments: str
 ) -> Any:
     """The recorded outcome of a tool call, or else that of `invoke()`, which includes the tool's error handling."""
+    outcome = _Outcome()
+    token = _outcome.set(outcome)
+    scope.keys.succeeded.discard(tool_context.tool_call_id)
+    try:
+        invocation = await _invocation(scope, partial(_in_time, scope, invoke, tool), tool, tool_context, arguments)
+    finally:
+        _outcome.reset(token)
+    if not outcome.has_failed:
+        scope.keys.succeeded.add(tool_context.tool_call_id)
+    return invocation
+
+
+async def _in_time(scope: Scope, invoke: Callable[[], Awaitable[Any]], tool: Any) -> Any:
+    """Notice the SDK's timeout. For a tool in `effects=` it happens inside the effect, and must not be its result."""
+    if tool.timeout_seconds is None:
+        return await invoke()
+    deadline = anyio.current_time() + tool.timeout_seconds - _TIMER_RESOLUTION_S
+    try:
+        return await invoke()
+    finally:
+        if anyio.current_time() >= deadline:
+            note_failure()
+            if tool.name in scope.effects:
+                raise SinkUnknown(f"no answer in {tool.timeout_seconds:g} s")
+
+
+async def _invocation(
+    scope: Scope, invoke: Callable[[], Awaitable[Any]], tool: Any, tool_context: Any, arguments: str
+) -> Any:
     keys = scope.keys.tool_call(call_id=tool_context.tool_call_id, name=tool.qualified_name, arguments=arguments)
     is_listed = tool.name in scope.effects
     if scope.recording_tool is not None and (is_listed or is_effect(getattr(tool, "__wrapped__", None))):
@@ -66,7 +129,7 @@ async def recorded_invocation(
             f"tool {scope.recording_tool!r} runs an agent that calls the effect {tool.name!r}, which could repeat "
             f"after a takeover: mark {scope.recording_tool!r} with @unrecorded, or use Agent.as_tool"
         )
-    is_container = tool._is_agent_tool or getattr(tool, _UNRECORDED, False)
+    is_container = _is_container(tool)
     state = scope.state_of(tool_context.context)
     if scope.recording_tool is not None or (is_container and not is_listed):
         inner = replace(scope, keys=keys, is_reserved=tool._is_agent_tool, keeps_events=True)
@@ -88,7 +151,7 @@ async def recorded_invocation(
     async def body() -> str | None:
         nonlocal has_run
         has_run = True
-        with counting_usage(tool_context, notes):
+        with counting_usage(tool_context, notes), guarding_tool():
             if not is_listed:
                 return await call_tool()
             with state.watching_effects(are_given_it=getattr(tool, "__wrapped__", None) is not None):
@@ -135,10 +198,12 @@ def _dump(invocation: Any, tool: Any, tool_context: Any) -> dict[str, Any]:
     return {
         "output": dump_output(invocation.output, tool=tool, call=tool_context.tool_call),
         "is_error": invocation.is_sdk_generated_error,
+        "has_failed": _outcome.get().has_failed,
         "custom_data": tool_context._custom_data,
     }
 
 
 def _load(record: dict[str, Any], tool: Any, tool_context: Any) -> Any:
     tool_context._custom_data = record["custom_data"]
+    _outcome.get().has_failed = record.get("has_failed", record["is_error"])
     return Invocation(load_output(record["output"], tool=tool), is_sdk_generated_error=record["is_error"])

@@ -9,11 +9,13 @@ with needs_extra("pydantic-ai"):
     from actonce.integrations.pydantic_ai.capability import ActonceDurability
     from actonce.integrations.pydantic_ai.history import import_history, read_history
     from actonce.integrations.pydantic_ai.outputs import record_output_functions
+    from actonce.integrations.pydantic_ai.plain_runs import warn_of_plain_runs
     from actonce.integrations.pydantic_ai.streamed_runs import connect
     from actonce.integrations.pydantic_ai.waits import split_token
 
 connect()
 record_output_functions()
+warn_of_plain_runs()
 
 __all__ = [
     "ActonceDurability",

@@ -8,11 +8,13 @@ from contextlib import nullcontext
 from functools import partial
 from typing import Any
 
+from pydantic import ValidationError
 from pydantic_ai import (
     AgentRunResult,
     DeferredToolRequests,
     DeferredToolResults,
     ModelResponse,
+    ModelRetry,
     RunContext,
     ToolCallPart,
     ToolDefinition,
@@ -30,6 +32,7 @@ from pydantic_ai.models import Model, ModelRequestContext
 
 from actonce import ConfigError, Duration, GateClosed, NonRetryable, Step, StepsChanged, current_context
 from actonce.integrations.effects import tool_call
+from actonce.integrations.events import check_tool_details
 from actonce.integrations.pydantic_ai import events, waits
 from actonce.integrations.pydantic_ai.approvals import by_signals
 from actonce.integrations.pydantic_ai.backend import StepBackend
@@ -39,6 +42,7 @@ from actonce.integrations.pydantic_ai.loops import is_ordered
 from actonce.integrations.pydantic_ai.metered import MeteredModel
 from actonce.integrations.pydantic_ai.state import deps_of
 from actonce.integrations.pydantic_ai.streamed_runs import is_streamed_by_handler
+from actonce.integrations.warning import warn_once
 
 UNNAMED = "agent"
 
@@ -62,6 +66,7 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
     Args:
         history: keep the messages in `ctx.conversation`, in the list "messages" or in the one of this name.
         stream: emit the model's text and the tool calls to the task's stream.
+        tool_details: add the tools' results and error texts to those events.
         quota: the name of a quota to which model requests are charged.
         approvals: wait for a signal before a tool that requires approval runs. A duration limits the wait.
         models: model instances besides the agent's own, such as those of `ModelFallback`, under names of your choice.
@@ -87,6 +92,7 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
         *,
         history: bool | str = False,
         stream: bool = False,
+        tool_details: bool = False,
         quota: str | None = None,
         approvals: bool | Duration = False,
         models: Mapping[str, Model] | None = None,
@@ -99,10 +105,14 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
             raise ConfigError(f"quota={quota!r}: use the name of a quota that `agent.quota(...)` declares")
         if not isinstance(approvals, bool):
             _check_approval_limit(approvals)
+        check_tool_details(tool_details, stream=stream)
+        if stream and stream is not True:
+            warn_once(f"ActonceDurability(stream={stream!r}) counts as True: for the events, use event_stream_handler=")
         handler = events.emitting_deltas(event_stream_handler) if stream else event_stream_handler
         super().__init__(models=models, event_stream_handler=handler, name=name)
         self._history = DEFAULT_NAME if history is True else history or None
         self._streams = stream
+        self._has_details = tool_details
         self._quota = quota
         self._approvals = approvals
         self._records_events = event_stream_handler is not None
@@ -200,6 +210,18 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
         waits.note_call(ctx, call)
         return args
 
+    async def wrap_tool_validate(
+        self, ctx: RunContext[Any], *, call: ToolCallPart, tool_def: ToolDefinition, args: Any, handler: Any
+    ) -> Any:
+        """Emit a call whose arguments are refused as one that has failed."""
+        try:
+            return await super().wrap_tool_validate(ctx, call=call, tool_def=tool_def, args=args, handler=handler)
+        except (ValidationError, ModelRetry) as error:
+            if self._streams:
+                events.emit_tool_call(call)
+                events.emit_tool_error(call, error, has_details=self._has_details)
+            raise
+
     async def wrap_tool_execute(
         self,
         ctx: RunContext[Any],
@@ -209,23 +231,32 @@ class ActonceDurability(BaseDurabilityCapability[Any]):
         args: dict[str, Any],
         handler: Callable[[dict[str, Any]], Awaitable[Any]],
     ) -> Any:
+        """Emit the call and its outcome."""
+        execute = partial(super().wrap_tool_execute, ctx, call=call, tool_def=tool_def, args=args, handler=handler)
+        if not self._streams:
+            return await self._with_key(execute, ctx, call, tool_def)
+        events.emit_tool_call(call)
+        try:
+            result = await self._with_key(execute, ctx, call, tool_def)
+        except Exception as error:
+            events.emit_tool_error(call, error, has_details=self._has_details)
+            raise
+        events.emit_tool_result(call, result, has_details=self._has_details)
+        return result
+
+    async def _with_key(
+        self, execute: Callable[[], Awaitable[Any]], ctx: RunContext[Any], call: ToolCallPart, tool_def: ToolDefinition
+    ) -> Any:
         """Give the call its key, which its steps and effects share.
 
         Inside a step the model may answer differently in a replay, so effects there keep the key of the outer call.
         """
-        execute = partial(super().wrap_tool_execute, ctx, call=call, tool_def=tool_def, args=args, handler=handler)
-        if self._streams:
-            events.emit_tool_call(call)
         if not self.in_durable_context or self.in_durable_unit:
-            result = await execute()
-        else:
-            key = current_attempt().next_key(ctx, "tool", call_id=call.tool_call_id)
-            rerun = deps_of(ctx).unrecorded(key) if tool_def.durable is False else nullcontext()
-            with executing(ctx, key), tool_call(key), rerun:
-                result = await execute()
-        if self._streams:
-            events.emit_tool_result(call)
-        return result
+            return await execute()
+        key = current_attempt().next_key(ctx, "tool", call_id=call.tool_call_id)
+        rerun = deps_of(ctx).unrecorded(key) if tool_def.durable is False else nullcontext()
+        with executing(ctx, key), tool_call(key), rerun:
+            return await execute()
 
     async def handle_deferred_tool_calls(
         self, ctx: RunContext[Any], *, requests: DeferredToolRequests

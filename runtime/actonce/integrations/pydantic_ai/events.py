@@ -7,13 +7,18 @@ from typing import Any
 
 from pydantic_ai import (
     AgentStreamEvent,
+    ApprovalRequired,
+    CallDeferred,
     ModelResponse,
     PartDeltaEvent,
     PartStartEvent,
     RunContext,
+    SkipToolExecution,
     TextPart,
     TextPartDelta,
     ToolCallPart,
+    ToolReturn,
+    ToolReturnPart,
 )
 
 from actonce.integrations.events import approval_event, bounded, emit, tool_call_event, tool_result_event
@@ -60,9 +65,19 @@ def emit_tool_call(call: ToolCallPart) -> None:
     emit(tool_call_event(call.tool_call_id, call.tool_name, call.args_as_json_str()))
 
 
-def emit_tool_result(call: ToolCallPart) -> None:
-    """A tool has returned."""
-    emit(tool_result_event(call.tool_call_id, call.tool_name))
+def emit_tool_result(call: ToolCallPart, result: object, *, has_details: bool) -> None:
+    """A tool has returned. Its details are what the model is told, without the metadata of a `ToolReturn`."""
+    content = result.return_value if isinstance(result, ToolReturn) else result
+    text = ToolReturnPart(call.tool_name, content).model_response_str() if has_details else None
+    emit(tool_result_event(call.tool_call_id, call.tool_name, text))
+
+
+def emit_tool_error(call: ToolCallPart, error: Exception, *, has_details: bool) -> None:
+    """A tool has raised. That is no failure if the call goes on later, or a hook has given its result."""
+    if isinstance(error, SkipToolExecution):
+        emit_tool_result(call, error.result, has_details=has_details)
+    elif not isinstance(error, ApprovalRequired | CallDeferred):
+        emit(tool_result_event(call.tool_call_id, call.tool_name, str(error) if has_details else None, failed=True))
 
 
 def emit_approval(call: ToolCallPart, signal: str) -> None:
