@@ -73,6 +73,7 @@ IMPORT_NAMES = {
 
 # Folders and files whose tests sleep in virtual time.
 VIRTUAL_TIME = (
+    "tests/integrations/alike",
     "tests/integrations/test_state_",
     "tests/integrations/test_langgraph_changes.py",
     "tests/integrations/test_langgraph_crashes.py",
