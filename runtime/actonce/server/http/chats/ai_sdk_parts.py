@@ -104,6 +104,7 @@ class _Message:
         part = self._calls.get(call)
         arguments = arguments_of(question, self._turn.steps)
         if part is None or part["state"] != "input-available":
+            self._settle(part, "available", output=None)  # the call asks once more, and its result goes to that card
             part = self._call(call, question.tool or "approval", arguments, question.question)
         else:
             part |= {"title": question.question, "input": json_or_text(arguments or "{}")}
