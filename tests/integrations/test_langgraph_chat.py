@@ -160,3 +160,16 @@ def test_the_middlewares_card_belongs_to_the_models_call(mode):
 def test_the_user_answers_in_place_of_a_tool_that_only_allows_that(mode):
     graph = agent_with({"allowed_decisions": ["respond"], "description": "How?"}, mode)
     assert reply(graph, "In cash.") == ("How?", ["", "In cash.", "Done."])
+
+
+@pytest.mark.parametrize("mode", ["batched", "per_call"])
+def test_a_new_price_in_the_middlewares_description_is_asked_again(mode):
+    prices = [40]
+    review = {"allowed_decisions": ["approve", "reject"], "description": lambda *_: f"Pay {prices[-1]}?"}
+    with chat_with(agent_with(review, mode)) as (bot, task):
+        prices.append(45)
+        bot.crash()
+        for question in ("Pay 40?", "Pay 45?"):
+            assert cards(task)[-1]["question"] == question
+            task.signal(cards(task)[-1]["signal"], True)
+        assert task.result() == ["", "paid", "Done."]

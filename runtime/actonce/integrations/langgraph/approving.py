@@ -15,16 +15,9 @@ from actonce import ConfigError, WaitTimeout, current_context
 from actonce.integrations.approvals import ApprovalRequest, Approver, ask
 from actonce.integrations.events import approval_event, bounded, emit
 from actonce.integrations.handler_loop import run_blocking
+from actonce.integrations.langgraph import cards
 from actonce.integrations.langgraph.breakpoints import Breakpoint, breakpoints_in, denial, open_calls, take_call_id
-from actonce.integrations.langgraph.cards import (
-    Card,
-    cards_of,
-    inbox_requests,
-    inbox_response,
-    is_batch,
-    is_single,
-    needs_value,
-)
+from actonce.integrations.langgraph.cards import Card
 from actonce.integrations.langgraph.options import warn_once
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.langgraph.session import require_context
@@ -73,22 +66,21 @@ class Questions:
 
     def answer_blocking(self) -> Command[Any] | None:
         """As `answer`."""
-        return self._next_input(
-            {one.signal: _ask_blocking(self._approve, self._announce(one)) for one in self._requests}
-        )
+        answers = {one.signal: _ask_blocking(self._approve, self._announce(one)) for one in self._requests}
+        return self._next_input(answers)
 
     def _asked_by(self, interrupt: Interrupt[Any]) -> list[Card]:
         """A function is told the node of the graph itself, and the user that of the innermost subgraph."""
         nodes, state = _path_to(interrupt, self._state)
         node = nodes[-1 if self._is_for_user else 0] if nodes else ""
         tool, call_id, arguments = asking_call(self._run, interrupt.id)
-        cards = cards_of(interrupt, Card(tool or node, arguments, call_id), is_for_user=self._is_for_user)
+        asked = cards.read(interrupt, Card(tool or node, arguments, call_id), is_for_user=self._is_for_user)
         calls = open_calls(state.values)
-        return [replace(one, call_id=one.call_id or take_call_id(calls, one.tool, one.arguments)) for one in cards]
+        return [replace(one, call_id=one.call_id or take_call_id(calls, one.tool, one.arguments)) for one in asked]
 
-    def _requests_for(self, question: str, item: Any, cards: list[Card]) -> list[ApprovalRequest]:
+    def _requests_for(self, question: str, item: Any, asked: list[Card]) -> list[ApprovalRequest]:
         requests = []
-        for number, card in enumerate(cards):
+        for number, card in enumerate(asked):
             signal = f"approval-{digest(f'{self._run.journal.name} {question} {number}'.encode()).hex()[:16]}"
             text = json.dumps(card.arguments, ensure_ascii=False, default=str)
             requests.append(ApprovalRequest(tool=card.tool, arguments=text, signal=signal, item=item))
@@ -100,7 +92,7 @@ class Questions:
         card = self._cards[request.signal]
         arguments = request.arguments.encode(errors="replace").decode()
         question = (card.question or None) if self._is_for_user else None  # a function may emit its own
-        if self._is_for_user and card.wants_text:
+        if self._is_for_user and card.reply:
             emit({"type": "message", **bounded("text", question or arguments)})
         else:
             event = approval_event(request.signal, card.call_id, request.tool, arguments)
@@ -111,13 +103,14 @@ class Questions:
 
     def _wait_for_user(self, request: ApprovalRequest) -> Any:
         context = require_context()
-        return context.next_message() if self._cards[request.signal].wants_text else context.wait_for(request.signal)
+        return context.next_message() if self._cards[request.signal].reply else context.wait_for(request.signal)
 
     def _next_input(self, answers: dict[str, Any]) -> Command[Any] | None:
         for signal, card in self._cards.items():
-            if self._is_for_user and card.wants_text:
-                answers[signal] = _Reply(_text_of(answers[signal]))
-            self._run.denied[card.call_id] = _is_denial(answers[signal]) and not isinstance(answers[signal], _Reply)
+            if self._is_for_user and card.reply:
+                answers[signal] = card.reply(_text_of(answers[signal]))
+            else:
+                self._run.denied[card.call_id] = _is_denial(answers[signal])
         for stop, requests in self._breakpoints:
             verdicts = [answers[request.signal] for request in requests]
             if any(isinstance(verdict, Command) for verdict in verdicts):
@@ -126,16 +119,14 @@ class Questions:
                 self._run.verdicts |= {task: list(zip(stop.calls, verdicts, strict=True)) for task in stop.tasks}
             elif verdicts[0] is not True:
                 return self._end(verdicts[0])
-        resume = {}
+        resume: dict[str, Any] = {}
         for interrupt, requests in self._interrupts:
             given = [answers[request.signal] for request in requests]
-            if self._is_for_user and (inbox := inbox_requests(interrupt.value)):
-                resume[interrupt.id] = list(map(inbox_response, inbox, given))
+            if self._is_for_user and (inbox := cards.inbox_requests(interrupt.value)):
+                resume[interrupt.id] = list(map(cards.inbox_response, inbox, given))
                 if None in resume[interrupt.id]:
                     return self._end(given[0])
-            elif isinstance(given[0], _Reply) and not (is_batch(interrupt.value) or is_single(interrupt.value)):
-                resume[interrupt.id] = str(given[0])
-            elif needs_value(interrupt) and _is_denial(given[0]):
+            elif cards.needs_value(interrupt) and _is_denial(given[0]):
                 return self._end(given[0])
             else:
                 resume[interrupt.id] = _resume_value(interrupt, given)
@@ -148,12 +139,6 @@ class Questions:
         if isinstance(self._graph.channels.get("messages"), LastValue) and denials:
             denials = [*self._state.values["messages"], *denials]
         return Command(update={"messages": denials}) if denials else None
-
-
-class _Reply(str):
-    """The user's answer in words, as opposed to the reason for a denial."""
-
-    __slots__ = ()
 
 
 def _text_of(message: Any) -> str:
@@ -203,18 +188,18 @@ def _asked_at(stop: Breakpoint) -> list[Card]:
 
 def _resume_value(interrupt: Interrupt[Any], answers: list[Any]) -> Any:
     """A plain interrupt gets False for a denial, since `if interrupt(...)` would take its reason for a yes."""
-    if is_batch(interrupt.value):
+    if cards.is_batch(interrupt.value):
         return {"decisions": [_decision(answer) for answer in answers]}
-    if is_single(interrupt.value) and interrupt.response_schema is not None:
+    if cards.is_single(interrupt.value) and interrupt.response_schema is not None:
         return _decision(answers[0])
     if isinstance(answers[0], Command):
         return _given(answers[0])
-    if inbox_requests(interrupt.value):
+    if cards.inbox_requests(interrupt.value):
         warn_once(
             "an interrupt in Agent Inbox's format gets True or False from its approve= function, and not a list of "
             "responses: pass approve=True, or return Command(resume=[{'type': 'accept', 'args': None}])"
         )
-    if not needs_value(interrupt):
+    if not cards.needs_value(interrupt):
         return answers[0] is True
     if answers[0] is True:
         raise ConfigError(
@@ -235,6 +220,4 @@ def _decision(answer: Any) -> Any:
         return _given(answer)
     if answer is True:
         return {"type": "approve"}
-    if isinstance(answer, _Reply):
-        return {"type": "respond", "message": str(answer)}
     return {"type": "reject", "message": answer} if isinstance(answer, str) and answer else {"type": "reject"}

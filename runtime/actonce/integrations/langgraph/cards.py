@@ -5,10 +5,11 @@ The formats are those of `HumanInTheLoopMiddleware`, in both of its modes, and o
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
-from langgraph.types import Interrupt
+from langgraph.types import Command, Interrupt
 
 from actonce import ConfigError
 from actonce.integrations.langgraph.breakpoints import DENIED
@@ -26,8 +27,8 @@ class Card:
     arguments: Any
     call_id: str | None = None
     question: str | None = None
-    wants_text: bool = False
-    """It cannot be approved, only answered in words."""
+    reply: Callable[[str], Any] | None = None
+    """Makes the answer from the user's next message, if the card cannot be approved but only answered in words."""
 
 
 def is_batch(value: Any) -> bool:
@@ -60,7 +61,7 @@ def _is_inbox_request(value: Any) -> bool:
     return False
 
 
-def cards_of(interrupt: Interrupt[Any], asker: Card, *, is_for_user: bool) -> list[Card]:
+def read(interrupt: Interrupt[Any], asker: Card, *, is_for_user: bool) -> list[Card]:
     """What an interrupt asks.
 
     Args:
@@ -86,30 +87,32 @@ def _action_card(action: dict[str, Any], allowed: Any) -> Card:
     description = str(action.get("description") or "")
     question = None if description.startswith(_STOCK_DESCRIPTION) else description
     wants_text = "respond" in allowed and "approve" not in allowed
-    return Card(action["name"], action["args"], action.get("tool_call_id"), question, wants_text)
+    reply = (lambda text: Command(resume={"type": "respond", "message": text})) if wants_text else None
+    return Card(action["name"], action["args"], action.get("tool_call_id"), question, reply)
 
 
 def _inbox_card(request: dict[str, Any], asker: Card) -> Card:
     action = request["action_request"]
     config = request["config"]
     call_id = asker.call_id if asker.tool == action["action"] else None
-    wants_text = bool(config.get("allow_respond")) and not config.get("allow_accept")
-    return Card(action["action"], action.get("args", {}), call_id, request.get("description"), wants_text)
+    reply = str if config.get("allow_respond") and not config.get("allow_accept") else None
+    return Card(action["action"], action.get("args", {}), call_id, request.get("description"), reply)
 
 
 def _plain_card(interrupt: Interrupt[Any], asker: Card) -> Card:
     value = interrupt.value
     schema = interrupt.response_schema
-    wants_text = isinstance(schema, dict) and schema.get("type") == "string"
-    if needs_value(interrupt) and not wants_text:
+    if isinstance(schema, dict) and schema.get("type") == "string" and "enum" not in schema:
+        asker = replace(asker, reply=lambda text: Command(resume=text))
+    elif needs_value(interrupt):
         raise ConfigError(
             f"approve=True answers with True, False or text, which the response_schema of {asker.tool!r} does not "
             "take: pass approve=FUNCTION, and let it return Command(resume=value)"
         )
     if isinstance(value, str):
-        return replace(asker, question=value, wants_text=wants_text)
+        return replace(asker, question=value)
     question = value.get("question") if isinstance(value, dict) else None
-    return replace(asker, arguments=value, question=question, wants_text=wants_text)
+    return replace(asker, arguments=value, question=question)
 
 
 def inbox_response(request: dict[str, Any], answer: Any) -> dict[str, Any] | None:

@@ -1,0 +1,106 @@
+"""A page on a guarded, exact agent with `history="client"`: it edits, regenerates and approves, live and reopened."""
+
+import pytest
+
+pytest.importorskip("langgraph")
+pytest.importorskip("langchain")
+
+from langchain.agents import create_agent
+from langchain_core.messages import AIMessage
+from langchain_core.tools import tool
+from langgraph.types import interrupt
+from tests.docs.pages import DOCS, blocks
+from tests.integrations.langgraph_apps import Script
+from tests.runtime.harness import Lab, run
+from tests.simulation.chats.chatting import SETTINGS, User
+from tests.simulation.chats.ui_pages import Page, reopen, screen, without_metadata
+
+from actonce import Agent
+from actonce.integrations.langgraph import durable
+
+pytestmark = pytest.mark.slow
+
+PRICES = {"lamp": 40}
+
+
+class Clerk(Script):
+    """Buys when it is told to, and otherwise lists the user's messages and the tools' results."""
+
+    async def _agenerate(self, messages, *_, **options):
+        return self._generate(messages)
+
+    async def _astream(self, messages, *_, **options):
+        for chunk in self._stream(messages):
+            yield chunk
+
+    def _next(self, messages):
+        if messages[-1].text == "buy":
+            return AIMessage("", tool_calls=[{"name": "buy", "args": {"item": "lamp"}, "id": f"call{len(messages)}"}])
+        return AIMessage(", ".join(one.text for one in messages if one.type != "ai"))
+
+
+@tool
+async def buy(item: str) -> str:
+    """Buys."""
+    return f"paid {PRICES[item]}" if interrupt(f"Buy it for {PRICES[item]} euros?") else "declined"
+
+
+async def open_page():
+    """The handler is the guide's."""
+    (code,) = [code for _, code in blocks(DOCS / "howto" / "langgraph.md") if "pass_turn_ids" in code]
+    agent = Agent("shop", guard="majority", replay="exact")
+    graph = durable(create_agent(Clerk(lines=[]), [buy]), stream=True, approve=True)
+    exec(code.replace('"editable"', '"reply"'), {"agent": agent, "graph": graph})
+    lab = Lab(agent, "abc", SETTINGS, roster=tuple("abc"))
+    await lab.form()
+    return Page(User(lab))
+
+
+async def assert_reopens(page):
+    assert without_metadata((await reopen(page.user)).messages) == without_metadata(page.messages)
+
+
+def cards(page):
+    parts = [part for part in page.messages[-1]["parts"] if "toolCallId" in part]
+    return [(part["title"], part["input"], part["state"]) for part in parts]
+
+
+def test_the_graph_forgets_what_the_user_has_replaced():
+    async def scenario():
+        page = await open_page()
+        for text in ("one", "buy"):
+            await page.say(text)
+        await page.click(True)
+        await page.say("two")
+        await page.edit(4, "three")
+        await page.regenerate()
+        assert screen(page.messages)[-1] == "one, buy, paid 40, three"
+        await page.edit(2, "buy")
+        await page.edit(2, "four")  # while it asks
+        assert screen(page.messages)[-1] == "one, four"
+        await page.edit(0, "five")
+        await page.say("six")
+        assert screen(page.messages) == ["five", "five", "six", "five, six"]
+        await assert_reopens(page)
+
+    run(scenario)
+
+
+def test_a_call_is_one_card_that_asks_again_for_a_new_price_after_a_takeover(monkeypatch):
+    async def scenario():
+        page = await open_page()
+        await page.say("buy")
+        assert cards(page) == [("Buy it for 40 euros?", {"item": "lamp"}, "approval-requested")]
+        await assert_reopens(page)
+        ((task,),) = await page.user.turns("task")
+        page.user.lab.kill(page.user.avoid_owner(task))
+        monkeypatch.setitem(PRICES, "lamp", 45)
+        await page.click(True)
+        assert cards(page)[-1] == ("Buy it for 45 euros?", {"item": "lamp"}, "approval-requested")
+        await assert_reopens(page)
+        await page.click(True)
+        assert cards(page)[-1][2] == "output-available"
+        assert screen(page.messages)[-1].endswith("buy, paid 45")
+        await assert_reopens(page)
+
+    run(scenario)
