@@ -13,12 +13,17 @@ from tests.processes import WAIT_S
 from actonce.lab.processes import Child, free_port
 
 from .origins import bare_environment, run
+from .script import Container
 
 REPLICAS = ("a", "b", "c")
 
 
+def is_app(service):
+    return "build" in service and "profiles" not in service
+
+
 class Stack(contextlib.ExitStack):
-    """`variables` stand for the lines of .env. A replica's API key is its name.
+    """`variables` stand for the lines of .env. If they name a model's server, a replica's API key is its name.
 
     `hosts` has the network namespace of each service, as a `Node` of the fault lab. Without it all are on 127.0.0.1.
     """
@@ -27,12 +32,12 @@ class Stack(contextlib.ExitStack):
         super().__init__()
         self._project = project
         self._folder = folder
-        self._variables = variables
+        self.variables = variables
         self._services = yaml.safe_load((project / "compose.yaml").read_text())["services"]
         self.ports = {name: free_port() for name in self._services}
         self._hosts = hosts or {}
-        self.apps = [name for name, service in self._services.items() if "build" in service]
-        """The services that run the project's image."""
+        self.apps = [name for name, service in self._services.items() if is_app(service)]
+        """The services that `up` starts from the project's image."""
         self.url = f"http://127.0.0.1:{self.ports['caddy']}"
         self.processes = {}
         (folder / "secrets").mkdir(parents=True)
@@ -63,6 +68,19 @@ class Stack(contextlib.ExitStack):
 
     def run(self, name, image, *command):
         return run(*command, cwd=image.workdir, environment=self._environment(name, image))
+
+    def container(self, name, image, arguments):
+        """A service that runs once. Its /var/lib is a folder of links to its volumes."""
+        service, root = self._services[name], self._folder / f"{name}-mounts"
+        for volume, path in (mount.split(":") for mount in service["volumes"]):
+            link = root / path.removeprefix("/var/lib/")
+            link.parent.mkdir(parents=True, exist_ok=True)
+            if not link.is_symlink():
+                link.symlink_to(self._folder / volume)
+            self.volume(volume)
+        environment = self._environment(name, image)
+        environment |= {key: environment[key].replace("/var/lib", str(root)) for key in service["environment"]}
+        return Container([*service["entrypoint"], *arguments], image.workdir, environment)
 
     def orders(self, image):
         """The shop's receipts, read with the command of the project's README."""
@@ -98,8 +116,9 @@ class Stack(contextlib.ExitStack):
     def _environment(self, name, image):
         service = self._services[name]
         given = {key: self._local(name, value) for key, value in (image.variables | service["environment"]).items()}
-        host = dict.fromkeys(("ACTONCE_NAME", "OPENAI_API_KEY"), service["hostname"]) if "hostname" in service else {}
-        return image.environment() | self._variables | given | host
+        names = ("ACTONCE_NAME", "OPENAI_API_KEY") if "OPENAI_BASE_URL" in self.variables else ("ACTONCE_NAME",)
+        host = dict.fromkeys(names, service["hostname"]) if "hostname" in service else {}
+        return image.environment() | self.variables | given | host
 
     def _host(self, name):
         return self._hosts[name].address if name in self._hosts else "127.0.0.1"

@@ -1,11 +1,15 @@
 """The project's deploy.sh, against a model of Compose in which a replica needs another to become healthy."""
 
 import itertools
+import shutil
+import tempfile
+from pathlib import Path
 
 import pytest
+from dotenv import dotenv_values
 
 from .deployments import STARTER
-from .script import CommandFailed, run_deploy
+from .script import CommandFailed, run_deploy, run_script
 from .stack import REPLICAS
 
 
@@ -55,7 +59,14 @@ class Compose:
 
 
 def deploy(compose, *arguments):
-    return run_deploy(STARTER, arguments, compose), compose.steps
+    with tempfile.TemporaryDirectory() as project:
+        shutil.copy(STARTER / "deploy.sh", project)
+        return run_deploy(Path(project), arguments, compose), compose.steps
+
+
+def prepare(project):
+    compose = Compose()
+    return run_script(shutil.copy(STARTER / "deploy.sh", project), ["--prepare"], compose), compose.steps
 
 
 def test_the_first_start_is_of_all_replicas_together():
@@ -91,3 +102,32 @@ def test_a_failure_leaves_the_other_replicas_alone(failing):
 
 def test_an_unknown_argument_deploys_nothing():
     assert deploy(Compose(), "--help") == (2, [])
+
+
+@pytest.mark.parametrize("text", ["MODEL=small", "MODEL=small\r\n", "MODEL=small\nAGENT_SECRET=\n# AGENT_SECRET=old\n"])
+def test_a_missing_secret_is_added_once_on_a_line_of_its_own(text, tmp_path):
+    (tmp_path / ".env").write_text(text)
+    done, steps = prepare(tmp_path)
+    values = dotenv_values(tmp_path / ".env")
+    assert (done.returncode, steps, values["MODEL"], len(values["AGENT_SECRET"])) == (0, ["build"], "small", 64)
+    prepare(tmp_path)
+    assert dotenv_values(tmp_path / ".env") == values
+
+
+def test_a_fresh_clone_gets_an_env_file_that_only_its_owner_reads(tmp_path):
+    assert prepare(tmp_path)[0].returncode == 0
+    assert (tmp_path / ".env").stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.parametrize("value", ["ab$cd", '"ab$cd"', "ab$$cd", '"ab #$cd"', "ab=$_cd # why"])
+def test_a_value_that_only_compose_would_expand_is_refused_without_being_shown(value, tmp_path):
+    (tmp_path / ".env").write_text(f"MODEL=small\nPASSWORD={value}\n")
+    done, steps = prepare(tmp_path)
+    assert (done.returncode, steps) == (1, [])
+    assert "put the value of PASSWORD into single quotes" in done.stdout
+    assert "cd" not in done.stdout
+
+
+def test_values_that_compose_and_dev_py_read_alike_are_accepted(tmp_path):
+    (tmp_path / ".env").write_text("A='ab$cd'\nB=${A}\nC=5 # in $USD\n# D=ab$cd\nE=$5\n")
+    assert prepare(tmp_path)[0].returncode == 0

@@ -67,6 +67,7 @@ def test_the_compose_file(tmp_path):
     assert (local["a"]["environment"]["MODEL"], local["caddy"]["environment"]["SITE"]) == ("small", ":80")
     assert published(local) == [("caddy", "127.0.0.1", "8080"), ("caddy", "127.0.0.1", "8443")]
     public = services("AGENT_SECRET=secret\nSITE=chat.example.org\nHTTP_PORT=80\nHTTPS_PORT=443\n")
+    assert "backups" not in public, "it runs only for the scripts"
     assert published(public) == [("caddy", None, "80"), ("caddy", None, "443")]
     for without_secret in ("", "AGENT_SECRET=\n"):
         assert "put a secret into .env" in configure(without_secret).stderr

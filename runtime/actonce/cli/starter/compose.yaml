@@ -1,6 +1,6 @@
 # Three replicas and the backend behind Caddy, and the shop, on one host. Start and update them with ./deploy.sh.
 
-x-required: ${AGENT_SECRET:?put a secret into .env as the README shows}
+x-required: ${AGENT_SECRET:?./deploy.sh will put a secret into .env}
 
 x-app: &app
   build: .
@@ -70,6 +70,26 @@ services:
       interval: 10s
       timeout: 10s
       start_period: 1m
+
+  # Runs only for backup.sh and restore.sh.
+  backups:
+    profiles: [backups]
+    build: .
+    entrypoint: [python, -m, app.backups]
+    env_file: [{ path: .env, required: false }]
+    environment:
+      ACTONCE_AT: a:7420,b:7420,c:7420
+      SHOP_DATABASE: /var/lib/orders/shop.db
+      SHOP_URL: http://shop:8000
+      VOLUMES: /var/lib/replicas
+    volumes:
+      - data-a:/var/lib/replicas/a
+      - data-b:/var/lib/replicas/b
+      - data-c:/var/lib/replicas/c
+      - orders:/var/lib/orders
+    cap_drop: [ALL]
+    init: true
+    logging: { driver: none } # its output is the backup
 
   # The only service with published ports.
   caddy:

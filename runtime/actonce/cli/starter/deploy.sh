@@ -1,14 +1,15 @@
 #!/bin/sh
 # Builds the image and starts everything. Where it runs already, one container is replaced at a time.
+# With --prepare, it only completes .env and builds the image.
 # shellcheck disable=SC2086 # lists of replicas are split into words
 set -eu
 cd "$(dirname "$0")"
 
 case "$*" in
 "") check=true ;;
---no-check) check=false ;;
+--no-check | --prepare) check=false ;;
 *)
-    echo "Usage: $0 [--no-check]" >&2
+    echo "Usage: $0 [--no-check | --prepare]" >&2
     exit 2
     ;;
 esac
@@ -28,7 +29,23 @@ replicas() {
     done
 }
 
-docker compose build
+[ -e .env ] || (umask 077 && touch .env)
+
+# Compose would take the $cd of KEY=ab$cd for a variable, and dev.py would not. In single quotes, neither does.
+ambiguous=$(sed -n -E -e "/^[^=]*=[[:space:]]*'/d" -e 's/[[:space:]]#[^"]*$//' -e 's/^([^#=]+)=.*[$][[:alpha:]_$].*/\1/p' .env)
+if [ -n "$ambiguous" ]; then
+    echo "In .env, put the value of $ambiguous into single quotes, or Compose would drop what follows its \$." >&2
+    exit 1
+fi
+
+if [ -z "${AGENT_SECRET-}" ] && ! grep -Eq '^[[:space:]]*(export +)?AGENT_SECRET *= *[^[:space:]]' .env; then
+    secret=$(od -An -N32 -tx1 /dev/urandom | tr -d ' \n')
+    printf '\n# Whoever has this can read every chat.\nAGENT_SECRET=%s\n' "$secret" >>.env
+    echo "Added a new AGENT_SECRET to .env."
+fi
+
+docker compose --profile backups build
+[ "$*" != --prepare ] || exit 0
 running=$(docker compose ps --quiet --status running a b c)
 
 if [ -n "$running" ]; then
