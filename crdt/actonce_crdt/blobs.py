@@ -19,7 +19,7 @@ from msgspec.msgpack import Decoder, Encoder
 from .entries import Done, Intent, Receipt, Record, Step, Task
 from .facts import Count
 from .memory.entries import Cell
-from .values import has_notes, sorted_form
+from .values import has_notes, sorted_digest, sorted_form
 from .waits.entries import Signal
 
 BLOB_DIGEST_BYTES: Final = 32
@@ -65,8 +65,8 @@ class BlobRef(NamedTuple):
     @classmethod
     def of(cls, packed: bytes) -> "BlobRef":
         """The reference to this packed value. Hashes all of it."""
-        in_order = sorted_form(packed)
-        return cls(sha256(packed).digest(), len(packed), b"" if in_order == packed else sha256(in_order).digest())
+        digest, in_order = sha256(packed).digest(), sorted_digest(packed)
+        return cls(digest, len(packed), b"" if in_order == digest else in_order)
 
     @property
     def blobs(self) -> dict[bytes, int]:

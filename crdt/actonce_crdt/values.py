@@ -16,10 +16,11 @@ and other subclasses as their plain base type, as with JSON.
 """
 
 import math
+from hashlib import sha256
 from typing import Any, TypeAlias
 
 from .errors import ValueInvalid
-from .packing import pack, pack_extended, unpack_extended
+from .packing import pack, pack_extended, read_packed, unpack_extended
 
 VALUE_DEPTH_MAX = 32
 INT_MIN = -(1 << 63)
@@ -29,6 +30,7 @@ INT_DIGITS_MAX = 4_300
 _INT_BOUND = 10**INT_DIGITS_MAX
 _SHOWN_CHARS = 64  # of a key, in an error message
 _ALWAYS_PLAIN = frozenset({str, bool, bytes, type(None)})
+_LARGE_BYTES = 1 << 20
 _EXT_32 = b"\xc9"
 """Begins an extension with a size of 4 bytes. No packed value has one, since its integers are short enough."""
 _NOTES_TYPE = b"\x02"
@@ -58,7 +60,11 @@ def unpack_value(data: bytes) -> Any:
         value = unpack_extended(data)
     except ValueError as error:
         raise ValueInvalid(f"not msgpack: {error}") from error
-    if pack_value(value, name="value") != data:
+    if len(data) > _LARGE_BYTES and _are_plain((value,), 0):
+        is_canonical = read_packed(value, lambda packed: len(packed) == len(data) and data.startswith(packed))
+    else:
+        is_canonical = pack_value(value, name="value") == data
+    if not is_canonical:
         raise ValueInvalid("not the canonical form of its value")
     return value
 
@@ -93,6 +99,15 @@ def sorted_form(data: bytes) -> bytes:
         return pack_extended(unpack_extended(without_notes(data), make_dict=_sorted_dict))
     except (ValueError, TypeError):
         return data
+
+
+def sorted_digest(data: bytes) -> bytes:
+    """The SHA-256 of `sorted_form(data)`."""
+    try:
+        value = unpack_extended(without_notes(data), make_dict=_sorted_dict)
+        return read_packed(value, lambda packed: sha256(packed).digest())
+    except (ValueError, TypeError):
+        return sha256(data).digest()
 
 
 def version_1_form(data: bytes) -> bytes:

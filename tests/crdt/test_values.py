@@ -1,5 +1,6 @@
 import enum
 import math
+from hashlib import sha256
 from typing import Any
 
 import msgpack
@@ -154,3 +155,13 @@ def test_messages_stay_short_whatever_the_keys() -> None:
     with pytest.raises(ValueInvalid) as caught:
         pack_value({"k" * 100_000: {1, 2}})
     assert len(str(caught.value)) < 200
+
+
+@pytest.mark.parametrize("rest", [1, 1 << 70, "\ud83d"])
+def test_a_large_value_is_checked_and_named_like_a_small_one(rest):
+    value = {"z": "x" * (2 << 20), "rest": rest, "a": 1}
+    packed = pack_value(value)
+    assert unpack_value(packed) == value
+    assert BlobRef.of(packed).sorted_digest == sha256(pack_value(dict(sorted(value.items())))).digest()
+    with pytest.raises(ValueInvalid, match="canonical"):
+        unpack_value(packed[:-1] + b"\xcc\x01")

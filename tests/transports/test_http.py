@@ -157,6 +157,75 @@ async def test_a_reader_takes_a_body_of_any_size_and_is_closed_however_that_ends
             await reader.closed.wait()
 
 
+class Waiting(Counting):
+    """A `WaitingReader` that takes nothing until it is told to."""
+
+    def __init__(self, refusal: HttpResponse | None) -> None:
+        super().__init__()
+        self.refusal = refusal
+        self.waits = anyio.Event()
+        self.may_go_on = anyio.Event()
+
+    def must_wait(self) -> bool:
+        return not self.may_go_on.is_set()
+
+    async def wait(self) -> HttpResponse | None:
+        self.waits.set()
+        await self.may_go_on.wait()
+        return self.refusal
+
+
+@pytest.mark.parametrize(("refusal", "answer"), [(None, b'"body": 3000'), (HttpResponse(503), b" 503 ")])
+async def test_a_body_is_not_read_while_its_reader_waits(refusal: HttpResponse | None, answer: bytes) -> None:
+    reader = Waiting(refusal)
+    async with serving(guard=lambda head: reader) as transport:
+        head = b"POST / HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 3000000\r\n\r\n"
+        talking = asyncio.create_task(talk(transport, head + bytes(3_000_000)))
+        await reader.waits.wait()
+        assert b" 200 " in await talk(transport, b"GET / HTTP/1.0\r\n\r\n")
+        assert reader.size == 0
+        reader.may_go_on.set()
+        assert answer in await talking
+    assert reader.closed.is_set()
+
+
+@pytest.mark.parametrize("reads", [True, False], ids=["read", "left"])
+async def test_a_large_answer_is_written_as_its_client_reads_and_holds_back_the_next(reads: bool) -> None:
+    body = bytes(32 << 20)  # more than the sockets hold
+    begun, ended = [], anyio.Semaphore(0)
+
+    async def large(request: HttpRequest) -> HttpResponse:
+        begun.append(request.path)
+        request.after_answer(ended.release)
+        return HttpResponse(200, body)
+
+    async with serving(large) as transport:
+        host, _, port = transport.address.rpartition(":")
+        with anyio.fail_after(6 * WAIT_S):
+            async with await anyio.connect_tcp(host, int(port)) as stream:
+                await stream.send(b"GET /1 HTTP/1.1\r\nHost: x\r\n\r\nGET /2 HTTP/1.0\r\n\r\n")
+                size = len(await stream.receive())
+                (connection,) = transport._listener.http
+                assert (begun, ended.value) == (["/1"], 0)
+                assert connection._transport.get_write_buffer_size() < 1 << 20
+                if reads:
+                    assert size + sum([len(part) async for part in stream]) > 2 * len(body)
+            for _ in begun:
+                await ended.acquire()
+
+
+async def test_a_stream_that_falls_short_of_its_length_ends_its_connection(caplog: pytest.LogCaptureFixture) -> None:
+    async def parts() -> AsyncIterator[bytes]:
+        yield b"half"
+
+    async def short(request: HttpRequest) -> HttpResponse:
+        return HttpResponse(headers={"content-length": "8"}, stream=parts())
+
+    async with serving(short) as transport:
+        assert (await talk(transport, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")).endswith(b"half")
+    assert "cannot go on" not in caplog.text
+
+
 @pytest.mark.parametrize(("refusal", "status"), [(None, b"202"), (HttpResponse(401), b"401")])
 async def test_an_upload_gets_more_time_as_it_goes_on_even_if_it_is_refused(
     refusal: HttpResponse | None, status: bytes

@@ -7,7 +7,7 @@ the handler's business: see `HttpRequest.loopback` and the note on browsers in t
 import re
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 from urllib.parse import parse_qsl, unquote
 
 __all__ = [
@@ -17,6 +17,7 @@ __all__ = [
     "HttpRequest",
     "HttpResponse",
     "Shortcut",
+    "WaitingReader",
     "is_websocket",
     "make_request",
     "response_headers",
@@ -48,6 +49,10 @@ class HttpRequest:
         default=lambda on_leave: None, compare=False, repr=False
     )
     """Takes a function to call if the client closes its connection, or its half of it, before the handler returns."""
+    after_answer: Callable[[Callable[[], None]], None] = field(default=lambda done: done(), compare=False, repr=False)
+    """Takes a function to call when the answer has been written, or the client is gone. For the handler's own task."""
+    reader: "BodyReader | None" = field(default=None, compare=False, repr=False)
+    """What has read the body, if the guard gave a reader."""
 
     @property
     def encrypted(self) -> bool:
@@ -99,6 +104,17 @@ class BodyReader(Protocol):
 
     def close(self) -> None:
         """Called once: when the answer has ended, or the body will not come."""
+
+
+@runtime_checkable
+class WaitingReader(BodyReader, Protocol):
+    """A reader that can hold its client back."""
+
+    def must_wait(self) -> bool:
+        """Asked before the body and after each part. If so, nothing is read until `wait` has returned."""
+
+    async def wait(self) -> HttpResponse | None:
+        """Wait until more of the body may come. An answer refuses the request, and ends the connection."""
 
 
 HttpHandler = Callable[[HttpRequest], Awaitable[HttpResponse]]

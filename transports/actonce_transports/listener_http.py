@@ -15,6 +15,7 @@ from .http import (
     HttpRequest,
     HttpResponse,
     Shortcut,
+    WaitingReader,
     make_request,
     response_headers,
 )
@@ -25,8 +26,8 @@ from .tcp import half_close
 __all__ = ["HttpConnection", "Pacers", "has_large_body"]
 
 METHODS = ("GET", "HEAD", "POST", "DELETE", "OPTIONS")
-PACE_BYTES = 1 << 20
-"""Each part of a body of this size must come within `http_idle_s`."""
+PACE_BYTES = 256 << 10
+"""Each part of a body of this size must come, or be read by the client, within `http_idle_s`."""
 UNWANTED_BYTES_MAX = 1 << 30
 """How much of a refused body is read and forgotten."""
 
@@ -36,6 +37,12 @@ logger = logging.getLogger("actonce.transports")
 def has_large_body(request: HttpRequest) -> bool:
     """Whether its body may take more memory than its head."""
     return "transfer-encoding" in request.headers or int(request.headers.get("content-length", "0")) > HEAD_BYTES_MAX
+
+
+def _after_current_task(done: Callable[[], None]) -> None:
+    task = asyncio.current_task()
+    assert task is not None
+    task.add_done_callback(lambda _: done())
 
 
 class Pacers:
@@ -56,6 +63,8 @@ class HttpConnection(asyncio.Protocol):
 
     A streamed answer ends with its client, or when that reads nothing for `http_idle_s`. One that is broken off lacks
     the last chunk, so the client can tell.
+
+    A whole answer is written as fast as its client reads, so it is not copied into the socket's buffer.
 
     A large body that is refused may still be sent to its end, because a browser reads no answer before that.
 
@@ -95,6 +104,9 @@ class HttpConnection(asyncio.Protocol):
         self._request: HttpRequest | None = None
         self._body = bytearray()
         self._reader: BodyReader | None = None
+        self._waiting_reader: WaitingReader | None = None
+        self._pause: asyncio.Task[None] | None = None
+        """Waits until the reader takes more."""
         self._body_bytes = 0
         self._is_uploading = False
         """A large body has begun, and its end has not been seen."""
@@ -138,6 +150,7 @@ class HttpConnection(asyncio.Protocol):
         self._forget_body()
         self._report_leaving()
         self._wait(None)
+        self._writable.set()
         if self._streaming and self._task is not None:
             self._task.cancel()
         self._gone()
@@ -200,7 +213,7 @@ class HttpConnection(asyncio.Protocol):
 
     def _advance(self) -> None:
         try:
-            while self._task is None and not self._closing:
+            while self._task is None and self._pause is None and not self._closing:
                 event = self._h11.next_event()
                 if event is h11.NEED_DATA:
                     if self._h11.they_are_waiting_for_100_continue:
@@ -243,7 +256,9 @@ class HttpConnection(asyncio.Protocol):
             self._too_large()
         else:
             self._reader = verdict
+            self._waiting_reader = verdict if isinstance(verdict, WaitingReader) else None
             self.holds_large_body = self._is_uploading
+            self._pause_if_asked()
 
     def _take(self, data: bytes) -> None:
         self._count(data)
@@ -253,6 +268,29 @@ class HttpConnection(asyncio.Protocol):
                 self._too_large()
         elif (refusal := self._reader.feed(data)) is not None:
             self._last(refusal)
+        else:
+            self._pause_if_asked()
+
+    def _pause_if_asked(self) -> None:
+        if self._waiting_reader is not None and self._transport is not None and self._waiting_reader.must_wait():
+            self._transport.pause_reading()
+            self._wait(None)
+            self._pause = asyncio.get_running_loop().create_task(self._resume_after(self._waiting_reader))
+
+    async def _resume_after(self, reader: WaitingReader) -> None:
+        try:
+            refusal = await reader.wait()
+            self._pause = None
+            if self._closing or self._transport is None:
+                return
+            if refusal is not None:
+                self._last(refusal)
+                return
+            self._wait(self._timings.http_idle_s)
+            self._transport.resume_reading()
+            self._advance()
+        except Exception:
+            self._fault()
 
     def _count(self, data: bytes) -> None:
         if self._body_bytes % PACE_BYTES + len(data) >= PACE_BYTES:
@@ -262,6 +300,9 @@ class HttpConnection(asyncio.Protocol):
     def _forget_body(self) -> None:
         self._body.clear()
         self.holds_large_body = False
+        if self._pause is not None:
+            self._pause.cancel()
+        self._waiting_reader = None
         reader, self._reader = self._reader, None
         if reader is not None:
             reader.close()
@@ -272,8 +313,10 @@ class HttpConnection(asyncio.Protocol):
     def _answer(self) -> None:
         assert self._request is not None
         assert self._transport is not None
-        request = replace(self._request, body=bytes(self._body) if self._reader is None else self._reader.finish())
         reader, self._reader = self._reader, None
+        self._waiting_reader = None
+        body = bytes(self._body) if reader is None else reader.finish()
+        request = replace(self._request, body=body, reader=reader, after_answer=_after_current_task)
         self._body.clear()
         self._is_uploading = False
         self._wait(None)
@@ -297,7 +340,7 @@ class HttpConnection(asyncio.Protocol):
             self._on_leave = None
         try:
             if response.stream is None:
-                self._send(head, response)
+                await self._send_in_parts(head, response)
             else:
                 self._on_leave = response.on_leave
                 await self._stream(head, response.stream, response.shortcut or Shortcut())
@@ -321,7 +364,7 @@ class HttpConnection(asyncio.Protocol):
                 elif not self._closing:
                     if self._h11.their_http_version == b"1.1" and b"content-length" not in dict(head.headers):
                         shortcut.write = self._write_chunk
-                    is_whole = await self._write_parts(parts)
+                    is_whole = await self._write_parts(parts, int(dict(head.headers).get(b"content-length", 0)))
         finally:
             shortcut.write = None
             self._task = None
@@ -332,12 +375,13 @@ class HttpConnection(asyncio.Protocol):
         if is_whole:
             self._end_answer()
 
-    async def _write_parts(self, parts: AsyncGenerator[bytes, None]) -> bool:
-        """False if the client stalled or left."""
+    async def _write_parts(self, parts: AsyncGenerator[bytes, None], length: int) -> bool:
+        """False if the client stalled or left, or if the parts fall short of the announced length."""
         async for part in parts:
             await self._pacers.parts.wait()
             if part:
                 self._write(h11.Data(data=part))
+                length -= len(part)
             if self._transport is None or self._transport.is_closing():
                 self._report_leaving()
                 return False
@@ -349,7 +393,7 @@ class HttpConnection(asyncio.Protocol):
                     if self._transport is not None:
                         self._transport.abort()
                     return False
-        return True
+        return length <= 0
 
     def _write_chunk(self, encode: Callable[[], bytes]) -> bool:
         """False unless the client keeps up, and this turn of the loop has time left."""
@@ -366,6 +410,30 @@ class HttpConnection(asyncio.Protocol):
         if part:  # an empty chunk would end the body
             transport.write(b"%x\r\n%s\r\n" % (len(part), part))  # h11 keeps no state between chunks
         return True
+
+    async def _send_in_parts(self, head: h11.Response, response: HttpResponse) -> None:
+        """Send a whole answer. The next request waits until the client has read most of it."""
+        if len(response.body) <= PACE_BYTES and self._writable.is_set():
+            self._send(head, response)
+            return
+        if self._transport is None:
+            return
+        self._task = asyncio.current_task()
+        self._transport.pause_reading()
+        try:
+            self._wait(self._timings.http_idle_s)
+            await self._writable.wait()
+            self._write(head)
+            body = b"" if self._method == b"HEAD" else response.body
+            for start in range(0, len(body), PACE_BYTES):
+                self._wait(self._timings.http_idle_s)
+                self._write(h11.Data(data=body[start : start + PACE_BYTES]))
+                await self._writable.wait()
+                if self._transport is None or self._transport.is_closing():
+                    return
+        finally:
+            self._task = None
+        self._end_answer()
 
     def _send(self, head: h11.Response, response: HttpResponse) -> None:
         if self._transport is None:

@@ -308,6 +308,14 @@ class RunCommand(SectionedOptions, EnvFileCommand):
     help="Give a turn of a chat the newest files that fit into this, and refuse a message whose own do not.",
 )
 @click.option(
+    "--max-request-memory",
+    type=click.IntRange(min=1),
+    default=LAN.request_memory_bytes_max // MIB,
+    show_default=True,
+    metavar="MIB",
+    help="Let large uploads and reads wait while those under way hold this much memory.",
+)
+@click.option(
     "--weight",
     default=1,
     show_default=True,
@@ -419,6 +427,7 @@ def run(
     max_token_text: int,
     max_token_bytes: int,
     max_chat_files: int,
+    max_request_memory: int,
     weight: int,
     priority: int,
     region: str,
@@ -493,6 +502,7 @@ def run(
             token_text_bytes_max=max_token_text * MIB,
             token_bytes_per_day=max_token_bytes * MIB,
             chat_files_bytes_max=max_chat_files * MIB,
+            request_memory_bytes_max=max_request_memory * MIB,
             autopilot=not no_autopilot,
             record_inputs=record_inputs,
         ),

@@ -20,6 +20,8 @@ from actonce_crdt import ValueInvalid, version_1_form
 from actonce_crdt.packing import unpack_extended
 from actonce_transports.address import Address
 
+FORWARDED_BYTES_MAX = 128 << 10
+"""A larger answer to a forwarded request is not read whole."""
 TARGET_CHARS_MAX = 12 * 1024
 """Of a path with its query. A replica reads heads of up to 16 KiB."""
 EVENT_STREAM = "text/event-stream"
@@ -92,7 +94,7 @@ class Answer:
     value: Any = None
     """The decoded body."""
     stream: Response | None = None
-    """In place of a value, an event stream, which the caller must close."""
+    """In place of a value, an event stream or a large forwarded body, which the caller must close."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -167,6 +169,8 @@ class Exchange:
         headers = response.headers
         wants_stream = request.is_forwarded or request.accept.startswith(EVENT_STREAM)
         if wants_stream and status == 200 and headers.get("content-type", "").startswith(EVENT_STREAM):
+            return Answer(address=address, status=status, headers=headers, stream=response)
+        if request.is_forwarded and status == 200 and int(headers.get("content-length", 0)) > FORWARDED_BYTES_MAX:
             return Answer(address=address, status=status, headers=headers, stream=response)
         content = await _read_all(response)
         if request.is_forwarded:

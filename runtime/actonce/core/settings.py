@@ -54,6 +54,7 @@ _ABOVE_ZERO = (
     "token_streams_max",
     "token_text_bytes_max",
     "token_bytes_per_day",
+    "request_memory_bytes_max",
 )
 
 
@@ -226,6 +227,11 @@ class Settings:
     record_inputs: bool = False
     """Whether each step that runs here records its input, duration and token usage, for the dashboard. Inputs may hold
     secrets, and are stored on every replica.
+    """
+
+    request_memory_bytes_max: int = 256 * MIB
+    """The memory that large HTTP requests share on this replica, with their copies. Two more requests may run beyond
+    it, at any size. Others wait for up to 30 s, and then get 503.
     """
 
     def __post_init__(self) -> None:

@@ -28,6 +28,8 @@ USER_CODE_THREADS = 16
 
 Loader = Callable[[BlobRef, bool], Awaitable[bytes | ActonceError]]
 """Loads a blob. The flag allows fetching it from a peer."""
+Reserve = Callable[[int], Awaitable[None]]
+"""Waits until there is memory for a value of this size."""
 _Result = TypeVar("_Result")
 
 
@@ -44,12 +46,19 @@ class LargeValues:
         self._awaited_calls = anyio.CapacityLimiter(USER_CODE_THREADS)
         self._running_calls = threading.Semaphore(2 * USER_CODE_THREADS)  # with those that were abandoned
         self._user = ""
+        self._reserve: Reserve | None = None
         self._thread_of_user = WeakValueDictionary[str, anyio.CapacityLimiter]()
 
     def for_user(self, user: str) -> LargeValues:
         """The same, with one thread for all work of this end user. Many would starve the event loop of the GIL."""
         values = copy(self)
         values._user = user
+        return values
+
+    def reserving(self, reserve: Reserve) -> LargeValues:
+        """The same, which awaits `reserve` before it loads a value."""
+        values = copy(self)
+        values._reserve = reserve
         return values
 
     async def run(self, size: int, work: Callable[[], _Result]) -> _Result:
@@ -92,7 +101,12 @@ class LargeValues:
             ValueUnavailable: no reachable replica has its blob.
         """
         ref = parse_ref(stored)
+        await self._make_room(len(stored) if ref is None else ref.size)
         return stored if ref is None else raise_if_error(await self._load(ref, True))
+
+    async def _make_room(self, size: int) -> None:
+        if self._reserve is not None:
+            await self._reserve(size)
 
     async def read(self, stored: bytes, unpack: Callable[[bytes], Any] = unpack_value) -> Any:
         """The whole value that an entry's bytes stand for.
@@ -147,6 +161,7 @@ class LargeValues:
             if whole:
                 container[key] = await self.read(ref.encode())
             elif ref.size <= min(budget, INLINE_BYTES_LIMIT):
+                await self._make_room(ref.size)
                 packed = await self._load(ref, False)
                 if isinstance(packed, bytes):
                     value = show_value(packed)

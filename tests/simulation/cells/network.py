@@ -5,7 +5,7 @@ import random
 from dataclasses import replace
 
 from actonce.client.network import Fault, Network, NoAnswer, Response
-from actonce_transports.http import make_request
+from actonce_transports.http import make_request, response_headers
 
 DELAY_S = 0.001
 
@@ -83,7 +83,7 @@ class SimNetwork(Network):
                 replace(request, body=message.body, watch_leaving=watch_leaving)
             )
             await asyncio.sleep(DELAY_S)
-            parts.put_nowait(response)
+            parts.put_nowait(replace(response, headers=dict(response_headers(response))))
             if response.stream is None:
                 parts.put_nowait(response.body)
             else:

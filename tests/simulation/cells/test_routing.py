@@ -31,6 +31,7 @@ from actonce.lab.sim.feed import FeedSink
 from actonce.server.http.chats.messages import ACTED_NOTICE
 from actonce.server.http.chats.retries import Attempt
 from actonce.server.http.visit import Hop, Visit
+from actonce_transports import HttpRequest
 from actonce_transports.address import parse_address
 
 ADA, BOB = MOVING[:2]
@@ -468,3 +469,19 @@ def test_a_user_and_a_backend_rename_and_delete_chats_through_either_cell(sessio
         assert holders(site.home, "passport") + holders(site.two, "passport") == []
 
     run(scenario, split=False)
+
+
+def test_a_large_answer_of_another_cell_is_relayed_and_not_kept():
+    async def scenario(site):
+        url = "data:image/png;base64," + "A" * 400_000
+        message = {"id": "1", "role": "user", "parts": [{"type": "file", "mediaType": "image/png", "url": url}]}
+        assert '"finish"' in (await site.http("a", "POST /ai-sdk/chat", {"id": ADA, "messages": [message]})).text
+        entry = site.apis[site.engine("a")]
+        path = f"/ai-sdk/chat/{ADA}/messages"
+        response = await entry(HttpRequest("GET", path, {}, {"authorization": f"Bearer {ADMIN}"}, b"", False))
+        body = b"".join([part async for part in response.stream])
+        assert json.loads(body)["messages"][0] == message
+        assert (response.headers["content-length"], response.headers["cache-control"]) == (str(len(body)), "no-store")
+        assert all(api.budget.free_bytes == api.budget.pool_bytes for api in site.apis.values())
+
+    run(scenario)

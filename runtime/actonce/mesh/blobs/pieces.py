@@ -52,10 +52,12 @@ def load_pieces(load: Callable[[BlobRef, Reply], Callable[[], None]], ref: BlobR
     """Reply with the packed value, or with the first error. Returns a function that cancels the wait."""
     blobs = ref.blobs
     found: dict[bytes, bytes] = {}
+    cancels: list[Callable[[], None]] = []
 
     def cancel() -> None:
-        for cancel_load in cancels:
-            cancel_load()
+        found.clear()
+        while cancels:  # they refer to `loaded`, and that cycle would keep the value until a garbage collection
+            cancels.pop()()
 
     def loaded(digest: bytes, answer: bytes | ActonceError) -> None:
         if isinstance(answer, ActonceError):
@@ -64,9 +66,11 @@ def load_pieces(load: Callable[[BlobRef, Reply], Callable[[], None]], ref: BlobR
             return
         found[digest] = answer
         if len(found) == len(blobs):
-            reply(_joined(ref, found))
+            joined = _joined(ref, found)
+            cancel()
+            reply(joined)
 
-    cancels = [load(BlobRef(digest, size), partial(loaded, digest)) for digest, size in blobs.items()]
+    cancels += [load(BlobRef(digest, size), partial(loaded, digest)) for digest, size in blobs.items()]
     return cancel
 
 

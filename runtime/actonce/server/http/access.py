@@ -34,7 +34,7 @@ from actonce.engine.queries import Queries
 from actonce.engine.status.tokens import iso_time
 from actonce.model.webhooks import Webhook
 from actonce.server.http.origins import Origins, is_cross_origin
-from actonce.server.http.responses import error_response
+from actonce.server.http.responses import error_response, uncached
 from actonce.server.http.route import ErrorShape, RouteTable
 from actonce.server.http.webhooks import may_be_ssl_check
 from actonce_crdt import Token
@@ -65,6 +65,13 @@ class Caller:
         limited = self.grant or self.token
         return limited.expires_ms if limited is not None else 0
 
+    @property
+    def account(self) -> str:
+        """Whose share of the replica's memory its requests use: that of its end user, its token, or its scopes."""
+        if self.grant is not None:
+            return f"user {self.grant.conversation}"
+        return f"token {self.token.key}" if self.token is not None else f"scopes {' '.join(self.scopes)}"
+
 
 ANYBODY = Caller()
 OWNER = Caller(scopes=(Scope.ADMIN,))
@@ -89,7 +96,7 @@ class Access:
 
     def present(self, request: HttpRequest, refusal: HttpResponse) -> HttpResponse:
         """A refusal that does not pass through `HttpApi`, in a form that its client can read."""
-        return self.origins.share(request, self._table.shaped(request, refusal))
+        return self.origins.share(request, uncached(self._table.shaped(request, refusal)))
 
     def admit(self, request: HttpRequest) -> Caller | HttpResponse:
         """The caller, or the refusal."""

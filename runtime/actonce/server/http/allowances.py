@@ -15,7 +15,7 @@ from actonce.core.auth.conversation_tokens import Grant
 from actonce.core.errors import Overloaded
 from actonce.core.settings import MIB, Settings
 from actonce.server.http.chats.files import base64_chars
-from actonce.server.http.responses import Refused, hold_while_streaming
+from actonce.server.http.responses import hold_while_streaming
 from actonce_transports import HTTP_BODY_BYTES_MAX, HttpResponse
 
 TOKEN_MESSAGES = "token_messages"
@@ -31,8 +31,6 @@ SMALL_MESSAGE_BYTES = 2 * MIB
 """A message that adds no more to the disk is urgent for `TOKEN_BYTES`. A line of text may complete a chunk of 1 MiB."""
 UPLOADS_AT_ONCE = 2
 """Of the largest size, for one end user."""
-UPLOAD_BYTES_MAX = 1024 * MIB
-"""Of all end users at once."""
 SENDERS_MAX = 50_000
 """Tokens whose messages are counted. Beyond that, the one that has been silent longest starts anew."""
 
@@ -115,27 +113,14 @@ class Allowances:
         """Count a request from its head on, so that slow ones cannot take all of the transport's places.
 
         Raises:
-            Overloaded, Refused: as `upload`.
+            Overloaded: this user is sending too many, or too much.
         """
         if self._bodies[grant.conversation] >= self._settings.token_streams_max * URGENT_FACTOR:
             raise _too_many_uploads("--max-token-streams")
         size = min(size, self.request_bytes_max) if size > HTTP_BODY_BYTES_MAX else 0
-        with self.upload(grant, size), _counted(self._bodies, grant.conversation, 1):
-            yield
-
-    @contextmanager
-    def upload(self, grant: Grant, size: int) -> Iterator[None]:
-        """Count bytes that a request keeps in memory.
-
-        Raises:
-            Overloaded: this user has too many there.
-            Refused: all users have.
-        """
         if self._upload_bytes[grant.conversation] + size > UPLOADS_AT_ONCE * self.request_bytes_max:
             raise _too_many_uploads("--max-chat-files")
-        if size and self._upload_bytes.total() + size > UPLOAD_BYTES_MAX:
-            raise Refused(503, "too many files are being sent at once: send the message again")
-        with _counted(self._upload_bytes, grant.conversation, size):
+        with _counted(self._upload_bytes, grant.conversation, size), _counted(self._bodies, grant.conversation, 1):
             yield
 
     def open_stream(self, grant: Grant, *, is_urgent: bool) -> None:
@@ -199,11 +184,6 @@ class Allowance:
     def may_store(self, new_bytes: int) -> bool:
         """Whether `take_message` would take this much."""
         return self._grant is None or self._allowances.wait_to_store_s(self._grant, new_bytes) <= 0
-
-    def keep(self, size: int) -> None:
-        """Count files that the request has read from the disk, until it is answered. Raises as `Allowances.upload`."""
-        if self._grant is not None:
-            self._held.enter_context(self._allowances.upload(self._grant, size))
 
     def open_stream(self, *, is_urgent: bool = False) -> None:
         """Count the request, once, as an open stream until it is answered, or raise `Overloaded`."""

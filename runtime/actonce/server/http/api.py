@@ -22,6 +22,7 @@ from actonce.engine.queries import Queries
 from actonce.server.http.access import ANYBODY, OWNER, SAFE_METHODS, Access, Caller, has_conversation_token
 from actonce.server.http.allowances import Allowance, Allowances
 from actonce.server.http.bodies import convert_body, read_body
+from actonce.server.http.budget import READ_COPIES, Budget, Reservation, body_cost
 from actonce.server.http.call import Call, wait_for_reply
 from actonce.server.http.cut_off import break_off_if_cut_off
 from actonce.server.http.drain import OpenAnswers
@@ -29,11 +30,11 @@ from actonce.server.http.forwarding import answer_in_cell
 from actonce.server.http.msgpack_body import sends_msgpack
 from actonce.server.http.places import enter_place
 from actonce.server.http.reach import check_reach, for_end_user
-from actonce.server.http.responses import Refused, Unencoded, error_response, json_response, response_to
+from actonce.server.http.responses import Refused, Unencoded, error_response, json_response, response_to, uncached
 from actonce.server.http.route import Route, RouteTable
 from actonce.server.http.routes import load_table
 from actonce.server.http.streams import EventStreams
-from actonce.server.http.uploads import Uploads
+from actonce.server.http.uploads import Upload, Uploads
 from actonce.server.http.visit import Visit
 from actonce.server.http.webhooks import may_be_ssl_check
 from actonce.server.large_values import LargeValues
@@ -62,51 +63,64 @@ class HttpApi:
         self._allowances = Allowances(self._queries.settings(), self._queries.now)
         self.open_answers = OpenAnswers(self._queries)
         self.access = Access(self._queries, self._commands, secret, table)
-        self.uploads = Uploads(self.access, table, self._allowances, self._queries.settings())
+        self.budget = Budget(self._queries.settings().request_memory_bytes_max)
+        self.uploads = Uploads(self.access, table, self._allowances, self.budget, self._queries.settings())
 
     async def __call__(self, request: HttpRequest) -> HttpResponse:
         origins = self.access.origins
-        return origins.share(request, origins.preflight(request) or await self._route(request))
+        memory = request.reader.reservation if isinstance(request.reader, Upload) else Reservation(self.budget)
+        try:
+            response = origins.preflight(request) or uncached(await self._route(request, memory))
+            return await memory.until_sent(request, origins.share(request, response))
+        except BaseException:
+            memory.close()
+            raise
 
-    async def _route(self, request: HttpRequest) -> HttpResponse:
+    async def _route(self, request: HttpRequest, memory: Reservation) -> HttpResponse:
         route = self._table.find("GET" if request.path in HEALTH_PATHS else request.method, request.path)
         if route is not None and route.holds_drain:
-            respond = partial(self._answer_or_forward, request, route)
+            respond = partial(self._answer_or_forward, request, route, memory)
             return await self.open_answers.send(respond, partial(self._refuse, request))
-        return await self._answer_or_forward(request, route)
+        return await self._answer_or_forward(request, route, memory)
 
-    async def _answer_or_forward(self, request: HttpRequest, route: Route | None) -> HttpResponse:
+    async def _answer_or_forward(self, request: HttpRequest, route: Route | None, memory: Reservation) -> HttpResponse:
         visit = Visit(self._queries)
 
         async def here() -> HttpResponse:
-            return self._table.shaped(request, await self._answer(request, route, visit))
+            return self._table.shaped(request, await self._answer(request, route, visit, memory))
 
         if route is None or not visit.slots.cell:
             return await here()
         refuse = partial(self._refuse, request)
-        return await answer_in_cell(visit, request, here=here, refuse=refuse, errors=route.errors)
+        return await answer_in_cell(visit, request, memory, here=here, refuse=refuse, errors=route.errors)
 
     def _refuse(self, request: HttpRequest, error: ActonceError) -> HttpResponse:
         refusal = response_to(error)
         return self._table.shaped(request, for_end_user(refusal) if has_conversation_token(request) else refusal)
 
-    async def _answer(self, request: HttpRequest, route: Route | None, visit: Visit) -> HttpResponse:
+    async def _answer(
+        self, request: HttpRequest, route: Route | None, visit: Visit, memory: Reservation
+    ) -> HttpResponse:
         if request.method == "POST" and self._queries.is_strained():
             await self._let_peers_catch_up()  # first, since a token may be revoked meanwhile
         caller = ANYBODY if route is not None and route.is_open else await self._authorize(request)
         if isinstance(caller, HttpResponse):
             return caller
-        response = await self._dispatch(request, route, caller, visit)
+        memory.user = memory.user or caller.account
+        response = await self._dispatch(request, route, caller, visit, memory)
         return response if caller.grant is None else for_end_user(response)
 
-    async def _dispatch(self, request: HttpRequest, route: Route | None, caller: Caller, visit: Visit) -> HttpResponse:
+    async def _dispatch(
+        self, request: HttpRequest, route: Route | None, caller: Caller, visit: Visit, memory: Reservation
+    ) -> HttpResponse:
         is_write = request.method == "POST" if route is None else route.method not in SAFE_METHODS
         if is_write and (refusal := self._refuse_write(request)) is not None:
             return refusal
         if route is None:
             return error_response(404, self._table.no_such_page(request.path))
         allowance = Allowance(self._allowances, caller.grant)
-        respond = partial(self._handle, self._call(request, route, caller, allowance, visit))
+        call = self._call(request, route, caller, allowance, visit, memory)
+        respond = partial(self._handle_within, call, memory)
         try:
             if request.method == "GET" or route.reach is not None or route.managed_reach is not None:
                 return await allowance.during(self.access.while_valid(caller, respond, route.errors))
@@ -149,6 +163,20 @@ class HttpApi:
             return error_response(415, "send Content-Type: application/json")  # which keeps browsers out
         return None
 
+    async def _handle_within(self, call: Call, memory: Reservation) -> HttpResponse:
+        """Handle a request within the budget. A listing's size is known only when it is built, so it may be twice."""
+        try:
+            await memory.resize(body_cost(len(call.request.body)))
+            response = await self._handle(call)
+            size = len(response.body)
+            if call.route.method != "GET" or size <= memory.size or self.budget.try_resize(memory, size):
+                return response
+            del response
+            await memory.resize(size)
+            return await self._handle(call)
+        except Refused as error:
+            return error_response(error.status, str(error), error.headers)
+
     async def _handle(self, call: Call) -> HttpResponse:
         request, route = call.request, call.route
         arguments = route.path_arguments(request.path)
@@ -156,12 +184,9 @@ class HttpApi:
             arguments["body"] = request.body
         elif route.body is not None:
             arguments["body"] = await call.work_on_body(partial(read_body, request, route))
-        try:
-            await enter_place(call, arguments)
-            check_reach(call, arguments)
-            answer = await route.handler(call, **arguments)
-        except Refused as error:
-            return error_response(error.status, str(error))
+        await enter_place(call, arguments)
+        check_reach(call, arguments)
+        answer = await route.handler(call, **arguments)
         if not isinstance(answer, HttpResponse):
             return json_response(200, answer)
         return break_off_if_cut_off(answer, route.errors) if route.holds_drain else answer
@@ -197,7 +222,16 @@ class HttpApi:
             raise error_of(answer.status, answer.headers, value, value["error"])
         return value
 
-    def _call(self, request: HttpRequest, route: Route, caller: Caller, allowance: Allowance, visit: Visit) -> Call:
+    def _call(
+        self,
+        request: HttpRequest,
+        route: Route,
+        caller: Caller,
+        allowance: Allowance,
+        visit: Visit,
+        memory: Reservation | None = None,
+    ) -> Call:
+        values = self._values if caller.grant is None else self._values.for_user(caller.grant.conversation)
         return Call(
             request=request,
             caller=caller,
@@ -206,7 +240,7 @@ class HttpApi:
             table=self._table,
             queries=self._queries,
             commands=self._commands,
-            values=self._values if caller.grant is None else self._values.for_user(caller.grant.conversation),
+            values=values if memory is None else values.reserving(lambda size: memory.take(size * READ_COPIES)),
             access=self.access,
             streams=self._streams,
             visit=visit,

@@ -10,13 +10,14 @@ from dataclasses import replace
 import anyio
 import msgspec
 
-from actonce.client.exchange import Request, part
+from actonce.client.exchange import EVENT_STREAM, Request, part
 from actonce.client.failures import public_error
 from actonce.client.network import NoAnswer, Response
 from actonce.client.router import GaveUp
 from actonce.core.errors import ActonceError, NotSettled
 from actonce.core.http_protocol import LAYOUT_HEADER, SLOT_HEADER
 from actonce.core.world import nothing
+from actonce.server.http.budget import Reservation
 from actonce.server.http.responses import response_to
 from actonce.server.http.route import ErrorShape
 from actonce.server.http.visit import Elsewhere, Hop, Visit
@@ -36,6 +37,7 @@ _BROKEN_OFF = "the conversation has moved or its replica has failed, and the tur
 async def answer_in_cell(
     visit: Visit,
     request: HttpRequest,
+    memory: Reservation,
     *,
     here: Callable[[], Awaitable[HttpResponse]],
     refuse: Callable[[ActonceError], HttpResponse],
@@ -49,6 +51,8 @@ async def answer_in_cell(
         try:
             response = await visit.run(here)
         except Elsewhere as elsewhere:
+            elsewhere.__traceback__ = None  # its frames hold the parsed body
+            memory.shrink(len(request.body))
             return await _forward(visit, request, elsewhere, errors)
     except ActonceError as error:
         return refuse(error)
@@ -91,6 +95,9 @@ async def _forward(visit: Visit, request: HttpRequest, to: Elsewhere, errors: Er
     headers = {name: value for name, value in answer.headers.items() if name not in _OF_CONNECTION}
     if answer.stream is None:
         return HttpResponse(answer.status, answer.value, headers)
+    if not headers.get("content-type", "").startswith(EVENT_STREAM):
+        headers["content-length"] = answer.headers["content-length"]
+        return HttpResponse(answer.status, headers=headers, stream=await _begun(_relayed(answer.stream)))
     parts = await _begun(_whole_events(answer.stream, errors))
     return HttpResponse(answer.status, headers=headers, stream=parts, on_leave=nothing)  # watches the socket
 
@@ -99,6 +106,18 @@ async def _begun(parts: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, No
     """Take the first, empty part: a generator that is closed before it has begun releases nothing."""
     await anext(parts)
     return parts
+
+
+async def _relayed(response: Response) -> AsyncGenerator[bytes, None]:
+    """Pass a large body on as the client reads it, so that it stays within the other replica's budget."""
+    try:
+        yield b""
+        while (data := await response.read()) is not None:
+            yield data
+    except NoAnswer:
+        pass  # the connection is closed short of its Content-Length
+    finally:
+        await response.close()
 
 
 async def _whole_events(response: Response, errors: ErrorShape | None) -> AsyncGenerator[bytes, None]:

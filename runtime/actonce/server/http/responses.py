@@ -55,9 +55,10 @@ class LimitReached(Error):
 class Refused(Exception):
     """Ends a request with this status and reason, where no `ActonceError` fits."""
 
-    def __init__(self, status: int, reason: str) -> None:
+    def __init__(self, status: int, reason: str, headers: Mapping[str, str] | None = None) -> None:
         super().__init__(reason)
         self.status = status
+        self.headers = headers
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +69,13 @@ class Unencoded(HttpResponse):
 
 
 def json_response(status: int, body: object, headers: Mapping[str, str] | None = None) -> HttpResponse:
-    text = json.dumps(body, ensure_ascii=False, default=json_default) + "\n"
-    return HttpResponse(status, text.encode("utf-8", "backslashreplace"), {"content-type": JSON, **(headers or {})})
+    data = json.dumps(body, ensure_ascii=False, default=json_default).encode("utf-8", "backslashreplace")
+    return HttpResponse(status, data + b"\n", {"content-type": JSON, **(headers or {})})
+
+
+def uncached(response: HttpResponse) -> HttpResponse:
+    """The response, which no cache may keep unless its route says otherwise. Many users share one URL."""
+    return replace(response, headers={"cache-control": "no-store", **response.headers})
 
 
 def error_response(status: int, reason: str, headers: Mapping[str, str] | None = None) -> HttpResponse:

@@ -28,7 +28,6 @@ from actonce_transports.pacer import Pacer
 
 HEADERS = {
     "content-type": "text/event-stream; charset=utf-8",
-    "cache-control": "no-store",
     "x-accel-buffering": "no",  # nginx would hold events back
 }
 END_ID = "end"

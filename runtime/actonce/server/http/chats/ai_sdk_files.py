@@ -16,7 +16,7 @@ async def with_sent_files(chat: Conversation, ids: Sequence[str], messages: Sequ
     """Only as many as the turn can get. One that stays `SENT`, because it is too old or unknown, becomes a note.
 
     Raises:
-        Overloaded, Refused: too many files are in memory.
+        Refused: too many files are in memory.
     """
     whole = list(messages)
     if chat.chat.history != "client":
@@ -28,7 +28,7 @@ async def with_sent_files(chat: Conversation, ids: Sequence[str], messages: Sequ
             said = messages[number]
             if number < len(messages) - 1 and any(file.url == SENT for file in said.files):
                 turn = await _take_turn(ids[number], passed, turns)
-                said = whole[number] = await _with_files_of(chat, turn, said, room) if turn is not None else said
+                said = whole[number] = await _with_files_of(chat, turn, said) if turn is not None else said
             room -= sum(chars for file in said.files if (chars := data_chars([file])) <= limit)
             if room <= 0:
                 break
@@ -43,10 +43,9 @@ async def _take_turn(
     return passed.pop(message_id, None)
 
 
-async def _with_files_of(chat: Conversation, turn: ChatTurn, said: Said, room: int) -> Said:
+async def _with_files_of(chat: Conversation, turn: ChatTurn, said: Said) -> Said:
     stored = await chat.files_of(turn)
     if len(stored) != len(said.files):
         return said
-    chat.call.allowance.keep(min(room, data_chars(stored)))
     files = (kept if file.url == SENT else file for file, kept in zip(said.files, stored, strict=True))
     return said._replace(files=tuple(files))

@@ -31,11 +31,19 @@ FILE_BLOB_BYTES = PAYLOAD_BYTES_MAX // 2
 """A larger file has several blobs."""
 
 
-class _Part(NamedTuple):
-    """Consecutive bytes of a payload, and the data of the files in them, in order."""
+class _File(NamedTuple):
+    """A file's URL, and the size of its data when packed. That is copied only while it is needed."""
 
-    data: bytes
-    files: list[bytes]
+    url: str
+    size: int
+
+
+class _Part(NamedTuple):
+    """Consecutive bytes of a payload, and the files in them, in order."""
+
+    start: int
+    end: int
+    files: list[_File]
 
 
 def cut_payload(packed: bytes, messages: Sequence[dict[str, Any]], *, salt: bytes) -> CutValue:
@@ -48,35 +56,37 @@ def cut_payload(packed: bytes, messages: Sequence[dict[str, Any]], *, salt: byte
     Raises:
         PayloadTooLarge: it is too large even without its files.
     """
-    items = list(map(pack_extended, messages))
     files = _files(messages)
-    sizes = list(map(len, items))
-    head = packed[: len(packed) - sum(sizes)]
+    sizes = [len(pack_extended(message)) for message in messages]
+    starts = list(accumulate(sizes, initial=len(packed) - sum(sizes)))
+    items = [memoryview(packed)[start:end] for start, end in pairwise(starts)]
     for number, of_message in files.items():
-        sizes[number] -= sum(map(len, of_message))
+        sizes[number] -= sum(file.size for file in of_message)
     offsets = [0, *accumulate(sizes)]
     own_files = files.get(len(items) - 1, [])
-    _check_size(len(head) - sum(map(len, own_files)) + offsets[-1], salt)
+    _check_size(starts[0] - sum(file.size for file in own_files) + offsets[-1], salt)
     lines = _grid_lines(offsets[-1], offsets[_anchor(messages, items, offsets)])
     borders = sorted({0, *(bisect_left(offsets, line) for line in lines)})
 
     def part(start: int, end: int) -> _Part:
         inside = [file for number, of_message in files.items() if start <= number < end for file in of_message]
-        return _Part(b"".join(items[start:end]), inside)
+        return _Part(starts[start], starts[end], inside)
 
-    blobs = _Blobs(salt)
+    ref = BlobRef.of(packed)  # before the blobs exist, since it makes copies
+    blobs = _Blobs(packed, salt)
     shared = [piece for start, end in pairwise(borders) for piece in blobs.add(part(start, end))[0]]
-    before, after = blobs.add(_Part(head, own_files), part(borders[-1], len(items)))
-    return CutValue(BlobRef.of(packed)._replace(pieces=(*before, *shared, *after)), blobs.by_digest)
+    before, after = blobs.add(_Part(0, starts[0], own_files), part(borders[-1], len(items)))
+    return CutValue(ref._replace(pieces=(*before, *shared, *after)), blobs.by_digest)
 
 
 def cut_files(packed: bytes, urls: Sequence[str], *, salt: bytes) -> CutValue:
     """As `cut_payload`, for a payload without a history. Its text can then be read without its files."""
     files = _largest((0, url) for url in urls).get(0, [])
-    _check_size(len(packed) - sum(map(len, files)), salt)
-    blobs = _Blobs(salt)
-    (pieces,) = blobs.add(_Part(packed, files))
-    return CutValue(BlobRef.of(packed)._replace(pieces=tuple(pieces)), blobs.by_digest)
+    _check_size(len(packed) - sum(file.size for file in files), salt)
+    ref = BlobRef.of(packed)
+    blobs = _Blobs(packed, salt)
+    (pieces,) = blobs.add(_Part(0, len(packed), files))
+    return CutValue(ref._replace(pieces=tuple(pieces)), blobs.by_digest)
 
 
 def _check_size(size: int, salt: bytes) -> None:
@@ -85,8 +95,8 @@ def _check_size(size: int, salt: bytes) -> None:
         raise PayloadTooLarge(f"the payload has {size:,} bytes without its large files; the limit is {limit:,} bytes")
 
 
-def _files(messages: Sequence[dict[str, Any]]) -> dict[int, list[bytes]]:
-    """The data of the files, by the number of their message. The payload's `files` hold the same characters."""
+def _files(messages: Sequence[dict[str, Any]]) -> dict[int, list[_File]]:
+    """The files, by the number of their message. The payload's `files` hold the same characters."""
     return _largest(
         (number, value)
         for number, message in enumerate(messages)
@@ -98,18 +108,22 @@ def _files(messages: Sequence[dict[str, Any]]) -> dict[int, list[bytes]]:
     )
 
 
-def _largest(urls: Iterable[tuple[int, str]]) -> dict[int, list[bytes]]:
-    """The data of those that get blobs of their own, in their order."""
-    fields = [(number, url.rpartition(",")[2]) for number, url in urls]
-    large = [place for place, (_, data) in enumerate(fields) if len(data) >= FILE_BYTES_MIN]
-    files: dict[int, list[bytes]] = {}
-    for place in sorted(sorted(large, key=lambda place: -len(fields[place][1]))[:FILES_MAX]):
-        number, data = fields[place]
-        files.setdefault(number, []).append(data.encode(errors="surrogatepass"))
+def _largest(urls: Iterable[tuple[int, str]]) -> dict[int, list[_File]]:
+    """The files that get blobs of their own, in their order."""
+    fields = [(number, url, len(url) - url.rfind(",") - 1) for number, url in urls]
+    large = [place for place, (_, _, chars) in enumerate(fields) if chars >= FILE_BYTES_MIN]
+    files: dict[int, list[_File]] = {}
+    for place in sorted(sorted(large, key=lambda place: -fields[place][2])[:FILES_MAX]):
+        number, url, chars = fields[place]
+        files.setdefault(number, []).append(_File(url, chars if url.isascii() else len(_data_of(url))))
     return files
 
 
-def _anchor(messages: Sequence[dict[str, Any]], items: Sequence[bytes], offsets: Sequence[int]) -> int:
+def _data_of(url: str) -> bytes:
+    return url.rpartition(",")[2].encode(errors="surrogatepass")
+
+
+def _anchor(messages: Sequence[dict[str, Any]], items: Sequence[memoryview], offsets: Sequence[int]) -> int:
     """Chosen by content, so that the grid mostly stays when a client drops old messages or renews its system prompt."""
     first = next(number for number, message in enumerate(messages) if message["role"] != "system")
     end = bisect_left(offsets, offsets[first] + ANCHOR_BYTES, hi=len(items))
@@ -128,36 +142,42 @@ def _grid_lines(size: int, anchor: int) -> Iterator[int]:
 class _Blobs:
     """Collects the blobs of one value."""
 
-    def __init__(self, salt: bytes) -> None:
+    def __init__(self, packed: bytes, salt: bytes) -> None:
+        self._packed = packed
         self._salt = salt
         self.by_digest: dict[bytes, bytes] = {}
 
     def add(self, *parts: _Part) -> list[list[Slice]]:
         """Each file becomes a blob, and all that is around them one more. Returns the slices of each part."""
-        around = iter(self._keep([text for part in parts for text in _around_files(part)]))
+        split = [list(_split(self._packed, part)) for part in parts]
+        around = iter(self._keep([text for spans in split for text in spans[::2]]))
         made = []
-        for part in parts:
+        for spans in split:
             slices = [next(around)]
-            for file in part.files:
+            for file in spans[1::2]:
                 for start in range(0, len(file), FILE_BLOB_BYTES):
                     slices += self._keep([file[start : start + FILE_BLOB_BYTES]])
                 slices.append(next(around))
             made.append(slices)
         return made
 
-    def _keep(self, texts: Sequence[bytes]) -> list[Slice]:
+    def _keep(self, texts: Sequence[memoryview]) -> list[Slice]:
         blob = b"".join([self._salt, *texts])
         digest = sha256(blob).digest()
         self.by_digest[digest] = blob
         return [Slice(digest, *span) for span in pairwise(accumulate(map(len, texts), initial=len(self._salt)))]
 
 
-def _around_files(part: _Part) -> Iterator[bytes]:
-    start = 0
+def _split(packed: bytes, part: _Part) -> Iterator[memoryview]:
+    """What lies around the files of a part, and their data, in turn."""
+    view = memoryview(packed)
+    start = part.start
     for file in part.files:
-        end = part.data.index(file[:64], start)  # a search for megabytes holds the interpreter lock for long
-        if not part.data.startswith(file, end):
-            end = part.data.index(file, end)
-        yield part.data[start:end]
-        start = end + len(file)
-    yield part.data[start:]
+        data = _data_of(file.url)
+        end = packed.index(data[:64], start, part.end)  # a search for megabytes holds the interpreter lock for long
+        if not packed.startswith(data, end, part.end):
+            end = packed.index(data, end, part.end)
+        yield view[start:end]
+        start = end + len(data)
+        yield view[end:start]
+    yield view[start : part.end]

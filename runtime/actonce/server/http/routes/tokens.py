@@ -133,7 +133,7 @@ async def create_token(call: Call, body: TokenRequest) -> HttpResponse:
         expires_ms=_expires_ms(body, call.queries.wall()),
     )
     rows = await in_all(call, partial(store_token, call, new), path="/cells/tokens", fields={"token": asdict(new)})
-    return json_response(201, {**next(iter(rows.values())), "token": token}, {"cache-control": "no-store"})
+    return json_response(201, {**next(iter(rows.values())), "token": token})
 
 
 async def store_token(call: Call, new: NewToken) -> dict[str, object]:
@@ -221,7 +221,7 @@ async def mint(call: Call, kind: str, key: object, expires_in: object, *, is_use
     # Whoever has only the secret that is being replaced must not get a token that outlasts it.
     secrets = call.access.secrets if caller.secret is None else [caller.secret]
     minted = ConversationToken(token=sign(grant, secrets), expires=iso_time(grant.expires_ms))
-    return json_response(200, minted, {"cache-control": "no-store"})
+    return json_response(200, minted)
 
 
 class RevokedTokens(TypedDict):
