@@ -15,6 +15,7 @@ class Cafe:
     def __init__(self):
         self.bought = 0
         self.reminders = set()
+        self.goes_on = asyncio.Event()
         self.payloads = {}
         """By task."""
 
@@ -30,11 +31,13 @@ class Cafe:
         known = [ctx.conversation.get(one["turn"]) for one in message.get("messages", ()) if "turn" in one]
         results = []
         for word in message["text"].split():
-            await asyncio.sleep({"slow": 3, "hang": 500}.get(word, 0.1))
+            await asyncio.sleep({"slow": 3, "hang": 500}.get(word, 0))
             if word == "ask":
                 ctx.emit({"type": "approval", "name": "buy", "question": "Buy it?"})
                 if await ctx.wait_for("approval") is not True:
                     return "Not bought."
+            elif word == "pause":
+                await self.goes_on.wait()
             elif word == "buy":
                 await ctx.effect("buy", self.buy)
             elif word == "remind":

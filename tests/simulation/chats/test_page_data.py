@@ -54,7 +54,7 @@ def test_copies_of_a_message_with_different_bodies_count_once(history):
         async def send(name, **body):
             tab = await sign_in(user, "ada")
             tab.at = name
-            return (await read_events(await post(tab, **body)))[-2]["type"]
+            return (await read_events(await post(tab, files=[PHOTO], **body)))[-2]["type"]
 
         ends = await asyncio.gather(*(send(name, attempt=number) for number, name in enumerate("aabc")))
         assert [*ends, await send("b", attempt="x" * 20_000)] == ["finish"] * 5

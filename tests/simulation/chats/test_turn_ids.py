@@ -9,6 +9,7 @@ from tests.simulation.chats.cafe import open_cafe, sign_in, task_of
 from tests.simulation.chats.ui_pages import Page, reopen, screen
 
 from actonce import Agent, ConfigError
+from actonce.features.chats.activity import read_activity
 from actonce.server.http.chats.messages import ENDED_AFTER_ACTION
 from actonce.server.http.chats.rewrites import CANNOT_UNDO
 
@@ -202,25 +203,26 @@ def test_a_tab_that_has_not_seen_a_purchase_cannot_remove_it(has_edited):
     run(scenario)
 
 
-@pytest.mark.parametrize("after_ms", range(3060, 3140, 8))
-def test_an_edit_that_crosses_a_purchase_on_another_replica_does_not_repeat_it(after_ms):
+@pytest.mark.parametrize("action", ["buy", "remind"])
+@pytest.mark.parametrize("lead_ms", range(-200, 800, 150))
+def test_an_edit_that_crosses_an_action_on_another_replica_does_not_repeat_it(action, lead_ms):
     async def scenario():
         cafe, user = await open_cafe("abc")
-        first = Page(user)
-        saying = asyncio.create_task(first.say("slow buy hang"))
-        began = asyncio.get_running_loop().time()
+        saying = asyncio.create_task(Page(user).say(f"pause {action} hang"))
         await asyncio.sleep(1)
         other = await sign_in(user, "ada")
-        other.avoid_owner(next(iter(cafe.payloads)))
-        second = await reopen(other)
-        await asyncio.sleep(began + after_ms / 1000 - asyncio.get_running_loop().time())
-        try:
-            await second.edit(0, "buy")
-        except AssertionError as error:
-            assert CANNOT_UNDO in str(error)  # noqa: PT017
+        (first,) = cafe.payloads
+        other.avoid_owner(first)
+        user.lab.network.slow_peers_s[other.at] = 0.1
+        tab = await reopen(other)
+        asyncio.get_running_loop().call_later(1 - lead_ms / 1000, cafe.goes_on.set)
+        await asyncio.sleep(1)
+        (outcome,) = await asyncio.gather(tab.edit(0, action), return_exceptions=True)
         await user.ask("POST /ai-sdk/reply/ada/stop", {})
         await saying
-        assert cafe.bought <= 1
+        has_acted = read_activity(user.lab.engine(other.at).ledger.view_of(first), first, 0).has_acted
+        assert CANNOT_UNDO in str(outcome) if has_acted else outcome is None
+        assert cafe.bought + len(cafe.reminders) <= 1
 
     run(scenario)
 
