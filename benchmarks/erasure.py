@@ -53,22 +53,23 @@ def _rows(turns: int, tasks: int, start_s: float) -> Iterator[tuple[str, Content
         yield memory_key(item), Contents().with_stored([Cell(item, stamp + 5, "a", text, (), 0, task)])
 
 
-def _write_journals(folder: Path, turns: int, tasks: int) -> None:
+def write_journals(folder: Path, turns: int, tasks: int, *, agent: str = "bench", names: str = NAMES) -> None:
+    """Give each replica a data folder whose archive has `tasks` turns, `turns` in each conversation."""
     now_s = time.time()
     rows = [Row("opened", b"%d" % int(now_s * 1000)), Row(UPDATE, history_marker("a"))]
-    for name in NAMES:
+    for name in names:
         (folder / name).mkdir()
         archive = NewArchive(rows=_rows(turns, tasks, now_s - 86_400), complete=True)
         journal = secrets.token_hex(16)
         quarantine.write_draft(
-            folder / name, agent="bench", replica=name, journal=journal, rows=rows, after={"new": True}, archive=archive
+            folder / name, agent=agent, replica=name, journal=journal, rows=rows, after={"new": True}, archive=archive
         )
         quarantine.install(folder / name)
 
 
 async def erase(folder: Path, turns: int, tasks: int) -> float:
     """The seconds until every replica has finished."""
-    _write_journals(folder, turns, tasks)
+    write_journals(folder, turns, tasks)
     async with WorkerPool(folder, len(NAMES)) as pool, Client(list(pool.network.addresses.values())) as client:
         began = time.monotonic()
         status = await client.erase_conversation("chat", 0, wait=LIMIT_S)
