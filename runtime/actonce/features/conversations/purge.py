@@ -20,8 +20,8 @@ from actonce_crdt.erasure.state import unfinished
 RETRY_S = 30.0
 BATCH_S_MIN = 5.0
 BATCH_S_MAX = 600.0
-BATCH_FACTOR = 9
-"""Deleted chats wait this many times as long as the last overwrite took, which read the whole journal."""
+BATCH_FACTOR = 4
+"""Deleted chats wait this many times as long as the last purge took, which listed all blobs and read the whole journal."""
 
 
 class Purge:
@@ -44,7 +44,7 @@ class Purge:
         self._blobs = blobs
         self._chats = chats
         self._note = note
-        self._overwrite_s = 0.0
+        self._last_purge_s = 0.0
         self._batch_ends_at: float | None = None
         self._steps: Iterator[None] | None = None
         self._has_erased = False
@@ -77,7 +77,7 @@ class Purge:
         """Whether only deleted chats are due, and their batch is still open. Users may delete chats all day long."""
         now = self._world.now()
         if self._batch_ends_at is None:
-            self._batch_ends_at = now + min(max(BATCH_FACTOR * self._overwrite_s, BATCH_S_MIN), BATCH_S_MAX)
+            self._batch_ends_at = now + min(max(BATCH_FACTOR * self._last_purge_s, BATCH_S_MIN), BATCH_S_MAX)
         erasing = self._ledger.archive.erasing
         return (
             now < self._batch_ends_at
@@ -90,6 +90,7 @@ class Purge:
         return chat is not None and chat.manage and owner_of(conversation) not in ("", conversation)
 
     def _purge(self, scopes: dict[str, int]) -> Iterator[None]:
+        began = self._world.now()
         hidden = set(self._eraser.hidden)
         for erasure in filter(None, map(self._ledger.archive.erasing.get, scopes)):
             evict_erased(*split_conversation(erasure.conversation))
@@ -103,9 +104,8 @@ class Purge:
         while not self._ledger.snapshot():
             yield from self._pause("the document is too large for a snapshot")
         yield from self._until_durable()
-        began = self._world.now()
         yield from self._overwrite()
-        self._overwrite_s = self._world.now() - began
+        self._last_purge_s = self._world.now() - began
         for scope, number in scopes.items():
             if self._eraser.dirty[scope] == number:
                 self._finish(scope)
