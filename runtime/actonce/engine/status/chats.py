@@ -195,7 +195,7 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
         pending = []
     elif not engine.agent.chats[state.task.kind].approvals:
         pending = [question for question in pending if not question.signal]
-    taker = taker_of(engine.ledger, task)
+    taker = taker_of(engine.ledger, task, state)
     host = taker or _asker_of(state)
     earlier = _asked_before(engine.ledger.view_of(host), host, state) if host else []
     progress = _state(state if taker is None else engine.ledger.task(taker)) if said is None else "done"

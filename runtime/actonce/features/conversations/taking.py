@@ -17,7 +17,7 @@ from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.executor import Finished
 from actonce.tasks.turn_queues import POLICY_VERSION, TurnQueues
-from actonce_crdt import NO_BASE, Done, Note, Reopen, Step, lineage, pack_value, read_note, unpack_value
+from actonce_crdt import NO_BASE, Done, Note, Reopen, Step, TaskState, lineage, pack_value, read_note, unpack_value
 
 TAKE = "ctx.take_messages"
 """Begins the names of its steps."""
@@ -34,9 +34,9 @@ def taken_by(ledger: Ledger, task: str) -> list[str]:
     return _returned_by(results_of(ledger, task), notes) if notes else []
 
 
-def taker_of(ledger: Ledger, task: str) -> str | None:
-    """The turn whose outcome this message has, or is going to get."""
-    state = ledger.task(task)
+def taker_of(ledger: Ledger, task: str, state: TaskState | None = None) -> str | None:
+    """The turn whose outcome this message has, or is going to get. Pass its `state` to save a read of the archive."""
+    state = ledger.task(task) if state is None else state
     if state.turn is None or state.reopen is not None or (state.claim is not None and state.cancel is None):
         return None
     for taker in _notes(ledger, task, Note.TAKEN):

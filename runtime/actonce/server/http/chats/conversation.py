@@ -154,6 +154,8 @@ class Conversation:
         call.visit.enter_conversation(self.id)
         self._spec = call.queries.task_spec(kind)
         self.guard = self._spec.guard
+        self._last_read: tuple[bytes, Any] = (b"", None)
+        """The payload whose files were read last, and its other fields before the history."""
         call.refuse_if_cut_off(call.queries.strict_guard(kind))
 
     @classmethod
@@ -455,7 +457,10 @@ class Conversation:
         """What the user attached."""
         if turn.payload is None or self.chat.payload is not None:
             return []
-        match await self.call.values.read_fields(turn.payload, before=("messages",)):
+        fields = await self.call.values.read_fields(turn.payload, before=("messages",))
+        if isinstance(fields, dict):
+            self._last_read = (turn.payload, {name: fields[name] for name in fields.keys() - {"files", "messages"}})
+        match fields:
             case {"files": list(files)}:
                 return [file for file in map(_file_in, files) if file is not None]
         return []
@@ -463,10 +468,15 @@ class Conversation:
     async def metadata_of(self, turn: ChatTurn) -> dict[str, Any]:
         """Read the metadata that a page has sent with the user's message."""
         if turn.payload is not None and self.chat.pass_page_data:
-            match await self.call.values.read_fields(turn.payload, before=("files", "messages")):
+            match await self._fields_before_files(turn.payload):
                 case {"page": {"metadata": dict(metadata)}}:
                     return metadata
         return {}
+
+    async def _fields_before_files(self, payload: bytes) -> Any:
+        """Read a payload's first fields, unless `files_of` just has."""
+        last, fields = self._last_read
+        return fields if last == payload else await self.call.values.read_fields(payload, before=("files", "messages"))
 
     async def without_withdrawn(self, rows: list[TurnRow]) -> list[TurnRow]:
         """Leaves out the turns that the client's latest history lacks, because they were edited or regenerated."""
@@ -511,7 +521,7 @@ class Conversation:
         if function is None:
             is_private = option == "text" and self.call.is_end_user  # a payload may hold more than text
             if (ref := parse_ref(stored)) is not None and ref.pieces:
-                text: str = (await self.call.values.read_fields(stored, before=("files", "messages")))["text"]
+                text: str = (await self._fields_before_files(stored))["text"]
                 return text
             plain: str | None = await self.call.values.read(stored, partial(_text_in, or_json=not is_private))
             return plain
