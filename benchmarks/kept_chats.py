@@ -9,6 +9,7 @@ page sends the whole history with each message of 100 bytes. The model answers a
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import os
 import random
@@ -29,6 +30,7 @@ from actonce.lab.processes import Network
 from benchmarks.erasure import NAMES, write_journals
 
 SHORT_CHATS, SHORT_TURNS = 100, 10
+PHOTO_BYTES = 3_000_000
 OPENINGS = 9
 SETTLE_S = 20.0
 """By then the finished turns are in the archive."""
@@ -59,10 +61,13 @@ class Person:
     async def ask(self, method: str, path: str, body: object = None) -> httpx.Response:
         return (await self._http.request(method, path, json=body, headers=self._headers)).raise_for_status()
 
-    async def chat(self, chat: str, turns: int) -> None:
+    async def chat(self, chat: str, turns: int, *, with_photo: bool = False) -> None:
         messages: list[dict[str, Any]] = []
         for number in range(turns):
             messages.append({"id": f"{number}", "role": "user", "parts": [{"type": "text", "text": text_of(100)}]})
+            if with_photo and not number:
+                url = f"data:image/jpeg;base64,{base64.b64encode(random.randbytes(PHOTO_BYTES)).decode()}"
+                messages[0]["parts"].append({"type": "file", "mediaType": "image/jpeg", "url": url})
             lines = (await self.ask("POST", "/ai-sdk/reply", {"id": chat, "messages": messages})).text.splitlines()
             start, *chunks = (json.loads(line.removeprefix("data: ")) for line in lines if line.startswith("data: {"))
             text = "".join(chunk["delta"] for chunk in chunks if chunk["type"] == "text-delta")
@@ -88,7 +93,7 @@ def summary(times_s: list[float]) -> str:
     )
 
 
-async def report_disk(mesh: Mesh, what: str, turns: int, work: Awaitable[object]) -> None:
+async def report_disk(mesh: Mesh, what: str, count: int, work: Awaitable[object]) -> None:
     """Print how the first replica's folder grows, without the write-ahead log, whose size is bounded."""
 
     def disk_bytes() -> int:
@@ -98,7 +103,7 @@ async def report_disk(mesh: Mesh, what: str, turns: int, work: Awaitable[object]
     before = disk_bytes()
     await work
     await asyncio.sleep(SETTLE_S)
-    click.echo(f"Disk of one replica for a turn, in {what}: {(disk_bytes() - before) / turns / 1000:.1f} KB")
+    click.echo(f"Disk of one replica for {what}: {(disk_bytes() - before) / count / 1000:,.1f} KB")
 
 
 async def report_deletions(http: httpx.AsyncClient, ada: Person, bob: Person) -> None:
@@ -141,8 +146,10 @@ async def measure(folder: Path, turns: int, stored: int, replicas: int) -> None:
                 for number in range(SHORT_CHATS):
                     await ada.chat(str(number), SHORT_TURNS)
 
-            await report_disk(mesh, f"chats of {SHORT_TURNS}", SHORT_CHATS * SHORT_TURNS, short_chats())
-            await report_disk(mesh, f"a chat of {turns:,}", turns, ada.chat("long", turns))
+            await report_disk(mesh, f"a turn, in chats of {SHORT_TURNS}", SHORT_CHATS * SHORT_TURNS, short_chats())
+            await report_disk(mesh, f"a turn, in a chat of {turns:,}", turns, ada.chat("long", turns))
+            photo_chat = ada.chat("photo", SHORT_TURNS, with_photo=True)
+            await report_disk(mesh, f"{SHORT_TURNS} turns with a photo of {PHOTO_BYTES // 1000:,} KB", 1, photo_chat)
             for limit in sorted({min(100, turns), turns}):
                 times_s = [await seconds_of(ada.open("long", limit=limit)) for _ in range(OPENINGS)]
                 click.echo(f"Reading {limit:,} of that chat's turns, beside {stored:,} others: {summary(times_s)}")

@@ -7,7 +7,7 @@ from datetime import timedelta
 from actonce import Agent, Step
 
 agent = Agent("shop")
-agent.chat("reply", history="client")
+agent.chat("reply", manage=True, history="client")
 
 
 async def stumble(ctx):

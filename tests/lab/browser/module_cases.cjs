@@ -292,6 +292,25 @@ test("two tabs agree on messages, approvals and reminders", async () => {
   assert.equal((await bot().chats()).chats[0].id, id);
 });
 
+test("a chat is renamed and deleted although each first answer is lost, and another tab empties", async () => {
+  const id = `${randomUUID()} ?#%/title`;
+  const title = async () => (await bot().chats()).chats.find((chat) => chat.id === id)?.title;
+  await open({}, { id }).sendMessage({ text: "my diary" });
+  inject(answerLost);
+  await bot().renameChat(id, "Tea");
+  assert.equal(await title(), "Tea");
+  await assert.rejects(bot().renameChat(id, " "), { status: 400 });
+  const other = watch(id);
+  await until(() => texts(other), ["my diary", "You said: my diary"]);
+  inject(answerLost);
+  await bot().deleteChat(id);
+  assert.equal(await title(), undefined);
+  await until(() => texts(other), []);
+  await assert.rejects(bot().renameChat(id, "Tea"), { status: 404 });
+  inject(status(404)); // a proxy that does not pass the route on
+  await assert.rejects(bot().deleteChat(id), { status: 404 });
+});
+
 test("a reopened chat resumes its answer, and loads earlier pages", async () => {
   const id = randomUUID();
   for (const text of ["one", "two", "hang"]) await bot().send(id, text);

@@ -21,7 +21,7 @@ RETRY_S = 30.0
 BATCH_S_MIN = 5.0
 BATCH_S_MAX = 600.0
 BATCH_FACTOR = 4
-"""Deleted chats wait this many times as long as the last purge took, which listed all blobs and read the whole journal."""
+"""Deleted chats wait this many times as long as the last purge took. Each lists all blobs, and reads the journal."""
 
 
 class Purge:
