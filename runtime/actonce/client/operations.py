@@ -511,8 +511,7 @@ class Operations(Generic[TaskHandle]):
             PayloadInvalid: the user, the chat's id or the title is invalid.
             NotSettled: it was not replicated within `submit_timeout_s`. Repeat it.
         """
-        call = _about_chat("PUT", kind, user, chat)
-        call = replace(call, path=f"{call.path}/title", fields={"title": title})
+        call = replace(_about_chat("POST", "chat-title", kind, user, chat), fields={"title": title})
         return await self._session.find(call, absent="no chat") is not None
 
     async def delete_chat(self, kind: str, user: Key, chat: str) -> bool:
@@ -525,7 +524,8 @@ class Operations(Generic[TaskHandle]):
             PayloadInvalid: the user or the chat's id is invalid.
             NotSettled: it was not begun within `submit_timeout_s`. Repeat it.
         """
-        return await self._session.find(_about_chat("DELETE", kind, user, chat), absent="no chat") is not None
+        call = _about_chat("DELETE", "chat", kind, user, chat)
+        return await self._session.find(call, absent="no chat") is not None
 
     async def erase_conversation(self, kind: str, key: Key, *, wait: Duration = WAIT_S) -> dict[str, Any]:
         """Remove a conversation's turns, descendants, memory and schedules from the disks of all replicas.
@@ -675,11 +675,11 @@ def _about_user(method: str, route: str, kind: str, user: Key, *, expect: str) -
     return replace(_about(method, route, kind, user, expect=expect), subject=subject)
 
 
-def _about_chat(method: str, kind: str, user: Key, chat: str) -> RouteCall:
+def _about_chat(method: str, route: str, kind: str, user: Key, chat: str) -> RouteCall:
     """The call of a route whose path ends with the id of a user's chat."""
     _check_chat_kind(kind)
     subject = _conversation(kind, user_prefix(user))
-    return replace(_about(method, "chat", kind, chat, expect="id"), subject=subject, query={"user": key_text(user)})
+    return replace(_about(method, route, kind, chat, expect="id"), subject=subject, query={"user": key_text(user)})
 
 
 async def _erase(session: Session, call: RouteCall, wait: Duration) -> dict[str, Any]:

@@ -104,7 +104,7 @@ REQUESTS = [
     request("DELETE /conversation-tokens/chat/other"),
     request("POST /user-tokens", {"kind": "chat", "user": "ada", "expires_in": "5m"}),
     request("DELETE /user-tokens/chat/other"),
-    request("PUT /chat/chat/lunch/title?user=ada", {"title": "Lunch"}),
+    request("POST /chat-title/chat/lunch?user=ada", {"title": "Lunch"}),
     request("DELETE /chat/chat/lunch?user=ada"),
     request(f"GET /chat/chat?user=ada&limit=2&cursor={CURSOR}"),
     request("DELETE /conversations/chat/other"),

@@ -293,7 +293,7 @@ test("two tabs agree on messages, approvals and reminders", async () => {
 });
 
 test("a chat is renamed and deleted although each first answer is lost, and another tab empties", async () => {
-  const id = `${randomUUID()} ?#%/title`;
+  const id = `${randomUUID()} ?#%/`;
   const title = async () => (await bot().chats()).chats.find((chat) => chat.id === id)?.title;
   await open({}, { id }).sendMessage({ text: "my diary" });
   inject(answerLost);

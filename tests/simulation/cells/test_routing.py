@@ -457,7 +457,7 @@ def test_a_user_and_a_backend_rename_and_delete_chats_through_either_cell(sessio
         owners = site.engine("a").cell.slots.layout.owners
         assert {owners[slot_of(f"chat/{user_prefix(user)}")] for user in users} == {"home", "two"}
         for user, token in tokens.items():
-            assert (await site.http("d", "PUT /chat/chat/own/title", {"title": "a passport"}, token)).status == 200
+            assert (await site.http("d", "POST /chat-title/chat/own", {"title": "a passport"}, token)).status == 200
             assert (await site.http("d", "DELETE /chat/chat/own", token=token)).status == 200
             assert [await client.delete_chat("chat", user, "a/b c?") for _ in range(2)] == [True, False]
             assert [await client.rename_chat("chat", user, chat, "Tea") for chat in ("kept", "own")] == [True, False]

@@ -23,7 +23,7 @@ async def status_of(user, line, body=None):
 
 
 async def rename(user, chat, title, query=""):
-    return await status_of(user, f"PUT /chat/reply/{chat}/title{query}", {"title": title})
+    return await status_of(user, f"POST /chat-title/reply/{chat}{query}", {"title": title})
 
 
 async def until_purged(lab):
@@ -123,7 +123,7 @@ def test_an_unknown_or_deleted_chat_gets_404_and_nothing_is_stored():
     run(scenario)
 
 
-@pytest.mark.parametrize("line", ["DELETE /chat/reply/1", "PUT /chat/reply/1/title"])
+@pytest.mark.parametrize("line", ["DELETE /chat/reply/1", "POST /chat-title/reply/1"])
 def test_a_replica_that_has_not_read_a_new_chat_yet_does_not_call_it_unknown(line):
     async def scenario():
         lab = (operator := await start("abc")).lab
@@ -141,15 +141,15 @@ def test_a_replica_that_has_not_read_a_new_chat_yet_does_not_call_it_unknown(lin
 def test_a_title_is_replaced_on_every_replica_and_keeps_its_place_in_the_list():
     async def scenario():
         ada = await person(operator := await start("ab"))
-        for chat in ("a/title", "b"):
+        for chat in ("a/b", "b"):
             await answer(ada, "hi", chat)
-        renamed = await ada.ask("PUT /chat/reply/a/title/title", {"title": " Lunch\non Friday \ud83d"})
-        assert renamed == {"id": "a/title", "title": "Lunch on Friday ?"}
+        renamed = await ada.ask("POST /chat-title/reply/a/b", {"title": " Lunch\non Friday \ud83d"})
+        assert renamed == {"id": "a/b", "title": "Lunch on Friday ?"}
         ada.at = "b"
         assert await chats(ada, "title") == ["hi", "Lunch on Friday ?"]
-        assert await rename(operator, "a/title", "Dinner", "?user=ada") == 200
+        assert await rename(operator, "a/b", "Dinner", "?user=ada") == 200
         assert [await rename(ada, "b", title) for title in ("", " ", "x" * 201, 7, None)] == [400] * 5
-        await answer(ada, "more", "a/title")
+        await answer(ada, "more", "a/b")
         assert await chats(ada, "title") == ["Dinner", "hi"]
 
     run(scenario)
@@ -164,7 +164,7 @@ async def bobs_chat_after_the_attempts_of_others():
     for caller in (ada, visitor):
         for chat in ("1", key, f"../{key}", user_prefix("bob"), ""):
             for query in ("", "?user=bob", "?user=ada", "?user=", "?user=ada&user=bob"):
-                await caller.request(f"PUT /chat/reply/{chat}/title{query}", {"title": "mine"})
+                await caller.request(f"POST /chat-title/reply/{chat}{query}", {"title": "mine"})
                 await caller.request(f"DELETE /chat/reply/{chat}{query}")
     for chat in (key, user_prefix("bob")):  # a backend may pass on an id that a page has sent
         assert await status_of(operator, f"DELETE /chat/reply/{chat}?user=ada") == 404
@@ -185,7 +185,7 @@ def test_without_the_option_nobody_renames_or_deletes_and_the_refusal_names_it()
         ada = await person(operator := await start(manage=False))
         await answer(ada, "hi", "1")
         for caller in (ada, operator):
-            for line in ("DELETE /chat/reply/1?user=ada", "PUT /chat/reply/1/title?user=ada"):
+            for line in ("DELETE /chat/reply/1?user=ada", "POST /chat-title/reply/1?user=ada"):
                 response = await caller.request(line, {"title": "x"})
                 assert (response.status, b"manage=True" in response.body) == (403, True)
         assert await chats(ada, "title") == ["hi"]

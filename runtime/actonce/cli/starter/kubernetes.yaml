@@ -317,6 +317,7 @@ spec:
           - { path: /chat/, pathType: Prefix, backend: *replicas }
           - { path: /chat-stream/, pathType: Prefix, backend: *replicas }
           - { path: /chat-reminders/, pathType: Prefix, backend: *replicas }
+          - { path: /chat-title/, pathType: Prefix, backend: *replicas }
           - { path: /signal, pathType: Exact, backend: *replicas }
           - { path: /cancel/, pathType: Prefix, backend: *replicas }
           - { path: /, pathType: Prefix, backend: { service: { name: assistant-backend, port: { name: http } } } }

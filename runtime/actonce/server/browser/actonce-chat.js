@@ -96,8 +96,8 @@ class Bot {
 
   /** Give one of the user's chats another title. It needs `agent.chat(kind, manage=True)`, as `deleteChat` does. */
   async renameChat(id, title, { signal } = {}) {
-    const request = { method: "PUT", body: JSON.stringify({ title }), signal, waitsForQuota: true };
-    await this.#replicas.json(`/chat/${this.#kind}/${segment(id)}/title`, request);
+    const request = { body: JSON.stringify({ title }), signal, waitsForQuota: true };
+    await this.#replicas.json(`/chat-title/${this.#kind}/${segment(id)}`, request);
   }
 
   /** Erase one of the user's chats. Do not use its id again: a repeat of this request may arrive late. */

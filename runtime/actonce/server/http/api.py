@@ -153,7 +153,7 @@ class HttpApi:
     def _refuse_write(self, request: HttpRequest) -> HttpResponse | None:
         if (not_a_member := self._queries.write_refusal()) is not None:
             return response_to(not_a_member, 409)
-        if request.method not in ("POST", "PUT"):
+        if request.method != "POST":
             return None
         route = self._table.nearest(request.method, request.path)
         if len(request.body) > HTTP_BODY_BYTES_MAX and not (route is not None and route.large_body):

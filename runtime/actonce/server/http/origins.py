@@ -46,7 +46,7 @@ class Origins:
             return None
         names = _HEADER_NAME.findall(headers.get("access-control-request-headers", ""))
         consent = {
-            "access-control-allow-methods": "GET, POST, PUT, DELETE",
+            "access-control-allow-methods": "GET, POST, DELETE",
             "access-control-allow-headers": ", ".join(names),
             "access-control-max-age": str(PREFLIGHT_CACHE_S),
         }

@@ -80,7 +80,7 @@ def test_each_scope_opens_its_routes_and_no_others(secret):
         chats = {"POST signal", "GET whoami", "POST conversation-tokens", "DELETE conversation-tokens"}
         chats |= {"GET chats", "GET chat", "POST chat", "GET chat-stream", "GET v1", "POST v1", "POST ag-ui"}
         chats |= {"GET ai-sdk", "POST ai-sdk", "GET chat-reminders"}
-        chats |= {"POST user-tokens", "DELETE user-tokens"}
+        chats |= {"POST user-tokens", "DELETE user-tokens", "POST chat-title", "DELETE chat"}
         submits = chats | {"POST submit", "GET result", "GET stream"}
         assert len(everything) > 30
         assert mesh.admitted(await mesh.create("admin")) == everything

@@ -45,6 +45,6 @@ export default defineConfig({
   build: { chunkSizeWarningLimit: 1000 },
   server: {
     strictPort: true,
-    proxy: { "^/((ai-sdk|chat|chat-stream|chat-reminders|cancel)/|signal$)": toReplicas, "/": toBackend },
+    proxy: { "^/((ai-sdk|chat|chat-stream|chat-reminders|chat-title|cancel)/|signal$)": toReplicas, "/": toBackend },
   },
 });

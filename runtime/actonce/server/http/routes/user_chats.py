@@ -65,7 +65,7 @@ class RenamedChat(TypedDict):
 
 
 @Route(
-    "PUT /chat/{kind}/{conversation}/title",
+    "POST /chat-title/{kind}/{conversation}",
     scope=WRITES_CHATS,
     place=by_handler,
     repeatable=True,
