@@ -17,7 +17,8 @@ from tests.integrations.langgraph_apps import ACTIONS, Script, history, turn
 
 from actonce import ConfigError
 from actonce.features.detector import graphs
-from actonce.integrations.langgraph import Store, durable, options
+from actonce.integrations.langgraph import Store, durable
+from actonce.integrations.warning import warn_once
 
 pytestmark = pytest.mark.slow
 
@@ -27,9 +28,9 @@ HELLO = {"messages": [("user", "Hi.")]}
 @pytest.fixture
 def warnings(caplog):
     """Returns the adapter's warnings so far."""
-    options.warn_once.cache_clear()
+    warn_once.cache_clear()
     graphs._warn_once.cache_clear()
-    return lambda: [record.getMessage() for record in caplog.records if record.name == "actonce.langgraph"]
+    return lambda: [record.getMessage() for record in caplog.records if record.name.startswith("actonce.")]
 
 
 async def model(state):

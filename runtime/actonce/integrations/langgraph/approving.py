@@ -18,11 +18,11 @@ from actonce.integrations.handler_loop import run_blocking
 from actonce.integrations.langgraph import cards
 from actonce.integrations.langgraph.breakpoints import Breakpoint, breakpoints_in, denial, open_calls, take_call_id
 from actonce.integrations.langgraph.cards import Card
-from actonce.integrations.langgraph.options import warn_once
 from actonce.integrations.langgraph.run import Run
 from actonce.integrations.langgraph.session import require_context
 from actonce.integrations.langgraph.tools import asking_call
 from actonce.integrations.langgraph.values import digest
+from actonce.integrations.warning import warn_once
 
 QUESTION_CHARS_MAX = 4000
 """Leaves room for the arguments in one event."""

@@ -23,7 +23,7 @@ from actonce.integrations.langgraph.approving import Questions
 from actonce.integrations.langgraph.callbacks import TaskWatcher, restore_usage
 from actonce.integrations.langgraph.importing import Import
 from actonce.integrations.langgraph.node_effects import perform_effect
-from actonce.integrations.langgraph.options import Options, warn_once
+from actonce.integrations.langgraph.options import Options
 from actonce.integrations.langgraph.quota import Charges
 from actonce.integrations.langgraph.records import Checkpoint, Record
 from actonce.integrations.langgraph.resuming import INTERRUPT
@@ -33,6 +33,7 @@ from actonce.integrations.langgraph.streams import EventTap, check_log_stream, e
 from actonce.integrations.langgraph.text_stream import Said, TextStream
 from actonce.integrations.langgraph.tool_events import ToolEvents
 from actonce.integrations.langgraph.watched import given_objects
+from actonce.integrations.warning import warn_once
 
 _DONE = object()
 _TRIGGER = "branch:to:"

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import functools
 import inspect
-import logging
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from typing import Any
@@ -15,6 +13,7 @@ from langgraph.pregel import Pregel
 from actonce import ConfigError
 from actonce.integrations.approvals import Approver
 from actonce.integrations.events import check_tool_details
+from actonce.integrations.warning import warn_once
 
 _OF_CALLS = ("stream", "tool_details", "approve")
 _OF_LANGGRAPH = frozenset(inspect.signature(Pregel.stream).parameters)
@@ -78,9 +77,3 @@ def check_subgraph(graph: Any, arguments: dict[str, Any], outer: Options) -> Non
     for name in Options.__annotations__:
         if (value := given.get(name, getattr(graph._options, name))) and value != getattr(outer, name):
             warn_once(f"{name}={value!r} has no effect on a subgraph: pass it to the durable graph that runs this one")
-
-
-@functools.lru_cache(maxsize=1024)
-def warn_once(text: str) -> None:
-    """Log a warning, unless this process has logged it before."""
-    logging.getLogger("actonce.langgraph").warning("%s", text)

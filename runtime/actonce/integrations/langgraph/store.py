@@ -26,10 +26,10 @@ from langgraph.store.base import (
 from actonce import ConfigError, MemoryInvalid
 from actonce.integrations.langgraph.calls import put_in_store
 from actonce.integrations.langgraph.items import read_item, read_items, read_namespaces, refresh_of, write_item
-from actonce.integrations.langgraph.options import warn_once
 from actonce.integrations.langgraph.records import StorePut
 from actonce.integrations.langgraph.run import current_run
 from actonce.integrations.langgraph.session import require_context
+from actonce.integrations.warning import warn_once
 
 _ORDERINGS = {"$gt": operator.gt, "$gte": operator.ge, "$lt": operator.lt, "$lte": operator.le}
 

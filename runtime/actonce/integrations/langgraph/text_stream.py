@@ -14,8 +14,8 @@ from actonce.integrations.events import Event, bounded, emit
 from actonce.integrations.langgraph.callbacks import NAMESPACE
 from actonce.integrations.langgraph.calls import enclosing_calls, tasks_in
 from actonce.integrations.langgraph.journal import SEALED
-from actonce.integrations.langgraph.options import warn_once
 from actonce.integrations.langgraph.run import Run
+from actonce.integrations.warning import warn_once
 
 _SAID = "said"
 _SHOWN = "shown"
