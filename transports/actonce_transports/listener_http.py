@@ -429,11 +429,14 @@ class HttpConnection(asyncio.Protocol):
                 self._wait(self._timings.http_idle_s)
                 self._write(h11.Data(data=body[start : start + PACE_BYTES]))
                 await self._writable.wait()
-                if self._transport is None or self._transport.is_closing():
+                if self._is_gone():
                     return
         finally:
             self._task = None
         self._end_answer()
+
+    def _is_gone(self) -> bool:
+        return self._transport is None or self._transport.is_closing()
 
     def _send(self, head: h11.Response, response: HttpResponse) -> None:
         if self._transport is None:
