@@ -104,7 +104,7 @@ def test_an_unknown_argument_deploys_nothing():
     assert deploy(Compose(), "--help") == (2, [])
 
 
-@pytest.mark.parametrize("text", ["MODEL=small", "MODEL=small\r\n", "MODEL=small\nAGENT_SECRET=\n# AGENT_SECRET=old\n"])
+@pytest.mark.parametrize("text", ["MODEL=small", "MODEL=small\r\n", "MODEL=small\nAGENT_SECRET=''\n# AGENT_SECRET=old"])
 def test_a_missing_secret_is_added_once_on_a_line_of_its_own(text, tmp_path):
     (tmp_path / ".env").write_text(text)
     done, steps = prepare(tmp_path)
@@ -112,6 +112,12 @@ def test_a_missing_secret_is_added_once_on_a_line_of_its_own(text, tmp_path):
     assert (done.returncode, steps, values["MODEL"], len(values["AGENT_SECRET"])) == (0, ["build"], "small", 64)
     prepare(tmp_path)
     assert dotenv_values(tmp_path / ".env") == values
+
+
+@pytest.mark.parametrize("line", ["AGENT_SECRET=+ab/", 'export AGENT_SECRET = "ab"', "AGENT_SECRET='$ab'"])
+def test_an_existing_secret_stays(line, tmp_path):
+    (tmp_path / ".env").write_text(line)
+    assert (prepare(tmp_path)[0].returncode, (tmp_path / ".env").read_text()) == (0, line)
 
 
 def test_a_fresh_clone_gets_an_env_file_that_only_its_owner_reads(tmp_path):

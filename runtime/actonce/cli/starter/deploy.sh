@@ -32,13 +32,13 @@ replicas() {
 [ -e .env ] || (umask 077 && touch .env)
 
 # Compose would take the $cd of KEY=ab$cd for a variable, and dev.py would not. In single quotes, neither does.
-ambiguous=$(sed -n -E -e "/^[^=]*=[[:space:]]*'/d" -e 's/[[:space:]]#[^"]*$//' -e 's/^([^#=]+)=.*[$][[:alpha:]_$].*/\1/p' .env)
+ambiguous=$(grep -v "^[^=]*= *'" .env | sed -n -E -e 's/ #[^"]*$//' -e 's/^([^#=]+)=.*[$][[:alpha:]_$].*/\1/p')
 if [ -n "$ambiguous" ]; then
     echo "In .env, put the value of $ambiguous into single quotes, or Compose would drop what follows its \$." >&2
     exit 1
 fi
 
-if [ -z "${AGENT_SECRET-}" ] && ! grep -Eq '^[[:space:]]*(export +)?AGENT_SECRET *= *[^[:space:]]' .env; then
+if [ -z "${AGENT_SECRET-}" ] && ! grep -Eq "^ *(export +)?AGENT_SECRET *= *[\"']?[^\"'[:space:]]" .env; then
     secret=$(od -An -N32 -tx1 /dev/urandom | tr -d ' \n')
     printf '\n# Whoever has this can read every chat.\nAGENT_SECRET=%s\n' "$secret" >>.env
     echo "Added a new AGENT_SECRET to .env."

@@ -24,13 +24,19 @@ from typing import Any
 
 import httpx
 
-from actonce import Replica
+from actonce import Agent, Replica
 from app import shop
-from app.bot import agent
 
 VOLUMES = Path(os.environ["VOLUMES"])
 JOURNALS = {name: VOLUMES / name / "data" for name in ("a", "b", "c")}
 CHATS, ORDERS = "chats.actonce", "shop.db"
+
+
+def load_agent() -> Agent:
+    """Import the bot. A backup does not, so that neither a fault nor a print in it can spoil one."""
+    from app.bot import agent
+
+    return agent
 
 
 def save(folder: Path) -> None:
@@ -75,7 +81,7 @@ def unpack(folder: Path) -> list[tuple[int, str, str]]:
             orders = copy.execute("SELECT id, key, body FROM orders").fetchall()
     except (gzip.BadGzipFile, EOFError, zlib.error, tarfile.TarError, sqlite3.Error) as error:
         sys.exit(f"This is not a whole file from backup.sh ({error}), so nothing was restored.")
-    if not journal("import", folder / CHATS, f"--data={folder / 'data'}", f"--agent={agent.name}", "--name=a"):
+    if not journal("import", folder / CHATS, f"--data={folder / 'data'}", f"--agent={load_agent().name}", "--name=a"):
         sys.exit("The chats of this backup cannot be read, so nothing was restored.")
     return orders
 
@@ -100,7 +106,7 @@ async def hold_back(data: Path) -> None:
 
     A witness founds the new mesh, because it runs no task and no schedule.
     """
-    async with Replica(agent, name="a", data=data, listen="127.0.0.1:0", new=True, witness=True) as replica:
+    async with Replica(load_agent(), name="a", data=data, listen="127.0.0.1:0", new=True, witness=True) as replica:
         for task in [task async for task in unfinished_tasks(replica)]:
             if not waits_for_a_person(task):
                 await replica.cancel(task["task"])
