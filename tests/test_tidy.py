@@ -81,6 +81,7 @@ VIRTUAL_TIME = (
     "tests/simulation",
     "tests/runtime/features/changes/test_arguments.py",
     "tests/runtime/testing",
+    "tests/starter/test_limit.py",
 )
 
 # Folders whose faults last in real time, and that look again and again whether something has come.

@@ -93,6 +93,34 @@ def test_a_tool_that_fails_after_its_order_is_not_called_again(app, chat, provid
     assert [request.get("tool_choice") for request in provider.requests] == [None, "none"]
 
 
+def test_an_effect_that_a_tool_has_timed_out_is_not_made_again(app, chat, provider):
+    charges = []
+
+    async def charge_slowly():
+        charges.append(40)
+        await asyncio.Event().wait()
+
+    async def pay(ctx: Context):
+        await asyncio.wait_for(ctx.effect("charge", charge_slowly), 5)
+
+    app.TOOLS.append(pay)
+    provider.script = lambda messages: call("pay")
+    assert "have already run" in chat.say("Pay")
+    assert charges == [40]
+
+
+def test_the_model_cannot_order_again_after_an_unconfirmed_order(app, provider):
+    def lose(body, key):
+        raise ConnectionError("the shop has hung up")
+
+    provider.script = lambda messages: call("buy", item="tea")
+    with Harness(app.agent, sinks={"orders": CallableSink(lose)}) as bot:
+        turn = Chat(bot).send("A tea")
+        turn.signal("approval", True)
+        assert "have already run" in turn.result()
+        assert len(events_of(turn, "approval")) == 1
+
+
 def test_a_replay_gets_the_same_failure_although_the_tool_would_now_succeed(app, chat, provider):
     errors = [TimeoutError("slow")]
 
@@ -146,6 +174,7 @@ def test_changed_steps_never_reach_the_model(app, provider, caplog):
 
     async def pay(ctx: Context):
         await ctx.post("orders", {"euros": next(amounts)})
+        await ctx.post("orders", {"tip": 1})
 
     app.TOOLS.append(pay)
     provider.replies = [call("pay")]
