@@ -22,7 +22,7 @@ from .test_tools import program
 
 MODULE = ROOT / "runtime" / "actonce" / "server" / "browser" / "actonce-chat.js"
 METHODS = ("GET", "POST", "PUT", "DELETE")
-OF_THE_BACKEND = ("/api/token", "/login", "/auth/callback", "/chat-rules", "/signals", "/cancellation")
+OF_THE_BACKEND = ("/api/token", "/login", "/auth/callback", "/chat-rules", "/sign-in", "/cancellation")
 PRIVATE = ("/status", "/metrics", "/ui/", "/tasks", "/readyz", "/submit", "/erasures/reply/ada")
 
 
@@ -102,13 +102,14 @@ def test_a_proxy_gives_the_replicas_the_chat_routes_and_the_backend_all_others(p
 
 
 def test_the_ingress_gives_the_replicas_the_chat_routes_and_the_backend_all_others():
-    """Some controllers compare a prefix by its characters, not by its segments. So that is done here."""
+    """As Traefik does, this compares a prefix by its characters. Traefik may rank an exact path below "/"."""
     (rule,) = manifest("Ingress", "assistant")["rules"]
+    assert {one["pathType"] for one in rule["http"]["paths"]} == {"Prefix"}
     longest_first = sorted(rule["http"]["paths"], key=lambda one: -len(one["path"]))
 
     def reached(path):
         for one in longest_first:
-            if path == one["path"] or (one["pathType"] == "Prefix" and path.startswith(one["path"])):
+            if path.startswith(one["path"]):
                 return {"assistant": "replica", "assistant-backend": "backend"}[one["backend"]["service"]["name"]]
 
     assert {path: reached(path) for path in expected()} == expected()

@@ -318,6 +318,6 @@ spec:
           - { path: /chat-stream/, pathType: Prefix, backend: *replicas }
           - { path: /chat-reminders/, pathType: Prefix, backend: *replicas }
           - { path: /chat-title/, pathType: Prefix, backend: *replicas }
-          - { path: /signal, pathType: Exact, backend: *replicas }
+          - { path: /signal, pathType: Prefix, backend: *replicas } # as Exact, Traefik would not prefer it to "/"
           - { path: /cancel/, pathType: Prefix, backend: *replicas }
           - { path: /, pathType: Prefix, backend: { service: { name: assistant-backend, port: { name: http } } } }
