@@ -6,26 +6,13 @@ from contextlib import suppress
 
 import pytest
 from tests.runtime.harness import run
-from tests.simulation.chats.chatting import Shop, echo, read_events, refund, start
+from tests.simulation.chats.agui_client import answer, interrupts, run_agent, written
+from tests.simulation.chats.chatting import Shop, echo, refund, start
 
 from actonce import WaitTimeout
 from actonce.server.http.chats.conversation import UNDISCLOSED
 from actonce.server.http.routes import agui
 from actonce_crdt import VERSION
-
-
-async def run_agent(user, run_id, text=None, **fields):
-    messages = [] if text is None else [{"id": run_id, "role": "user", "content": text}]
-    body = {"threadId": "ada", "runId": run_id, "messages": messages, **fields}
-    return await read_events(await user.request("POST /ag-ui/reply", body))
-
-
-def answer(events, payload, status="resolved"):
-    return [{"interruptId": one["id"], "status": status, "payload": payload} for one in interrupts(events)]
-
-
-def interrupts(events):
-    return events[-1]["outcome"]["interrupts"]
 
 
 def test_an_interrupt_takes_one_clear_answer_from_its_own_thread():
@@ -61,10 +48,6 @@ def test_a_late_answer_does_not_reach_the_next_question():
         assert await user.turns("state") == [("waiting",)]
 
     run(scenario)
-
-
-def written(*texts):
-    return [{"id": f"m{number}", "role": "user", "content": text} for number, text in enumerate(texts)]
 
 
 def deltas(events):

@@ -4,11 +4,9 @@ import asyncio
 
 import pytest
 from tests.runtime.harness import run
+from tests.simulation.chats.agui_client import interrupts, run_agent
 from tests.simulation.chats.chatting import content, read_events, start
-from tests.simulation.chats.test_agui import interrupts, run_agent
-from tests.simulation.chats.test_completions import post
-from tests.simulation.chats.test_reopening import assert_reopens
-from tests.simulation.chats.ui_pages import Page, reopen, screen
+from tests.simulation.chats.ui_pages import Page, assert_reopens, reopen, screen
 
 from actonce.features.chats.passages import NOTE_BYTES_MAX, passage_notes
 from actonce.server.http.chats.ai_sdk_parts import NO_LONGER_OPEN
@@ -81,11 +79,12 @@ def test_the_other_protocols_have_reasoning_and_failed_tools_apart_from_the_text
         (result,) = (one for one in events if one["type"] == "TOOL_CALL_RESULT")
         assert (result["content"], result["metadata"]) == ("the tool has failed", {"failed": True})
 
-        *chunks, _ = await read_events(await post(user, "tea", stream=True))
+        request = {"model": "reply", "messages": [{"role": "user", "content": "tea"}]}
+        *chunks, _ = await read_events(await user.request("POST /v1/chat/completions", request | {"stream": True}))
         deltas = [chunk["choices"][0]["delta"] for chunk in chunks]
         assert "".join(one.get("reasoning_content", "") for one in deltas) == "They want tea.It is out."
         assert "".join(one.get("content", "") for one in deltas) == "Let me see.\n\nDone."
-        assert await content(await post(user, "tea")) == "Done."
+        assert await content(await user.request("POST /v1/chat/completions", request)) == "Done."
 
     run(scenario)
 

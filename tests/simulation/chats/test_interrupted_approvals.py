@@ -5,10 +5,9 @@ from contextlib import suppress
 
 import pytest
 from tests.runtime.harness import run
+from tests.simulation.chats.agui_client import answer, run_agent, written
 from tests.simulation.chats.cafe import open_cafe, task_of
 from tests.simulation.chats.chatting import content
-from tests.simulation.chats.test_agui import answer, run_agent, written
-from tests.simulation.chats.test_completions import post
 from tests.simulation.chats.ui_pages import Page, reopen, screen
 
 from actonce.server.http.chats.messages import ENDED_AFTER_ACTION
@@ -83,7 +82,8 @@ def test_a_message_by_another_protocol_interrupts_too(protocol):
         if protocol == "plain":
             await user.follow(await user.send(TEA))
         elif protocol == "openai":
-            await content(await post(user, TEA))
+            request = {"model": "reply", "user": "ada", "messages": [{"role": "user", "content": TEA}]}
+            await content(await user.request("POST /v1/chat/completions", request))
         else:
             await run_agent(user, "1", TEA)
         assert await user.turns("text", "state") == INTERRUPTED

@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 from tests.runtime.harness import run
 from tests.simulation.chats.chatting import Shop, start
-from tests.simulation.chats.ui_pages import Page, reopen, screen, without_metadata
+from tests.simulation.chats.ui_pages import Page, assert_reopens, reopen, screen, without_metadata
 
 from actonce.features.chats.passages import NOTE_BYTES_MAX, passage_notes
 from actonce.server.http.chats.ai_sdk_chunks import FAILED_NOTICE
@@ -57,11 +57,6 @@ class Store(Shop):
         ctx.emit({"type": "tool_call", "id": "c1", "name": "search", "arguments": {"for": "tea"}})
         await asyncio.sleep(1)
         ctx.emit({"type": "tool_result", "id": "c1", "result": ["tea"]})
-
-
-async def assert_reopens(page):
-    await asyncio.sleep(1)
-    assert without_metadata((await reopen(page.user)).messages) == without_metadata(page.messages)
 
 
 async def restart_all(user):

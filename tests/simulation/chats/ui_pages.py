@@ -1,5 +1,6 @@
 """A stand-in for the chat of Vercel's AI SDK. `tests/integrations/test_reopened_chats.py` has the real one."""
 
+import asyncio
 from copy import deepcopy
 from itertools import count, takewhile
 
@@ -103,3 +104,8 @@ async def reopen(user, chat="ada"):
     page = Page(user, chat)
     await page.load()
     return page
+
+
+async def assert_reopens(page):
+    await asyncio.sleep(1)
+    assert without_metadata((await reopen(page.user)).messages) == without_metadata(page.messages)
