@@ -25,7 +25,12 @@ def expect():
 
 
 @pytest.fixture
-def page():
+def context_options():
+    return {}
+
+
+@pytest.fixture
+def page(context_options):
     """A page whose `problems` lists its console errors and uncaught exceptions."""
     playwright = require("playwright.sync_api")
     chromium = shutil.which("chromium") or shutil.which("chromium-browser")
@@ -34,7 +39,7 @@ def page():
         pytest.skip("chromium is not installed: apt-get install chromium")
     with playwright.sync_playwright() as driver:
         browser = driver.chromium.launch(executable_path=chromium, args=NO_BACKGROUND_NETWORKING)
-        page = browser.new_context(reduced_motion="reduce").new_page()
+        page = browser.new_context(reduced_motion="reduce", **context_options).new_page()
         page.set_default_timeout(WAIT_S * 1000)
         page.problems = []
         page.on("console", lambda message: message.type == "error" and page.problems.append(message.text))

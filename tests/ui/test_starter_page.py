@@ -35,6 +35,7 @@ def script(request):
         return say(f"I see {last['content'][-1]['image_url']['url'][:15]}")
     replies = {
         "hostile": say(HOSTILE),
+        "maths": say("$x^2$"),
         "coffee": call_tools(("buy", {"item": "coffee"})),
         "later": call_tools(("remind", {"text": "stretch", "in_seconds": 2}), ("buy", {"item": "tea"})),
     }
@@ -55,6 +56,11 @@ def write_project(folder):
     installer = runpy.run_path(str(folder / "install.py"))
     for target in installer["INPUTS"]:
         (target / ".installed").write_text(installer["digest"](target))
+
+
+@pytest.fixture
+def context_options():
+    return {"timezone_id": "Asia/Tokyo"}
 
 
 @pytest.fixture
@@ -108,8 +114,15 @@ def test_a_chat_from_its_first_message_to_ctrl_c(dev, model, page, expect, tmp_p
     expect(answers.last).to_contain_text("One coffee is ordered")
     expect(page.get_by_role("button", name="Approve")).to_have_count(0)
     tab.close()
+    page.get_by_role("button", name="Regenerate").click()
+    expect(page.get_by_text("This answer cannot be regenerated")).to_be_visible()
+    assert "409" in page.problems.pop()
     (order,) = (tmp_path / "actonce-data" / "orders.jsonl").read_text().splitlines()
     assert json.loads(order)["body"]["user"].startswith("guest-")
+
+    send(page, expect, "maths")
+    expect(answers.last.locator(".katex")).to_be_visible()
+    assert "Asia/Tokyo" in json.dumps(model.bodies("model 1")[-1])
 
     held = model.hold("model 1")
     send(page, expect, "story")

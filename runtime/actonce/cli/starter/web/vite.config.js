@@ -42,7 +42,7 @@ const customLogger = {
 export default defineConfig({
   customLogger,
   plugins: [react()],
-  build: { chunkSizeWarningLimit: 1000 },
+  build: { chunkSizeWarningLimit: 1000, assetsInlineLimit: 0 }, // the backend's headers forbid inlined fonts
   server: {
     strictPort: true,
     proxy: { "^/((ai-sdk|chat|chat-stream|chat-reminders|chat-title|cancel)/|signal$)": toReplicas, "/": toBackend },

@@ -1,21 +1,30 @@
 import { generateId } from "ai";
 import { useEffect, useRef, useState } from "react";
+import { DeleteDialog, RenameDialog } from "./ChatDialog.jsx";
 import { ChatList } from "./ChatList.jsx";
+import { drafts } from "./Composer.jsx";
 import { Conversation } from "./Conversation.jsx";
 import { IconButton } from "./IconButton.jsx";
 import { useChats } from "./useChats.js";
 
+const deletedIds = new Set(); // the Back button must not bring one into use again
+
 /** The address names the open chat, so that a reload, the Back button and a second tab find it. */
 function chatInAddress() {
   const id = new URLSearchParams(location.search).get("chat") ?? "";
-  if (/^[\w-]{1,64}$/.test(id)) return { id, isNew: false };
-  const made = generateId();
-  history.replaceState(null, "", `?chat=${made}`);
-  return { id: made, isNew: true };
+  return /^[\w-]{1,64}$/.test(id) && !deletedIds.has(id) ? { id, isNew: false } : newChatInAddress();
+}
+
+function newChatInAddress() {
+  const id = generateId();
+  history.replaceState(null, "", `?chat=${id}`);
+  return { id, isNew: true };
 }
 
 export function App() {
-  const [{ id, isNew }, setChat] = useState(chatInAddress);
+  const [{ id, isNew, notice }, setChat] = useState(chatInAddress);
+  const [toRename, setToRename] = useState(null);
+  const [toDelete, setToDelete] = useState(null);
   const list = useChats(id);
   const drawer = useRef(null);
   const title = list.chats.find((chat) => chat.id === id)?.title;
@@ -37,7 +46,18 @@ export function App() {
     drawer.current.close();
   }
 
-  const chatList = <ChatList {...list} current={id} onOpen={open} />;
+  /** If the deleted chat is open, a new one takes its place, with what the user was writing. */
+  function leave(deleted) {
+    const isOpen = chatInAddress().id === deleted;
+    deletedIds.add(deleted);
+    list.refresh();
+    if (!isOpen) return;
+    const chat = newChatInAddress();
+    drafts.set(chat.id, drafts.get(deleted));
+    setChat({ ...chat, notice: "The chat was deleted." });
+  }
+
+  const chatList = <ChatList {...list} current={id} onOpen={open} onRename={setToRename} onDelete={setToDelete} />;
   return (
     <div className="app">
       <a className="skip" href="#message">
@@ -46,6 +66,7 @@ export function App() {
       <aside>{chatList}</aside>
       <dialog
         ref={drawer}
+        className="drawer"
         aria-label="Chats"
         onClick={(event) => event.target === drawer.current && drawer.current.close()}
       >
@@ -62,8 +83,17 @@ export function App() {
           <h1 dir="auto">{title || "New chat"}</h1>
           <IconButton icon="plus" label="New chat" onClick={() => open()} />
         </header>
-        <Conversation key={id} id={id} isNew={isNew} onChange={list.refresh} />
+        <Conversation
+          key={id}
+          id={id}
+          isNew={isNew}
+          notice={notice}
+          onChange={list.refresh}
+          onDeleted={() => leave(id)}
+        />
       </main>
+      {toRename && <RenameDialog chat={toRename} onDone={list.refresh} onClose={() => setToRename(null)} />}
+      {toDelete && <DeleteDialog chat={toDelete} onDone={() => leave(toDelete.id)} onClose={() => setToDelete(null)} />}
     </div>
   );
 }

@@ -1,6 +1,7 @@
-import { Icon } from "./IconButton.jsx";
+import { useId } from "react";
+import { Icon, IconButton } from "./IconButton.jsx";
 
-export function ChatList({ chats, unread, hasMore, loadMore, current, onOpen }) {
+export function ChatList({ chats, unread, hasMore, loadMore, current, onOpen, onRename, onDelete }) {
   function follow(event, id) {
     if (event.ctrlKey || event.metaKey || event.shiftKey) return; // a new tab or window
     event.preventDefault();
@@ -26,6 +27,7 @@ export function ChatList({ chats, unread, hasMore, loadMore, current, onOpen }) 
               <span dir="auto">{title || "Untitled"}</span>
               {unread.has(id) && <span className="dot" role="img" aria-label="unread" />}
             </a>
+            <Options title={title} onRename={() => onRename({ id, title })} onDelete={() => onDelete({ id, title })} />
           </li>
         ))}
         {hasMore && (
@@ -37,5 +39,23 @@ export function ChatList({ chats, unread, hasMore, loadMore, current, onOpen }) 
         )}
       </ul>
     </nav>
+  );
+}
+
+function Options({ title, onRename, onDelete }) {
+  const menu = useId();
+  const closesMenu = { popoverTarget: menu, popoverTargetAction: "hide" };
+  return (
+    <>
+      <IconButton className="small" icon="more" label={`Options for ${title || "Untitled"}`} popoverTarget={menu} />
+      <div id={menu} className="options" popover="auto">
+        <button onClick={onRename} {...closesMenu}>
+          <Icon name="edit" /> Rename
+        </button>
+        <button className="danger" onClick={onDelete} {...closesMenu}>
+          <Icon name="trash" /> Delete
+        </button>
+      </div>
+    </>
   );
 }

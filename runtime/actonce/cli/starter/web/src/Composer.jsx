@@ -4,14 +4,22 @@ import { readPhoto } from "./photos.js";
 
 const isTouch = () => matchMedia("(pointer: coarse)").matches;
 
+/** What the user has written in each chat, and not sent yet. */
+export const drafts = new Map();
+
+/** On a phone, Enter begins a new line. */
+export function isSendKey(event) {
+  return event.key === "Enter" && !event.shiftKey && !event.nativeEvent.isComposing && !isTouch();
+}
+
 /** Not on a phone, where the keyboard would cover the answer. */
 export function focusComposer() {
   if (!isTouch()) document.getElementById("message")?.focus();
 }
 
-export function Composer({ isBusy, isLoading, onSend, onStop }) {
-  const [text, setText] = useState("");
-  const [photos, setPhotos] = useState([]);
+export function Composer({ chatId, isBusy, isLoading, onSend, onStop }) {
+  const [text, setText] = useState(drafts.get(chatId)?.text ?? "");
+  const [photos, setPhotos] = useState(drafts.get(chatId)?.photos ?? []);
   const [reading, setReading] = useState(0);
   const [problem, setProblem] = useState("");
   const field = useRef(null);
@@ -19,6 +27,7 @@ export function Composer({ isBusy, isLoading, onSend, onStop }) {
   const canSend = !isBusy && !isLoading && reading === 0 && (text.trim() !== "" || photos.length > 0);
 
   useEffect(focusComposer, []);
+  useEffect(() => void drafts.set(chatId, { text, photos }), [chatId, text, photos]);
   useLayoutEffect(() => {
     field.current.style.height = "auto";
     field.current.style.height = `${field.current.scrollHeight}px`;
@@ -26,7 +35,7 @@ export function Composer({ isBusy, isLoading, onSend, onStop }) {
 
   function send() {
     if (!canSend) return;
-    onSend(text.trim(), photos);
+    onSend({ text: text.trim(), files: photos });
     setText("");
     setPhotos([]);
     setProblem("");
@@ -35,7 +44,7 @@ export function Composer({ isBusy, isLoading, onSend, onStop }) {
   function onKeyDown(event) {
     if (event.nativeEvent.isComposing) return;
     if (event.key === "Escape" && isBusy) onStop();
-    if (event.key === "Enter" && !event.shiftKey && !isTouch()) {
+    if (isSendKey(event)) {
       event.preventDefault();
       send();
     }

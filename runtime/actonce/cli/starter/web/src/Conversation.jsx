@@ -1,70 +1,76 @@
-import { Chat, useChat } from "@ai-sdk/react";
-import { DefaultChatTransport } from "ai";
-import { useCallback, useEffect, useRef, useState, useSyncExternalStore } from "react";
+import { useCallback, useEffect, useMemo, useRef, useState, useSyncExternalStore } from "react";
 import { bot } from "./bot.js";
 import { Composer, focusComposer } from "./Composer.jsx";
-import { Message } from "./Message.jsx";
+import { Answer, UserMessage } from "./Message.jsx";
+import { useConversation } from "./useConversation.js";
 
 const SUGGESTIONS = ["What can you do?", "Buy a coffee", "Remind me in 10 seconds to stretch"];
 
-export function Conversation({ id, isNew, onChange }) {
-  const [chat] = useState(() => bot.chat({ Chat, DefaultChatTransport }, { id }));
-  useEffect(() => chat.watch(), [chat]); // loads the messages, and follows reminders and other tabs
-  const { messages, status, error, sendMessage, regenerate, stop, addToolApprovalResponse } = useChat({
-    chat,
-    experimental_throttle: 40,
-  });
+export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
+  const { chat, messages, actions, isBusy, failure, refusal } = useConversation(id);
   const isAvailable = useSyncExternalStore(bot.onAvailabilityChange, bot.isAvailable);
-  const { scroller, content, onScroll, scrollToEnd } = useScrollAtEnd();
-  useEffect(onChange, [onChange, status, messages.length]);
+  const { scroller, content, onScroll, onClick, scrollToEnd } = useScrollAtEnd();
+  useEffect(onChange, [onChange, isBusy, messages.length]);
+  useOnEmptied(messages, onDeleted);
 
   const startsEmpty = useStartsEmpty(id, isNew);
   const isLoading = messages.length === 0 && !startsEmpty;
-  const last = messages.at(-1);
-  const isBusy = status === "submitted" || status === "streaming";
-  const failure = isBusy ? undefined : (error?.message ?? last?.metadata?.error);
+  const latestOfUser = messages.findLast((message) => message.role === "user");
 
-  function send(text, files = []) {
-    sendMessage(text ? { text, files } : { files });
-    scrollToEnd();
-    focusComposer();
+  const { send, edit, regenerate, decide } = useMemo(() => {
+    const andFollow =
+      (action) =>
+      (...values) => {
+        scrollToEnd();
+        focusComposer();
+        return action(...values);
+      };
+    return Object.fromEntries(Object.entries(actions).map(([name, action]) => [name, andFollow(action)]));
+  }, [actions, scrollToEnd]);
+
+  function show(message, index) {
+    const isLast = index === messages.length - 1;
+    return message.role === "user" ? (
+      <UserMessage
+        key={message.id}
+        message={message}
+        isLatest={message === latestOfUser}
+        isBusy={isBusy}
+        onEdit={edit}
+        onSend={send}
+      />
+    ) : (
+      <Answer
+        key={message.id}
+        message={message}
+        isLast={isLast}
+        isRunning={isLast && isBusy}
+        onDecide={decide}
+        onRegenerate={regenerate}
+      />
+    );
   }
-
-  function tryAgain() {
-    if (last?.role === "user")
-      sendMessage(); // by its id, so it counts once
-    else if (last && (last.metadata?.error || error.status === undefined)) regenerate();
-    else location.reload();
-  }
-
-  const decide = useCallback(
-    (approval, approved) => {
-      addToolApprovalResponse({ id: approval, approved });
-      focusComposer();
-    },
-    [addToolApprovalResponse],
-  );
 
   return (
     <>
-      <div className="scroller" ref={scroller} onScroll={onScroll}>
+      <div className="scroller" ref={scroller} onScroll={onScroll} onClick={onClick}>
         <div className="messages" ref={content} role="log" aria-label="Messages" aria-busy={isBusy}>
           {chat.hasEarlier && (
             <button className="quiet" onClick={() => chat.loadEarlier()}>
               Earlier messages
             </button>
           )}
-          {messages.length === 0 && startsEmpty && !failure && <Welcome onChoose={send} />}
-          {messages.map((message) => (
-            <Message key={message.id} message={message} isLast={message === last} onDecide={decide} />
-          ))}
+          {messages.length === 0 && notice && <p className="notice">{notice}</p>}
+          {messages.length === 0 && startsEmpty && !failure && <Welcome onChoose={(text) => send({ text })} />}
+          {messages.map(show)}
           {(isBusy || isLoading) && !failure && <span className="working" role="img" aria-label="Working" />}
           {failure && (
             <div className="failure" role="alert">
               <p>{failure}</p>
-              <button onClick={tryAgain}>Try again</button>
+              <button onClick={actions.tryAgain}>Try again</button>
             </div>
           )}
+          {refusal && <p className="notice">{refusal}</p>}
         </div>
       </div>
       <div className="outage" role="status">
@@ -74,7 +80,7 @@ export function Conversation({ id, isNew, onChange }) {
           </p>
         )}
       </div>
-      <Composer isBusy={isBusy} isLoading={isLoading} onSend={send} onStop={stop} />
+      <Composer chatId={id} isBusy={isBusy} isLoading={isLoading} onSend={send} onStop={chat.stop} />
     </>
   );
 }
@@ -110,7 +116,16 @@ function useStartsEmpty(id, isNew) {
   return startsEmpty;
 }
 
-/** Keeps the end in view while the chat grows, unless the reader has scrolled up. */
+/** A chat that had an answer loses all its messages only when it is deleted, as in another tab. */
+function useOnEmptied(messages, onEmptied) {
+  const hadAnswer = useRef(false);
+  useEffect(() => {
+    if (hadAnswer.current && messages.length === 0) onEmptied();
+    hadAnswer.current = messages.some((message) => message.role === "assistant");
+  }, [messages, onEmptied]);
+}
+
+/** Keeps the end in view while the chat grows, unless the reader has scrolled up or has unfolded something. */
 function useScrollAtEnd() {
   const scroller = useRef(null);
   const content = useRef(null);
@@ -119,18 +134,30 @@ function useScrollAtEnd() {
 
   useEffect(() => {
     const element = scroller.current;
-    const observer = new ResizeObserver(() => follows.current && element.scrollTo(0, element.scrollHeight));
+    const observer = new ResizeObserver(() => {
+      follows.current ||= isAtEnd(element);
+      if (follows.current) element.scrollTo(0, element.scrollHeight);
+    });
     observer.observe(element);
     observer.observe(content.current);
     return () => observer.disconnect();
   }, []);
 
   function onScroll() {
-    const { scrollTop, scrollHeight, clientHeight } = scroller.current;
-    if (scrollHeight - scrollTop - clientHeight < 24) follows.current = true;
+    const { scrollTop } = scroller.current;
+    if (isAtEnd(scroller.current)) follows.current = true;
     else if (scrollTop < lastTop.current) follows.current = false;
     lastTop.current = scrollTop;
   }
 
-  return { scroller, content, onScroll, scrollToEnd: () => (follows.current = true) };
+  function onClick(event) {
+    if (event.target.closest("summary")) follows.current = false;
+  }
+
+  const scrollToEnd = useCallback(() => (follows.current = true), []);
+  return { scroller, content, onScroll, onClick, scrollToEnd };
+}
+
+function isAtEnd({ scrollTop, scrollHeight, clientHeight }) {
+  return scrollHeight - scrollTop - clientHeight < 24;
 }

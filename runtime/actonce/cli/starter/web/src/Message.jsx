@@ -1,79 +1,128 @@
-import { getToolName, isToolUIPart } from "ai";
-import { memo } from "react";
-import { Icon } from "./IconButton.jsx";
+import { isToolUIPart } from "ai";
+import { memo, useState } from "react";
+import { Approval, isApproval, questionOf, Reasoning, ToolCall } from "./Activity.jsx";
+import { CopyButton } from "./CopyButton.jsx";
+import { Editor } from "./Editor.jsx";
+import { Icon, IconButton } from "./IconButton.jsx";
 import { Markdown } from "./Markdown.jsx";
 
-export const Message = memo(function Message({ message, isLast, onDecide }) {
-  const { role, parts, metadata } = message;
-  const questions = parts.filter((part) => part.approval).map(questionOf);
+export const UserMessage = memo(function UserMessage({ message, isLatest, isBusy, onEdit, onSend }) {
+  const [draft, setDraft] = useState(null);
+  const [wasCancelled, setCancelled] = useState(false);
+  const files = message.parts.filter((part) => part.type === "file");
+  const text = textOf(message.parts);
 
-  function show(part, index) {
-    if (part.type === "file") return <Attachment key={index} file={part} />;
-    if (part.approval) return <Approval key={index} part={part} onDecide={onDecide} />;
-    if (isToolUIPart(part)) return <Note key={index}>Tool: {getToolName(part)}</Note>;
-    if (part.type !== "text") return null;
-    if (role === "assistant") return <Markdown key={index}>{without(questions, part.text)}</Markdown>;
-    return (
-      <p key={index} dir="auto">
-        {part.text}
-      </p>
-    );
+  async function save(edited) {
+    if (edited === text) return cancel();
+    setDraft(null);
+    const refusal = await onEdit(message.id, { text: edited, files });
+    if (refusal) setDraft({ text: edited, refusal });
+  }
+
+  function sendAsNew(edited) {
+    setDraft(null);
+    onSend({ text: edited, files });
+  }
+
+  function edit() {
+    setDraft({ text });
+    setCancelled(false);
+  }
+
+  function cancel() {
+    setDraft(null);
+    setCancelled(true);
   }
 
   return (
-    <article
-      className={metadata?.reminder ? `${role} reminder` : role}
-      aria-label={role === "user" ? "You" : "Assistant"}
-    >
-      {metadata?.reminder && <Icon name="bell" />}
-      {parts.map(show)}
-      {metadata?.stopped && <Note>Stopped</Note>}
-      {metadata?.error && !isLast && <Note>This answer has failed.</Note>}
+    <article className="user" aria-label="You">
+      {files.map((file, index) => (
+        <Attachment key={index} file={file} />
+      ))}
+      {draft ? (
+        <Editor
+          {...draft}
+          isLatest={isLatest}
+          isBusy={isBusy}
+          onSave={save}
+          onSendAsNew={sendAsNew}
+          onCancel={cancel}
+        />
+      ) : (
+        text && (
+          <>
+            <p className="bubble" dir="auto">
+              {text}
+            </p>
+            <div className="actions">
+              <CopyButton text={text} label="Copy message" />
+              <IconButton className="small" icon="edit" label="Edit" autoFocus={wasCancelled} onClick={edit} />
+            </div>
+          </>
+        )
+      )}
     </article>
   );
 });
 
-function Note({ children }) {
-  return <p className="note">{children}</p>;
-}
+export const Answer = memo(function Answer({ message, isLast, isRunning, onDecide, onRegenerate }) {
+  const { metadata } = message;
+  const parts = withoutQuestions(message.parts);
+  const text = textOf(parts);
+  const isAsking = parts.some((part) => part.state === "approval-requested");
+
+  function show(part, index) {
+    const isGrowing = isRunning && index === parts.length - 1;
+    if (part.type === "text") return <Markdown key={index} text={part.text} isGrowing={isGrowing} />;
+    if (part.type === "reasoning") return <Reasoning key={index} text={part.text} isGrowing={isGrowing} />;
+    if (part.type === "file") return <Attachment key={index} file={part} />;
+    if (isApproval(part)) return <Approval key={index} part={part} isRunning={isRunning} onDecide={onDecide} />;
+    if (isToolUIPart(part)) return <ToolCall key={index} part={part} isRunning={isRunning} />;
+    return null;
+  }
+
+  if (metadata?.reminder) {
+    return (
+      <article className="assistant reminder" aria-label="Assistant">
+        <Icon name="bell" />
+        {parts.map(show)}
+      </article>
+    );
+  }
+  return (
+    <article className="assistant" aria-label="Assistant">
+      {parts.map(show)}
+      {metadata?.stopped && <p className="note">Stopped</p>}
+      {metadata?.error && !isLast && <p className="note">This answer has failed.</p>}
+      {!isRunning && !isAsking && (
+        <div className="actions">
+          {text && <CopyButton text={text} label="Copy answer" />}
+          {isLast && !metadata?.error && (
+            <IconButton className="small" icon="again" label="Regenerate" onClick={onRegenerate} />
+          )}
+        </div>
+      )}
+    </article>
+  );
+});
 
 function Attachment({ file }) {
-  if (!file.url.startsWith("data:image/")) return <Note>{file.filename ?? "A file"}</Note>;
+  if (!file.url.startsWith("data:image/")) return <p className="note">{file.filename ?? "A file"}</p>;
   return <img className="photo" src={file.url} alt={file.filename ?? "A photo"} />;
 }
 
-/** The question comes from the bot's code, not from the model, and is shown as plain text. */
-function Approval({ part, onDecide }) {
-  const { id, approved } = part.approval;
-  const isOpen = part.state === "approval-requested";
-  const isVoid = part.state === "output-error";
-  return (
-    <section className={isOpen ? "approval open" : "approval"} aria-label="Approval">
-      <p dir="auto">{questionOf(part)}</p>
-      {isOpen ? (
-        <div>
-          <button className="primary" onClick={() => onDecide(id, true)}>
-            Approve
-          </button>
-          <button onClick={() => onDecide(id, false)}>Decline</button>
-        </div>
-      ) : (
-        <div className={approved && !isVoid ? "outcome yes" : "outcome"}>
-          <Icon name={approved && !isVoid ? "check" : "close"} />
-          {isVoid ? "No longer open" : approved ? "Approved" : "Declined"}
-        </div>
-      )}
-    </section>
-  );
+function textOf(parts) {
+  const texts = parts.filter((part) => part.type === "text").map((part) => part.text.trim());
+  return texts.filter(Boolean).join("\n\n");
 }
 
-function questionOf(part) {
-  return part.title ?? getToolName(part);
-}
-
-/** A question also comes as text, for pages without buttons. */
-function without(questions, text) {
-  const rest = text.replace(/Reply "yes" or "no"\. \(approval \w+\)\s*$/, "").trimEnd();
-  const question = questions.find((one) => rest.endsWith(one));
-  return question ? rest.slice(0, -question.length) : text;
+/** An approval's question also comes as text, for pages without buttons. */
+function withoutQuestions(parts) {
+  const questions = parts.filter(isApproval).map(questionOf);
+  return parts.map((part) => {
+    if (part.type !== "text") return part;
+    const rest = part.text.replace(/Reply "yes" or "no"\. \(approval \w+\)\s*$/, "").trimEnd();
+    const question = questions.find((one) => rest.endsWith(one));
+    return question ? { ...part, text: rest.slice(0, -question.length) } : part;
+  });
 }

@@ -1,3 +1,4 @@
+import "./noEval.js"; // first, before the AI SDK makes its schemas
 import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
 import { App } from "./App.jsx";

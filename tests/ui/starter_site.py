@@ -1,0 +1,48 @@
+"""The built page of `actonce init --web`, served as in production, with one replica of `starter_bot.py`."""
+
+import contextlib
+import secrets
+import shutil
+import sys
+from pathlib import Path
+
+import httpx
+from tests.processes import WAIT_S, Process, Replicas
+from tests.release.program import CURRENT
+
+from actonce.lab.processes import free_port
+
+
+class Site(Replicas):
+    def __init__(self, project, folder, history="client"):
+        secret = folder / "secret"
+        secret.touch(0o600)
+        secret.write_text(secrets.token_hex(32))
+        super().__init__(folder, ACTONCE_SECRET_FILE=str(secret), HISTORY=history)
+        self.project = project
+        self._orders = 0
+        self.url = f"http://127.0.0.1:{free_port()}"
+
+    def open(self):
+        shutil.copy(Path(__file__).with_name("starter_bot.py"), self.folder / "bot.py")
+        self.start("a")
+        replica, port = self.addresses["a"], free_port()
+        self._serve(sys.executable, "-m", "uvicorn", "app.backend:app", f"--port={port}", ACTONCE_AT=replica)
+        homes = dict.fromkeys(("XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(self.folder))
+        places = {"SITE": self.url, "REPLICAS": replica, "BACKEND": f"127.0.0.1:{port}"}
+        caddy = self._serve(shutil.which("caddy"), "run", "--config", "Caddyfile", **homes, **places)
+        caddy.until("the page", self._is_up, WAIT_S)
+
+    def take_orders(self):
+        """Count the orders since the last call."""
+        file = self.folder / "orders.jsonl"
+        before, self._orders = self._orders, len(file.read_text().splitlines()) if file.exists() else 0
+        return self._orders - before
+
+    def _serve(self, *command, **variables):
+        environment = CURRENT.environment(**self._variables, **variables)
+        return self.enter_context(Process(self.project, command=command, environment=environment))
+
+    def _is_up(self):
+        with contextlib.suppress(httpx.TransportError):
+            return httpx.get(self.url, trust_env=False, timeout=WAIT_S).is_success
