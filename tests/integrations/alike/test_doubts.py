@@ -18,6 +18,11 @@ from actonce_crdt import Note
 pytestmark = pytest.mark.slow
 each_framework = pytest.mark.parametrize("framework", FRAMEWORKS)
 CRASH = "during effect"
+IN_A_TOOL = [f"catch_all_in_a_tool, {one.__name__}" for one in FRAMEWORKS]
+
+
+def all_but_some_soak(names, some):
+    return [pytest.param(name, marks=() if name in some else pytest.mark.soak) for name in names]
 
 
 def hang():
@@ -47,7 +52,7 @@ def test_a_crash_during_a_charge_fails_the_turn_with_one_charge(name):
     assert (count, "EffectInDoubt" in outcome) == (1, True), outcome
 
 
-@pytest.mark.parametrize("name", UNNAMED)
+@pytest.mark.parametrize("name", all_but_some_soak(UNNAMED, [*IN_A_TOOL, "with_retry", "agent_as_tool", "error_hook"]))
 def test_the_retries_of_a_task_do_not_repeat_a_charge_without_an_answer(name):
     assert charged(UNNAMED[name], mishap=lose_the_answer, retries=2)[0] == 1
 
@@ -62,13 +67,6 @@ def test_a_charge_that_has_timed_out_is_not_repeated(name):
 @pytest.mark.parametrize("name", NAMED)
 def test_a_program_that_names_the_error_may_charge_again(name):
     assert charged(NAMED[name], CRASH)[:2] == (2, "Paid.")
-
-
-IN_A_TOOL = [f"catch_all_in_a_tool, {one.__name__}" for one in FRAMEWORKS]
-
-
-def all_but_some_soak(names, some):
-    return [pytest.param(name, marks=() if name in some else pytest.mark.soak) for name in names]
 
 
 @pytest.mark.parametrize("name", all_but_some_soak(UNNAMED, [*IN_A_TOOL, "ToolRetryMiddleware", "error_hook"]))
@@ -144,6 +142,69 @@ def test_a_retry_charges_again_only_if_the_operator_says_that_nothing_happened(n
         task.resolve(verdict)
         task.retry()
         assert (len(till.charges), task.state == "done") == (charges, charges == 2)
+
+
+@each_framework
+@pytest.mark.parametrize(("caught", "charges"), [(Exception, 1), (actonce.EffectInDoubt, 2)])
+def test_sync_tools_of_a_sync_handler_follow_the_rule(framework, caught, charges):
+    made = []
+
+    @effect
+    def pay(euros: int) -> str:
+        made.append(euros)
+        return "charged"
+
+    def charge(euros: int) -> str:
+        try:
+            return pay(euros)
+        except caught:
+            return AGAIN
+
+    answer = framework(insisting(), [charge])
+    with Harness(strict_agent(lambda ctx, message: asyncio.run(answer("Buy it.")), retries=0)) as bot:
+        bot.crash(at=CRASH)
+        task = bot.submit("reply", {"chat": "ada"})
+        assert (len(made), task.state) == (charges, "done" if charges == 2 else "failed")
+
+
+@each_framework
+def test_a_parallel_charge_that_has_finished_keeps_its_result(framework):
+    made = []
+
+    @effect
+    async def pay(euros: int) -> str:
+        made.append(euros)
+        await asyncio.sleep(euros)
+        return "charged"
+
+    async def charge(euros: int) -> str:
+        try:
+            result = await pay(euros)
+        except Exception:
+            return "unknown"
+        await asyncio.sleep(10)
+        return result
+
+    calls = [("charge", {"euros": 2}), ("charge", {"euros": 1})]
+    answer = framework(lambda answers: Reply(" ".join(answers)) if answers else Reply(calls=calls), [charge])
+    assert (run_turn(answer, f"{CRASH}#2")[0], sorted(made)) == ("unknown charged", [1, 2])
+
+
+@each_framework
+def test_a_task_that_an_earlier_release_has_let_charge_twice_goes_on(framework, monkeypatch):
+    build = UNNAMED[f"loop_in_a_tool, {framework.__name__}"]
+    till = Till()
+    answer = build(till)
+
+    async def reply(ctx, message):
+        return await answer(message["text"])
+
+    with Harness(strict_agent(reply, retries=0)) as bot, monkeypatch.context() as earlier_release:
+        earlier_release.setattr(FunctionEffects, "bar", lambda *_: None)
+        bot.crash(at=CRASH)
+        bot.at("after effect", earlier_release.undo)
+        bot.crash(at="after effect")
+        assert (bot.submit("reply", {"chat": "ada", "text": "Buy it."}).result(), till.charges) == ("Paid.", [40, 40])
 
 
 def test_a_plain_effect_under_a_catch_all_is_left_to_its_handler():

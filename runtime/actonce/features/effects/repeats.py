@@ -2,22 +2,21 @@
 
 An effect that a tool has left in doubt is *barred*: its task begins no effect with the same name or the same arguments.
 The bar is a note, so it outlasts the attempt. It is lifted if the code that stops the error names `EffectInDoubt`.
-Python does not report which `except` clause has matched, so that is read from the error's traceback, whose first frame
-is the last that the error has reached. Where no name is found, the bar stays.
+That code is found in the error's traceback, whose first frame is the last that the error has reached. Where no name is
+found, the bar stays.
 """
 
 from __future__ import annotations
 
 import copy
-import inspect
 import traceback
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
-from types import FrameType
 from weakref import WeakKeyDictionary
 
 from actonce.core import errors
 from actonce.core.blocks import contextmanager
+from actonce.features.effects.clauses import is_caught_as
 from actonce.features.effects.options import Effect
 from actonce.features.steps.options import Step, keyed_name
 
@@ -119,22 +118,12 @@ class RepeatGuard:
 
 
 def is_caught_by_name(error: errors.EffectInDoubt) -> bool:
-    """Whether the last function that the error has reached names its class, or has had `isinstance` test for it."""
-    if error.__traceback__ is None:
+    """Whether the last function that the error has reached catches it by its class, or had `isinstance` test that."""
+    trace = error.__traceback__
+    if trace is None:
         return False
-    return _tested_at.get(error) == _frames_passed(error) or _names_the_class(error.__traceback__.tb_frame)
+    return _tested_at.get(error) == _frames_passed(error) or is_caught_as(trace, errors.EffectInDoubt)
 
 
 def _frames_passed(error: BaseException) -> int:
     return sum(1 for _ in traceback.walk_tb(error.__traceback__))
-
-
-def _names_the_class(frame: FrameType) -> bool:
-    """Whether its code has the name, or a variable or an attribute that holds the class, alone or in a tuple."""
-    if frame.f_globals.get("__name__", "").startswith("actonce."):
-        return False
-    names = frame.f_code.co_names
-    variables = [*frame.f_locals.values(), *map(frame.f_globals.get, names)]
-    attributes = [inspect.getattr_static(value, name, None) for value in variables for name in names]
-    classes = (one for value in variables + attributes for one in (value if type(value) is tuple else [value]))
-    return "EffectInDoubt" in names or any(one is errors.EffectInDoubt for one in classes)

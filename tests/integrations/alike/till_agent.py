@@ -1,0 +1,49 @@
+"""An agent for real replicas. Its tools catch every error, and its model tries until a charge succeeds."""
+
+from functools import cache
+
+from tests.integrations.alike import frameworks
+from tests.integrations.alike.handlers import Till, catch_all_in_a_tool
+from tests.integrations.model_server import report, report_async
+
+import actonce
+from actonce.integrations.effects import effect
+
+agent = actonce.Agent("shop", replay="exact")
+
+
+@effect
+async def charge(euros: int) -> str:
+    await report_async("charge")
+    return "charged"
+
+
+@cache
+def assistant(framework):
+    till = Till()
+    till.charge = charge
+    return catch_all_in_a_tool(till, getattr(frameworks, framework))
+
+
+@agent.task("reply", conversation=lambda framework: framework, retries=0)
+async def reply(ctx, framework):
+    try:
+        return await assistant(framework)("Buy it.")
+    except actonce.EffectInDoubt:
+        return "in doubt"
+
+
+@effect
+def charge_without_an_answer():
+    report("charge")
+    raise actonce.SinkUnknown("the line went dead")
+
+
+@agent.task("in-a-worker", executor="process", retries=0)
+def in_a_worker(ctx, names_it):
+    caught = actonce.EffectInDoubt if names_it else Exception
+    for _ in range(2):
+        try:
+            charge_without_an_answer()
+        except caught:
+            continue
