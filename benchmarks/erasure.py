@@ -25,6 +25,7 @@ from actonce.storage.retention import to_stamp
 from actonce.storage.scopes import scope_of
 from actonce.storage.sqlite import quarantine
 from actonce.storage.sqlite.archive_builder import NewArchive, history_marker
+from actonce.storage.sqlite.store import NEWEST_FORMAT
 from actonce_crdt import Cell, Claim, Done, Intent, Receipt, Record, Step, Task, Turn, pack_value, place, step_key
 
 NAMES = "abc"
@@ -62,7 +63,14 @@ def write_journals(folder: Path, turns: int, tasks: int, *, agent: str = "bench"
         archive = NewArchive(rows=_rows(turns, tasks, now_s - 86_400), complete=True)
         journal = secrets.token_hex(16)
         quarantine.write_draft(
-            folder / name, agent=agent, replica=name, journal=journal, rows=rows, after={"new": True}, archive=archive
+            folder / name,
+            agent=agent,
+            replica=name,
+            journal=journal,
+            rows=rows,
+            after={"new": True},
+            archive=archive,
+            journal_format=NEWEST_FORMAT,  # or the first erasure would vacuum the file, as after an upgrade from 0.2.0
         )
         quarantine.install(folder / name)
 

@@ -124,7 +124,7 @@ async def report_deletions(http: httpx.AsyncClient, ada: Person, bob: Person) ->
         return f"{summary(times_s)} in {working.result():.0f} s"
 
     last = f"reply/{chat_key('reply', user_prefix('ada'), str(SHORT_CHATS - 1))}"
-    click.echo(f"Another user's turn: {await turns_during(asyncio.sleep(10))}")
+    click.echo(f"Another user's turn: {await turns_during(asyncio.sleep(SETTLE_S / 2))}")
     click.echo(f"The same while {SHORT_CHATS} chats are deleted and purged: {await turns_during(delete())}")
 
 
