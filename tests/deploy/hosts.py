@@ -79,7 +79,7 @@ class Guest:
     def __init__(self, host):
         self._host = host
 
-    def _request(self, method, path, body=None):
+    def request(self, method, path, body=None):
         options = {"timeout": WAIT_S, "trust_env": False, "verify": False}
         backend, replica = (f"http://{self._host.address(name)}" for name in ("backend", self._host.front))
         minted = httpx.post(f"{backend}/api/token", headers={"Cookie": f"guest={'7' * 64}"}, **options)
@@ -87,20 +87,20 @@ class Guest:
         return httpx.request(method, replica + path, json=body, headers=headers, **options).raise_for_status()
 
     def messages(self, chat):
-        return self._request("GET", f"/ai-sdk/reply/{chat}/messages").json()["messages"]
+        return self.request("GET", f"/ai-sdk/reply/{chat}/messages").json()["messages"]
 
     def text(self, chat):
         return json.dumps(self.messages(chat))
 
     def say(self, chat, text, *files):
         message = {"id": "1", "role": "user", "parts": [{"type": "text", "text": text}, *files]}
-        self._request("POST", "/ai-sdk/reply", {"id": chat, "messages": [message]})
+        self.request("POST", "/ai-sdk/reply", {"id": chat, "messages": [message]})
 
     def approve(self, chat):
         """Does not wait for the answer."""
         waiting = json.loads(self._host.actonce("tasks", "--waiting-for=signal", "--json"))
         (task,) = (one["task"] for one in waiting if chat in json.dumps(one))
-        self._request("POST", "/signal", {"task": task, "name": "approval", "value": True})
+        self.request("POST", "/signal", {"task": task, "name": "approval", "value": True})
 
     def buy(self, chat):
         self.approve(chat)
