@@ -512,6 +512,10 @@ class Queries:
         """The progress of a conversation's latest erasure; None if there was none."""
         return erasure.status(self._engine, conversation)
 
+    def is_task_erased(self, task: str) -> bool:
+        """Whether an erasure covers a known task, even if the sweep has not reached it yet."""
+        return self._engine.ledger.eraser.covers(task)
+
     # Chats
 
     def chats(self) -> Mapping[str, ChatSpec]:

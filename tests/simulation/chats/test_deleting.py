@@ -106,6 +106,32 @@ def test_a_late_repeat_of_a_message_does_not_bring_a_deleted_chat_back():
     run(scenario)
 
 
+@pytest.mark.parametrize("is_swept", [True, False])
+def test_a_tab_that_missed_the_deletion_does_not_store_the_chat_again(monkeypatch, is_swept):
+    async def scenario():
+        ada = await person(operator := await start())
+        await Page(ada, "1").say(SECRET_WORD)
+        writing, regenerating = await reopen(ada, "1"), await reopen(ada, "1")
+        with monkeypatch.context() as patch:
+            if not is_swept:
+                patch.setattr(Eraser, "sweep", lambda self: None)
+            await ada.ask("DELETE /chat/reply/1")
+            await asyncio.sleep(1)
+            for request in (lambda: writing.say("hi"), regenerating.regenerate):
+                with pytest.raises(AssertionError, match="this chat was deleted"):
+                    await request()
+        assert await chats(ada) == []
+        reloaded = await reopen(ada, "1")
+        await reloaded.say("one")
+        await reloaded.say("two")
+        assert screen(reloaded.messages)[-1].endswith("Noted: two")
+        if is_swept:
+            await until_purged(operator.lab)
+            assert holders(operator.lab, SECRET_WORD) == []
+
+    run(scenario)
+
+
 def test_an_unknown_or_deleted_chat_gets_404_and_nothing_is_stored():
     async def scenario():
         ada = await person(operator := await start())

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 
 from actonce.core.errors import KeyReused, WrongState
 from actonce.engine.status.chats import ChatTurn
@@ -17,6 +18,9 @@ from actonce.server.http.chats.dialogue import receive, resolve
 from actonce.server.http.chats.following import TurnFollower
 from actonce.server.http.chats.messages import Said, Utterance
 from actonce.server.http.chats.rewrites import answer_of_twins, refuse_if_acted
+from actonce.server.http.responses import Refused
+
+WAS_DELETED = "this chat was deleted, so the message was not stored: start a new chat"
 
 
 async def send_last_message(chat: Conversation, body: UiRequest, *, seen: str | None = None) -> TurnFollower | str:
@@ -35,6 +39,7 @@ async def send_last_message(chat: Conversation, body: UiRequest, *, seen: str | 
         answer = TurnFollower(chat, turns[-1].task)
         key = turns[-1].task.partition("/")[2]
     else:
+        await _refuse_if_deleted(chat, body, turns)
         replaces = await _replaced_turns(chat, message_id, turns, key) if is_edit or regenerates else []
         answer = await answer_of_twins(chat, turns[-1:])
         if answer is None:
@@ -46,6 +51,19 @@ async def send_last_message(chat: Conversation, body: UiRequest, *, seen: str | 
         rewrites = is_edit or regenerates or len(turns) > 1
         await keep_id(chat, answer.turn, key=key, message_id=message_id, text=message.text, rewrites=rewrites)
     return answer
+
+
+async def _refuse_if_deleted(chat: Conversation, body: UiRequest, turns: Sequence[ChatTurn]) -> None:
+    """A page that has not heard of a deletion still sends the chat's history, which a new turn would store again.
+
+    Raises:
+        Refused: 410 if the first answer of that history is erased, or the turn that it regenerates.
+    """
+    if chat.chat.manage:
+        answers = await chat.call.work_on_body(body.turns)
+        for task in (*islice(answers.values(), 1), *(turn.task for turn in turns[-1:])):
+            if chat.find_turn(task) is not None and chat.call.queries.is_task_erased(task):
+                raise Refused(410, WAS_DELETED)
 
 
 async def _replaced_turns(chat: Conversation, message_id: str, turns: Sequence[ChatTurn], key: str) -> list[str]:
