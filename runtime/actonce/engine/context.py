@@ -250,7 +250,7 @@ class Context:
     @cached_property
     def _repeat_guard(self) -> RepeatGuard:
         """The adapters put their tools and effects into its blocks."""
-        notify = self._backend.notify
+        notify: Callable[..., None] = self._backend.notify
         return RepeatGuard(bar_key=partial(notify, Calls.bar_key), bar_label=partial(notify, Calls.bar_label))
 
     def _legacy_posts(self, sink: str) -> dict[str, list[bytes]]:

@@ -108,6 +108,7 @@ class _Receipts:
         self.has_receipt = outbox.has_receipt
         self.is_answered = outbox.is_answered
         self.resolution = outbox.resolution
+        self.may_repeat = outbox.may_repeat
         self._outbox = outbox
         self._on_new = on_new
 

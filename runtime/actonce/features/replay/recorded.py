@@ -262,6 +262,10 @@ def describe_step(step: Step) -> str:
             return f"found that {label} was mistaken for another operation"
         case Note.REPEATED:
             return f"was told to repeat {label}"
+        case Note.BARRED if unpack_value(step.result):
+            return f"refuses effects that could repeat {label!r}, which is in doubt"
+        case Note.BARRED:
+            return f"allows effects like {label!r} again"
         case Note.ACCEPTED:
             return "was told to accept the differences from its records"
         case Note.VOIDED:
