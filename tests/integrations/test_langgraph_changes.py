@@ -283,3 +283,31 @@ def test_an_exact_agent_keeps_changes_to_a_part_of_the_context_that_a_global_dic
 
     with Harness(agent, strict=True) as bot:
         assert bot.submit("job").result(within="2h") == ["tea"]
+
+
+@pytest.mark.parametrize("crash", [None, "after effect", "before return"])
+def test_an_effect_returns_the_content_and_the_artifact_of_its_tool(crash):
+    """LangChain takes only a tuple from such a tool. Its MCP tools are of this kind."""
+    written = []
+
+    @tool(response_format="content_and_artifact")
+    @effect
+    async def write(path: str) -> tuple[str, dict]:
+        """Write a file."""
+        written.append(path)
+        return "written", {"bytes": 5}
+
+    graph = durable(chain(ToolNode([write])).compile())
+    agent = Agent("files")
+
+    @agent.task("write", conversation=lambda path: path)
+    async def write_file(ctx, path: str) -> list:
+        call = {"id": "1", "name": "write", "args": {"path": path}}
+        result = (await graph.ainvoke({"messages": [AIMessage("", tool_calls=[call])]}))["messages"][-1]
+        return [result.content, result.artifact]
+
+    with Harness(agent) as bot:
+        if crash:
+            bot.crash(at=crash)
+        assert bot.submit("write", "notes.md").result() == ["written", {"bytes": 5}]
+    assert written == ["notes.md"]

@@ -21,6 +21,8 @@ from actonce.integrations.langgraph.run import Run
 
 _ENVELOPE = "langgraph"
 _CHANGES = "changes"
+_IS_TUPLE = "tuple"
+"""The serializer turns a tuple into a list, which LangChain refuses as a tool's content and artifact."""
 
 
 async def perform_effect(effect: EffectCall, context: Context) -> Any:
@@ -56,10 +58,11 @@ async def _perform(effect: EffectCall, context: Context, run: Run, call: NodeCal
     if isinstance(outcome, dict) and _ENVELOPE in outcome:  # else it comes from a lookup, or from a resolved doubt
         is_interrupted, answers, kind, data = outcome[_ENVELOPE]
         call.repeat_interrupts(answers - call.answers - is_interrupted)  # those of an earlier attempt
-        outcome = run.serde.loads_typed((kind, data))
+        value = run.serde.loads_typed((kind, data))
         if is_interrupted:
             call.pause()
-            raise GraphInterrupt(tuple(outcome))
+            raise GraphInterrupt(tuple(value))
+        outcome = tuple(value) if outcome.get(_IS_TUPLE) else value
     call.finish(outcome, answers=answers)
     return outcome
 
@@ -118,8 +121,11 @@ class _Envelope:
         try:
             kind, data = run.serde.dumps_typed(value)
         except TypeError:  # the effect has happened, and a model would get this text anyway
-            kind, data = run.serde.dumps_typed(str(value))
-        packed = {_ENVELOPE: [is_interrupted, self._call.answers, kind, data]}
+            value = str(value)
+            kind, data = run.serde.dumps_typed(value)
+        packed: dict[str, Any] = {_ENVELOPE: [is_interrupted, self._call.answers, kind, data]}
+        if type(value) is tuple and not is_interrupted:
+            packed[_IS_TUPLE] = True
         return packed | {_CHANGES: changes} if (changes := self._changes()) else packed
 
     def _note_changes(self) -> bool:
