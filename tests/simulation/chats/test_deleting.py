@@ -12,6 +12,7 @@ from tests.simulation.chats.ui_pages import Page, reopen, screen
 from actonce import Agent, ConfigError
 from actonce.core.user_keys import chat_key, user_prefix
 from actonce.features.conversations.purge import Purge
+from actonce.server.http.origins import Origins
 from actonce.storage.eraser import Eraser
 from actonce.storage.ledger import Ledger
 
@@ -320,5 +321,22 @@ def test_an_operators_erasure_does_not_wait_for_the_batch_of_deleted_chats():
         await asyncio.sleep(3)
         assert (await operator.ask("GET /user-erasures/reply/ada"))["pending"] == []
         assert holders(operator.lab, SECRET_WORD) == []
+
+    run(scenario)
+
+
+def test_a_page_of_an_allowed_origin_may_delete_a_chat():
+    async def scenario():
+        ada = await person(operator := await start())
+        await answer(ada, "hi", "1")
+        operator.api_of(operator.lab.engine("a")).access.origins = Origins(["https://app.example"])
+        page = {"origin": "https://app.example", "sec-fetch-site": "cross-site"}
+        asked = page | {"access-control-request-method": "DELETE"}
+        consent = await ada.request("OPTIONS /chat/reply/1", None, asked)
+        assert "DELETE" in consent.headers["access-control-allow-methods"]
+        assert (
+            await ada.request("DELETE /chat/reply/1", None, page | {"origin": "https://other.example"})
+        ).status == 403
+        assert await ada.ask("DELETE /chat/reply/1", None, page) == {"id": "1"}
 
     run(scenario)
