@@ -140,6 +140,27 @@ def test_the_message_counts_once_if_its_replica_fails_and_the_page_repeats_it(fa
     run(scenario)
 
 
+def test_the_model_hears_of_a_purchase_that_the_majority_made_while_the_message_was_cut_off():
+    async def scenario():
+        cafe, user = await open_cafe("abc", guard="majority")
+        clicking = await asking(user, "ask buy ask")
+        await asyncio.sleep(1)
+        typing = await reopen(user)
+        user.at = "b"
+        user.lab.isolate("b")
+        with pytest.raises(AssertionError, match="try again later"):
+            await typing.say(TEA, name="tea")
+        user.at = "a"
+        await clicking.click(True)
+        user.lab.heal()
+        await asyncio.sleep(10)
+        await send_again(typing)
+        assert (cafe.bought, cafe.last["text"]) == (1, TEA)
+        assert cafe.last["messages"][1]["content"].endswith(ENDED_AFTER_ACTION)
+
+    run(scenario)
+
+
 def test_a_minority_refuses_the_message_and_the_approval_stays_open():
     async def scenario():
         _, user = await open_cafe("abc", guard="majority")

@@ -269,13 +269,15 @@ class Conversation:
             raise PayloadInvalid("this chat takes only text, and no images, audio or files")
         files_max = self.call.queries.settings().chat_files_bytes_max
         check_own_files(files, files_max)
+        stops = ""
         if self.chat.history != "client":
             history = ()
         elif history is None:
             history, turns = await self._history_in_transcript()
+            stops = self.turn_to_interrupt()
         origins = {}
         if self.chat.pass_turn_ids and turns:
-            origins = await find_origins(self.call, self.id, turns, stops=self._turn_to_interrupt())
+            origins = await find_origins(self.call, self.id, turns, stops=stops)
         said = Said("user", text, tuple(files))
         build = partial(self._build, said, history, origins, page or PageData({}, {}), owner=sender or self.id)
         message = await build(files_max=files_max)
@@ -283,14 +285,14 @@ class Conversation:
             return await build(files_max=0)  # a client keeps a refused file in its history
         return message
 
-    def _turn_to_interrupt(self) -> str:
+    def turn_to_interrupt(self) -> str:
         """Find the turn that a message would stop under `interrupt_approvals`; "" if there is none."""
         current = self.call.queries.current_chat_turn(self.id) if self.chat.interrupt_approvals else None
         return current.task if current is not None and current.approvals else ""
 
     def ahead_of_approval(self, message: Message) -> Message:
         """Make a message interrupt an open approval, if the chat opts in. Both are then one write."""
-        return replace(message, terms=replace(message.terms, interrupts=True)) if self._turn_to_interrupt() else message
+        return replace(message, terms=replace(message.terms, interrupts=True)) if self.turn_to_interrupt() else message
 
     async def _build(
         self,

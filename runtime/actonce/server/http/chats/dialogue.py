@@ -14,7 +14,7 @@ from actonce.features.chats.questions import Question, Reply
 from actonce.server.http.chats.conversation import Conversation, Message
 from actonce.server.http.chats.following import TurnFollower
 from actonce.server.http.chats.messages import RESTART_NOTICE, ReasoningText, Utterance, prompt
-from actonce.server.http.chats.rewrites import NOT_RETRIED, answer_if_rewritten
+from actonce.server.http.chats.rewrites import NOT_RETRIED, answer_if_rewritten, stop_turns
 from actonce.server.http.responses import Refused
 
 HAD_HISTORY = "-h"
@@ -29,14 +29,7 @@ async def receive(chat: Conversation, said: Utterance) -> TurnFollower | str:
     Raises:
         Refused: 409 if it is unclear whether the message is a repeat, or its question is no longer open.
     """
-    message = await chat.prepare(
-        said.message.text,
-        files=said.message.files,
-        history=said.history,
-        turns=said.turns,
-        page=said.page,
-        sender=said.sender,
-    )
+    message = await _prepare(chat, said)
     await chat.catch_up()
     verdict = said.message.verdict
     recent: list[ChatTurn] = []
@@ -59,6 +52,17 @@ async def receive(chat: Conversation, said: Utterance) -> TurnFollower | str:
     return prompt(answer, _QUESTION_IS_OPEN) if isinstance(answer, Question) else answer
 
 
+async def _prepare(chat: Conversation, said: Utterance) -> Message:
+    return await chat.prepare(
+        said.message.text,
+        files=said.message.files,
+        history=said.history,
+        turns=said.turns,
+        page=said.page,
+        sender=said.sender,
+    )
+
+
 async def send(
     chat: Conversation, said: Utterance, message: Message, *, may_queue: bool = False
 ) -> TurnFollower | str | Question:
@@ -74,6 +78,9 @@ async def send(
         passes = may_queue or message.terms.interrupts or chat.chat.interrupt_approvals
         if current is not None and current.task != task and current.approvals and not passes:
             return current.approvals[0]
+        if said.turns and (asking := chat.turn_to_interrupt()) not in ("", task):
+            await stop_turns(chat, [asking])  # the history must say whether a click elsewhere has made it act
+            message = await _prepare(chat, said)
     reminders = await _unseen_reminders(chat, said) if chat.chat.history == "client" else ""
     await chat.submit(message if may_queue else chat.ahead_of_approval(message), said.key, follows=True)
     return TurnFollower(chat, task, preface=reminders)

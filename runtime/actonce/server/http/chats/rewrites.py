@@ -68,7 +68,8 @@ async def answer_if_rewritten(chat: Conversation, said: Utterance, message: Mess
         twins = [turn for turn in recent if turn.payload is not None and same_value(turn.payload, stored)]
     answer = await answer_of_twins(chat, twins)
     if answer is None and said.replaces:
-        await _stop_replaced_turns(chat, said.replaces)
+        await stop_turns(chat, said.replaces)
+        await refuse_if_acted(chat, said.replaces)
     elif answer is None:
         await _stop_withdrawn_turn(chat, said)
     return answer
@@ -149,16 +150,15 @@ async def until_asked_or_done(chat: Conversation, turn: ChatTurn) -> None:
             await changed.wait()
 
 
-async def _stop_replaced_turns(chat: Conversation, replaced: Sequence[str]) -> None:
+async def stop_turns(chat: Conversation, tasks: Sequence[str]) -> None:
     """Cancel the unfinished ones, and wait for their outcomes: until then they may act on another replica."""
-    unfinished = [task for task in replaced if chat.turn(task).done is None]
+    unfinished = [task for task in tasks if chat.turn(task).done is None]
     if unfinished:
         async with chat.confirming():
             for task in unfinished:  # the latest first, or it would start
                 await chat.call.command(partial(chat.call.commands.cancel, task))
             for task in unfinished:
                 await chat.call.command(partial(chat.call.commands.result, task), cancellable=True)
-    await refuse_if_acted(chat, replaced)
 
 
 async def _stop_withdrawn_turn(chat: Conversation, said: Utterance) -> None:
