@@ -96,11 +96,14 @@ class Guest:
         message = {"id": "1", "role": "user", "parts": [{"type": "text", "text": text}, *files]}
         self.request("POST", "/ai-sdk/reply", {"id": chat, "messages": [message]})
 
-    def approve(self, chat):
-        """Does not wait for the answer."""
+    def asking_task(self, chat):
         waiting = json.loads(self._host.actonce("tasks", "--waiting-for=signal", "--json"))
         (task,) = (one["task"] for one in waiting if chat in json.dumps(one))
-        self.request("POST", "/signal", {"task": task, "name": "approval", "value": True})
+        return task
+
+    def approve(self, chat):
+        """Does not wait for the answer."""
+        self.request("POST", "/signal", {"task": self.asking_task(chat), "name": "approval", "value": True})
 
     def buy(self, chat):
         self.approve(chat)

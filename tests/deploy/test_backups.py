@@ -53,6 +53,7 @@ def test_chats_and_orders_return_on_a_new_host_and_nothing_runs_twice(tmp_path):
         host.actonce("pause", "--kind=reminder")
         guest.say("overdue", "Remind me in 1 second to drink")
         host.actonce("pause", "--kind=reply")
+        host.until("the pause", lambda: "unloaded it" in host.actonce("explain", guest.asking_task("approved")))
         guest.approve("approved")
         before = {chat: guest.messages(chat) for chat in CHATS}
         file = tmp_path / "old" / host.succeeds("backup.sh").strip()

@@ -602,6 +602,20 @@ async def test_every_replica_says_what_a_task_waits_for():
 
 
 @in_simulation
+async def test_a_wait_whose_signal_has_come_is_not_listed_although_its_replica_has_died():
+    desk = await Desk(settings=replace(QUICK, unload_after_s=600.0)).form()
+    task = desk.put("approve")
+    await desk.waiting(task)
+    desk.kill(next(engine.me.name for engine in desk.live() if engine.executor.has(task)))
+    for engine in desk.live():
+        engine.claims.enabled = False  # so that nobody takes it over
+    survivor = desk.live()[0]
+    assert [row["name"] for row in explain(survivor, task)["waiting_for"]] == ["approval"]
+    await desk.send(task, "yes", at=survivor.me.name)
+    assert explain(survivor, task)["waiting_for"] == []
+
+
+@in_simulation
 async def test_a_commit_shares_the_update_of_the_outcome():
     desk = await Desk(names="a").form()
     engine = desk.engine("a")

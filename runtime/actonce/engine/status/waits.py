@@ -8,19 +8,23 @@ from actonce.core.times import LATEST_S
 from actonce.engine.engine import Engine
 from actonce.engine.status.results import WaitRow
 from actonce.features.waits.service import SLEEP
+from actonce.features.waits.signals import SIGNAL
 from actonce.tasks.sleepers import DEPLOY
-from actonce.tasks.turn_passing import EARLIER_TURN, OTHER_TURNS
+from actonce.tasks.turn_passing import AWAITS_MESSAGE, EARLIER_TURN, OTHER_TURNS
 from actonce_crdt import Condition, Signal, TaskState, Waiting
 
 
 def conditions(engine: Engine, state: TaskState) -> list[Condition]:
-    """The open waits of a task. Empty once an unloaded task has woken."""
+    """The open waits of a task. Empty once an unloaded task has woken, or a signal or message for a wait has come."""
     waiting = state.current_wait
     if waiting is None or state.cancel is not None:
         return []
     sleepers = engine.claims.sleepers
     if waiting.unloaded and not sleepers.is_asleep(waiting.key, state) and not sleepers.only_waits(waiting.key, state):
         return []
+    answerable = (one for one in waiting.waits if one.source in (SIGNAL, AWAITS_MESSAGE) and not waiting.unloaded)
+    if any(sleepers.wake_check.get().is_ready(waiting.key, one) for one in answerable):
+        return []  # its replica may have died before it could note that
     return [one for one in waiting.waits if one.source != OTHER_TURNS]
 
 
