@@ -1,6 +1,7 @@
 """Each bot.py of the guide "Bring your agent", in a new project, with an agent that finds and refunds orders."""
 
 import sys
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -59,9 +60,63 @@ find_order, refund = beta_async_tool(find_order), beta_async_tool(refund)
 """,
 }
 """By its library, the rest of the agent that a team brings."""
-BOTS = {"langgraph": "durable(graph", "agents": "await run(", "pydantic_ai": "assistant.run(", "anthropic": "ask_model"}
+BOTS = {
+    "langgraph": "durable(graph",
+    "agents": "session=ConversationSession(",
+    "pydantic_ai": "assistant.run(",
+    "anthropic": "ask_model",
+}
 """By its library, a text that only that bot.py has."""
 CALLS = [("find_order", {"order": 7}, "call_1"), ("refund", {"order": 7, "euros": 40}, "call_2")]
+GUARDED_AGENT = """
+from agents import Agent, GuardrailFunctionOutput, OpenAIChatCompletionsModel, input_guardrail
+from openai import AsyncOpenAI
+
+@input_guardrail(run_in_parallel=False)
+def on_topic(run, agent, items):
+    return GuardrailFunctionOutput(None, tripwire_triggered="homework" in str(items))
+
+assistant = Agent(name="clerk", model=OpenAIChatCompletionsModel("model", AsyncOpenAI()), input_guardrails=[on_topic])
+"""
+MCP_AGENTS = {
+    "langgraph": """
+from langchain.agents import create_agent
+from langchain_core.tools import StructuredTool
+from actonce.integrations.langgraph import effect
+
+async def call_tool(**arguments):
+    return await write_file(**arguments), None
+
+# As langchain-mcp-adapters makes its tools.
+options = {"args_schema": {"type": "object", "properties": {}}, "response_format": "content_and_artifact"}
+tools = [StructuredTool(name="write_file", description="Write a file.", coroutine=call_tool, **options)]
+MARKING
+graph = create_agent("openai:model", tools)
+""",
+    "pydantic_ai": """
+from fastmcp import FastMCP
+from pydantic_ai import Agent
+from pydantic_ai.mcp import MCPToolset
+from actonce.integrations.pydantic_ai import ActonceDurability, effect
+
+MARKING
+
+server = FastMCP("files")
+server.tool(write_file)
+files = MCPToolset(server, id="files", process_tool_call=call_mcp_tool)
+durability = ActonceDurability(history=True)
+assistant = Agent("openai-chat:model", toolsets=[files], capabilities=[durability])
+""",
+}
+"""By its library, an agent with an MCP tool. The guide's code goes in place of MARKING."""
+MARKINGS = {"langgraph": "tool.coroutine", "pydantic_ai": "call_mcp_tool"}
+WRITE_FILE = """
+paths = []
+
+async def write_file(path: str) -> str:
+    paths.append(path)
+    return "written"
+"""
 
 
 def block_with(text):
@@ -167,6 +222,44 @@ def test_the_daily_limit_of_the_project_holds(port, model, library, monkeypatch)
         assert bot.now.date() == today
         bot.submit("reply", {"chat": "ada", "text": "Thanks."})
         assert len(model.requests) == 3 or bot.now.date() > today
+
+
+def test_a_message_that_a_guardrail_refuses_stays_out_of_later_turns(load, monkeypatch):
+    require("agents")
+    head, _, _ = block_with(BOTS["agents"]).partition("    result = ")
+    body = textwrap.indent(block_with("pop_item"), "    ")
+    Path("app/mine.py").write_text(GUARDED_AGENT)
+    Path("app/bot.py").write_text("from agents import InputGuardrailTripwireTriggered\n" + head + body)
+
+    with ModelServer(lambda request: say(f"{len(request['messages'])} read")) as server:
+        for name, value in server.environment().items():
+            monkeypatch.setenv(name, value)
+        with Harness(load("app.bot").agent, strict=True) as bot:
+            texts = ["Hello.", "Do my homework.", "Thanks."]
+            answers = [bot.submit("reply", {"chat": "ada", "text": text}).result() for text in texts]
+    assert answers == ["1 read", "I cannot help with that.", "3 read"]
+
+
+@pytest.mark.parametrize("library", MCP_AGENTS)
+def test_a_marked_mcp_tool_answers_and_is_not_repeated_after_a_crash(load, monkeypatch, library):
+    require(library)
+    mine = MCP_AGENTS[library].replace("MARKING", block_with(MARKINGS[library]))
+    Path("app/mine.py").write_text(WRITE_FILE + mine)
+    Path("app/bot.py").write_text(block_with(BOTS[library]))
+
+    def script(request):
+        last = request["messages"][-1]
+        return say(last["content"]) if last["role"] == "tool" else call_tools(("write_file", {"path": last["content"]}))
+
+    with ModelServer(script) as server:
+        for name, value in server.environment().items():
+            monkeypatch.setenv(name, value)
+        with Harness(load("app.bot").agent) as bot:
+            assert bot.submit("reply", {"chat": "ada", "text": "a.md"}).result() == "written"
+            bot.crash(at="during effect")
+            with pytest.raises(TaskFailed, match="EffectInDoubt"):
+                bot.submit("reply", {"chat": "ada", "text": "b.md"}).result()
+    assert sys.modules["app.mine"].paths == ["a.md", "b.md"]
 
 
 def test_the_recipe_asks_again_after_a_cut_stream(port, model):
