@@ -4,6 +4,8 @@ import asyncio
 import json
 import os
 
+import httpx
+
 from actonce import Agent, Context, FileSink
 
 CODE = 'def area(radius: float) -> float:\n    """Of a circle."""\n    return 3.14159 * radius**2  # in $a$ units'
@@ -112,15 +114,16 @@ async def reply(ctx: Context, message: dict) -> str:
         return "One coffee is ordered."
     if text.startswith("say "):
         return text.removeprefix("say ")
-    if text.startswith("stream "):
-        return await ctx.step("stream", stream, ctx, int(text.removeprefix("stream ")))
+    if text == "endless":
+        await ctx.step("stream", stream, ctx)
     zone = message["page"]["body"].get("timeZone")
     return f"{text}: message {len(message.get('messages', ()))} from {zone}, answer {await ctx.uuid()}"
 
 
-async def stream(ctx: Context, lessons: int) -> str:
-    answer = "\n\n".join([LESSON] * lessons)
-    for start in range(0, len(answer), 8):
-        ctx.emit(answer[start : start + 8])
-        await asyncio.sleep(0.01)
-    return answer
+async def stream(ctx: Context) -> None:
+    """Write ten lessons, and ten more when the test lets it go on. It never ends."""
+    ctx.emit(f"{LESSON}\n\n" * 10)
+    async with httpx.AsyncClient(trust_env=False, timeout=None) as client:
+        await client.post(f"{os.environ['CALLS_URL']}/more", json={})
+    ctx.emit(f"{LESSON}\n\n" * 10)
+    await asyncio.Event().wait()

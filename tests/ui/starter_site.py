@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import httpx
+from tests.integrations.model_server import ModelServer
 from tests.processes import WAIT_S, Process, Replicas
 from tests.release.program import CURRENT
 
@@ -25,6 +26,8 @@ class Site(Replicas):
 
     def open(self):
         shutil.copy(Path(__file__).with_name("starter_bot.py"), self.folder / "bot.py")
+        self.calls = self.enter_context(ModelServer(script=None))
+        self._variables |= self.calls.environment()
         self.start("a")
         replica, port = self.addresses["a"], free_port()
         self._serve(sys.executable, "-m", "uvicorn", "app.backend:app", f"--port={port}", ACTONCE_AT=replica)

@@ -272,10 +272,12 @@ def test_edit_and_regenerate_never_repeat_a_purchase_and_lose_no_text(user, site
         assert site.take_orders() == 1
 
     shown = user.texts()
+    page.set_viewport_size(PHONE["viewport"])
     for index in (2, 0):  # the purchase, and a message before it
         user.edit(index, "unasked, once more")
         expect(page.locator(".editor")).to_contain_text("This message cannot be changed")
         expect(user.editor).to_have_value("unasked, once more")
+        expect(user.editor).to_be_in_viewport()
         page.keyboard.press("Escape")
         expect(page.locator("article")).to_have_text(shown)
 
@@ -323,29 +325,31 @@ def test_an_approval_shows_its_arguments_and_a_message_closes_it(user, site, pag
     assert (site.take_orders(), page.problems) == (0, [])
 
 
-def test_a_long_answer_streams_whole_code_blocks_and_lets_the_reader_scroll_up(user, page, expect):
-    user.send("stream 500", waits=False)
+def test_a_long_answer_streams_whole_code_blocks_and_lets_the_reader_scroll_up(user, site, page, expect):
+    held = site.calls.hold("more")
+    user.send("endless", waits=False)
     blocks = user.answers.locator("pre")
-    expect(blocks.nth(8)).to_be_attached()  # in the third piece
-    assert blocks.all_text_contents()[:8] == [CODE] * 8
+    expect(blocks).to_have_text([CODE] * 10)
+    expect(user.answers.locator(".katex")).to_have_count(20)
     expect(page.locator(".working")).to_be_in_viewport()
     page.locator(".scroller").hover()
     page.mouse.wheel(0, -100_000)
     expect(user.messages).to_be_in_viewport()
-    expect(blocks.nth(blocks.count() + 1)).to_be_attached()
+    held.release()
+    expect(blocks).to_have_count(20)
     expect(user.messages).to_be_in_viewport()
     user.use("Stop")
     expect(user.answers).to_contain_text("Stopped")
     user.use("Regenerate")
     expect(user.answers.get_by_text("Stopped")).to_have_count(0)
-    expect(blocks.first).to_be_attached()
+    expect(blocks).to_have_count(20)
     user.use("Stop")
     expect(user.answers).to_contain_text("Stopped")
     expect(page.locator(".notice")).to_have_count(0)
     assert page.problems == []
 
 
-@pytest.mark.parametrize("last", ["Buy a coffee", "stream 500"])
+@pytest.mark.parametrize("last", ["Buy a coffee", "endless"])
 def test_a_chat_that_another_tab_deletes_gives_way_to_a_new_one(user, page, expect, last):
     user.send("kept")
     user.use("New chat")

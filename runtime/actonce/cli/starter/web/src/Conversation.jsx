@@ -9,7 +9,7 @@ const SUGGESTIONS = ["What can you do?", "Buy a coffee", "Remind me in 10 second
 export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
   const { chat, messages, actions, isBusy, failure, refusal } = useConversation(id);
   const isAvailable = useSyncExternalStore(bot.onAvailabilityChange, bot.isAvailable);
-  const { scroller, content, onScroll, onClick, scrollToEnd } = useScrollAtEnd();
+  const { scroller, content, onScroll, onUse, scrollToEnd } = useScrollAtEnd();
   useEffect(onChange, [onChange, isBusy, messages.length]);
   useOnEmptied(messages, onDeleted);
 
@@ -53,7 +53,7 @@ export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
 
   return (
     <>
-      <div className="scroller" ref={scroller} onScroll={onScroll} onClick={onClick}>
+      <div className="scroller" ref={scroller} onScroll={onScroll} onClick={onUse} onFocus={onUse}>
         <div className="messages" ref={content} role="log" aria-label="Messages" aria-busy={isBusy}>
           {chat.hasEarlier && (
             <button className="quiet" onClick={() => chat.loadEarlier()}>
@@ -125,7 +125,7 @@ function useOnEmptied(messages, onEmptied) {
   }, [messages, onEmptied]);
 }
 
-/** Keeps the end in view while the chat grows, unless the reader has scrolled up or has unfolded something. */
+/** Keeps the end in view while the chat grows, unless the reader has scrolled up, unfolds something or edits a message. */
 function useScrollAtEnd() {
   const scroller = useRef(null);
   const content = useRef(null);
@@ -150,12 +150,12 @@ function useScrollAtEnd() {
     lastTop.current = scrollTop;
   }
 
-  function onClick(event) {
-    if (event.target.closest("summary")) follows.current = false;
+  function onUse(event) {
+    if (event.target.closest("summary, textarea")) follows.current = false;
   }
 
   const scrollToEnd = useCallback(() => (follows.current = true), []);
-  return { scroller, content, onScroll, onClick, scrollToEnd };
+  return { scroller, content, onScroll, onUse, scrollToEnd };
 }
 
 function isAtEnd({ scrollTop, scrollHeight, clientHeight }) {
