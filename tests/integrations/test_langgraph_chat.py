@@ -87,7 +87,7 @@ def test_a_text_is_the_question(is_sync):
 
 def test_any_other_value_is_the_arguments_and_a_reason_is_no_yes():
     value = {"question": "Refund?", "euros": 40}
-    card = {"name": "review", "arguments": json.dumps(value), "question": "Refund?"}
+    card = {"name": "review", "arguments": json.dumps({"euros": 40}), "question": "Refund?"}
     assert answer(asking(value), "too much") == (card, ["false"])
 
 

@@ -247,6 +247,10 @@ class Context:
         """
         return self._backend.call(Calls.patched, name)
 
+    @property
+    def _is_exact(self) -> bool:
+        return self._run.spec.is_exact
+
     @cached_property
     def _repeat_guard(self) -> RepeatGuard:
         """The adapters put their tools and effects into its blocks."""
@@ -697,6 +701,10 @@ class SyncContext:
     def patched(self, name: str) -> bool:
         """As `Context.patched`."""
         return self._context.patched(name)
+
+    @property
+    def _is_exact(self) -> bool:
+        return self._context._is_exact
 
     @property
     def _repeat_guard(self) -> RepeatGuard:

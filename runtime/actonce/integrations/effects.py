@@ -16,6 +16,7 @@ import anyio.lowlevel
 
 from actonce import ConfigError, Context, Effect, SyncContext, current_context
 from actonce.integrations.handler_loop import run_async, run_blocking
+from actonce.integrations.lost_answers import doubting
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 OnDoubt = Literal["raise", "ask", "resend", "skip"]
@@ -145,7 +146,8 @@ def effect(
     `Context.effect`, and can read `actonce.idempotency_key()`. Outside a task, the function is simply called.
 
     Once a call is in doubt, its task begins no effect with the same name or the same arguments, unless the code that
-    catches the error names `EffectInDoubt`. So no retry, fallback or model acts twice.
+    catches the error names `EffectInDoubt`. So no retry, fallback or model acts twice. In an exact agent, a call is
+    also in doubt if the function raises an error that comes from a timeout or a reset connection.
 
     Args:
         name: the effect's name. It defaults to the function's.
@@ -196,24 +198,31 @@ class _Marked:
         context = current_context()
         if context is None:
             return self.function(*args, **kwargs)
+        function = self._function_in(context)
         if performer := _performer.get():
-            return run_blocking(functools.partial(performer, self._describe(self.function, args, kwargs)))
+            return run_blocking(functools.partial(performer, self._describe(function, args, kwargs)))
         options = self._next_options()
         with context._repeat_guard.effect(options):
             if isinstance(context, SyncContext):
-                return make_effect(context, options, self.function, args, kwargs)
-            return run_blocking(lambda ctx: make_effect(ctx, options, self.function, args, kwargs))
+                return make_effect(context, options, function, args, kwargs)
+            return run_blocking(lambda ctx: make_effect(ctx, options, function, args, kwargs))
 
     async def call_async(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         context = current_context()
         if context is None:
             return await self.function(*args, **kwargs)
-        function = self.function if isinstance(context, Context) else _bound_to_this_loop(self.function)
+        function = self._function_in(context)
+        if not isinstance(context, Context):
+            function = _bound_to_this_loop(function)
         if performer := _performer.get():
             return await run_async(functools.partial(performer, self._describe(function, args, kwargs)))
         options = self._next_options()
         with context._repeat_guard.effect(options):
             return await run_async(lambda ctx: make_effect(ctx, options, function, args, kwargs))
+
+    def _function_in(self, context: Context | SyncContext) -> Callable[..., Any]:
+        """Released programs retry after a timeout, so only an exact agent takes that for a doubt."""
+        return doubting(self.function) if context._is_exact else self.function
 
     def _describe(self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> EffectCall:
         return EffectCall(name=self.name, options=self.options, function=function, args=args, kwargs=kwargs)

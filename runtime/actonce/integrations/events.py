@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from actonce import ConfigError, current_context, mask_url_keys
+from actonce import ConfigError, EffectInDoubt, current_context, mask_url_keys
 
 TEXT_CHARS_MAX = 60_000
 """Keeps an event below its limit of 256 KiB, at four bytes a character."""
@@ -44,6 +44,11 @@ def tool_result_event(call_id: str | None, name: str | None, result: object = No
     if failed:
         return event | {"failed": True} | bounded("result", result and mask_url_keys(str(result)))
     return event | bounded("result", result)
+
+
+def is_in_doubt(error: BaseException) -> bool:
+    """Whether the tool that has raised this may have acted. Its call gets no result, since it may not have failed."""
+    return issubclass(type(error), EffectInDoubt)  # `isinstance` would count as a program's choice to go on
 
 
 def approval_event(signal: str, call_id: str | None, name: str | None, arguments: object) -> Event:

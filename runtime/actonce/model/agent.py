@@ -559,6 +559,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
             pass_file_urls: whether "messages" has the address of a file, such as a PDF, as its `file_data`, for a
                 provider that fetches it. By default a line of text names the address.
             manage: whether a user token, or a backend on a user's behalf, may rename and delete that user's chats.
+                Deleting a chat erases it.
             show_reasoning: whether users see the events ``{"type": "reasoning", "text": delta}``.
             pass_turn_ids: whether each earlier answer in "messages" has its task id as "turn", and a "state" if it has
                 failed or was stopped. Keep memory under those ids, since users may then regenerate in spite of it.
@@ -566,7 +567,6 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 The user can set both to anything.
             interrupt_approvals: whether a message during an approval stops the asking turn, and becomes the next one.
                 By default it is not passed on. A plain yes or no still answers the approval.
-                Deleting a chat erases it.
         """
         check_name("a kind of task", kind)
         if kind in self.chats:

@@ -1,7 +1,9 @@
 """No framework, model or catch-all repeats an effect in doubt, unless the program names `EffectInDoubt`."""
 
 import asyncio
+import socket
 
+import httpx
 import pytest
 from tests.integrations.alike.frameworks import FRAMEWORKS, Reply, run_turn, strict_agent
 from tests.integrations.alike.handlers import AGAIN, NAMED, TIMEOUTS, UNNAMED, Till, insisting
@@ -111,6 +113,55 @@ def test_a_charge_that_has_failed_may_be_tried_again(framework, error):
         raise error
 
     assert charged(UNNAMED[f"catch_all_in_a_tool, {framework.__name__}"], mishap=fail)[:2] == (2, "Paid.")
+
+
+def post_to_a_silent_server():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        httpx.post(f"http://127.0.0.1:{server.getsockname()[1]}", timeout=httpx.Timeout(60, read=0.01), trust_env=False)
+
+
+async def time_out():
+    post_to_a_silent_server()
+
+
+@pytest.mark.parametrize("name", [*IN_A_TOOL, "ToolRetryMiddleware", "failure_function", "error_hook"])
+def test_a_charge_whose_request_has_timed_out_is_not_repeated(name):
+    count, outcome, _ = charged(UNNAMED[name], mishap=time_out, retries=1)
+    assert (count, "EffectInDoubt" in outcome) == (1, True), outcome
+
+
+def test_a_lenient_agent_retries_a_request_that_has_timed_out():
+    till = Till(time_out)
+    answer = UNNAMED["ToolRetryMiddleware"](till)
+    agent = actonce.Agent("shop")
+
+    @agent.task("reply", conversation=lambda text: "ada")
+    async def reply(ctx, text):
+        return await answer(text)
+
+    with Harness(agent) as bot:
+        assert (bot.submit("reply", "Buy it.").result(within="1h"), till.charges) == ("Paid.", [40, 40])
+
+
+@each_framework
+def test_a_tool_that_says_that_its_timeout_has_sent_nothing_is_called_again(framework):
+    async def fail_to_connect():
+        raise actonce.SinkRefused("no connection") from TimeoutError()
+
+    assert charged(UNNAMED[f"catch_all_in_a_tool, {framework.__name__}"], mishap=fail_to_connect)[:2] == (2, "Paid.")
+
+
+@each_framework
+def test_a_charge_in_doubt_is_not_shown_as_failed(framework):
+    answer = framework(insisting(), [Till(lose_the_answer).charge], stream=True)
+
+    async def reply(ctx, message):
+        return await answer(message["text"])
+
+    with Harness(strict_agent(reply, retries=0)) as bot:
+        task = bot.submit("reply", {"chat": "ada", "text": "Buy it."})
+        assert task.state == "failed"
+        assert [event["type"] for event in task.events() if event["type"].startswith("tool_")] == ["tool_call"]
 
 
 @pytest.mark.parametrize("name", IN_A_TOOL)

@@ -111,8 +111,10 @@ def _plain_card(interrupt: Interrupt[Any], asker: Card) -> Card:
         )
     if isinstance(value, str):
         return replace(asker, question=value)
-    question = value.get("question") if isinstance(value, dict) else None
-    return replace(asker, arguments=value, question=question)
+    if isinstance(value, dict) and isinstance(value.get("question"), str):
+        rest = {name: one for name, one in value.items() if name != "question"}
+        return replace(asker, arguments=rest, question=value["question"])
+    return replace(asker, arguments=value)
 
 
 def inbox_response(request: dict[str, Any], answer: Any) -> dict[str, Any] | None:

@@ -10,7 +10,7 @@ from langchain_core.messages import ToolMessage
 from langgraph.errors import GraphInterrupt, ParentCommand
 from langgraph.types import Command
 
-from actonce.integrations.events import Event, tool_call_event, tool_result_event
+from actonce.integrations.events import Event, is_in_doubt, tool_call_event, tool_result_event
 from actonce.integrations.langgraph.breakpoints import open_calls, take_call_id
 from actonce.integrations.langgraph.callbacks import NAMESPACE
 from actonce.integrations.langgraph.calls import enclosing_calls
@@ -92,10 +92,10 @@ class ToolEvents(BaseCallbackHandler):
             self._end(run_id, output, failed=False)
 
     def on_tool_error(self, error: BaseException, *, run_id: UUID, **options: Any) -> None:
-        """An interrupt leaves the call open, and a handoff to the parent graph is no failure."""
+        """An interrupt or a doubt leaves the call open, and a handoff to the parent graph is no failure."""
         if isinstance(error, ParentCommand):
             self.on_tool_end(error.args[0], run_id=run_id)
-        elif not isinstance(error, GraphInterrupt):
+        elif not isinstance(error, GraphInterrupt) and not is_in_doubt(error):
             self._end(run_id, str(error) or type(error).__name__, failed=True)
 
     def _end(self, run_id: UUID, result: Any, *, failed: bool) -> None:

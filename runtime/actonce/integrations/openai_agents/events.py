@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from actonce.integrations.events import emit, tool_call_event, tool_result_event
+from actonce.integrations.events import emit, is_in_doubt, tool_call_event, tool_result_event
 from actonce.integrations.openai_agents.scopes import Scope, current_scope
 from actonce.integrations.openai_agents.stream_records import TEXT_DELTA
 
@@ -49,6 +49,8 @@ class DefaultEvents:
         """Emit the results that the SDK leaves out when an error ends its run."""
         for call_id in self._open_calls:
             failed = call_id not in scope.keys.succeeded
+            if failed and is_in_doubt(error):
+                continue
             emit(tool_result_event(call_id, None, str(error) if failed and self._has_details else None, failed=failed))
 
 

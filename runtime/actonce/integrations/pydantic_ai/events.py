@@ -21,7 +21,7 @@ from pydantic_ai import (
     ToolReturnPart,
 )
 
-from actonce.integrations.events import approval_event, bounded, emit, tool_call_event, tool_result_event
+from actonce.integrations.events import approval_event, bounded, emit, is_in_doubt, tool_call_event, tool_result_event
 
 EventHandler = Callable[[RunContext[Any], AsyncIterable[AgentStreamEvent]], Awaitable[None]]
 
@@ -76,7 +76,7 @@ def emit_tool_error(call: ToolCallPart, error: Exception, *, has_details: bool) 
     """A tool has raised. That is no failure if the call goes on later, or a hook has given its result."""
     if isinstance(error, SkipToolExecution):
         emit_tool_result(call, error.result, has_details=has_details)
-    elif not isinstance(error, ApprovalRequired | CallDeferred):
+    elif not isinstance(error, ApprovalRequired | CallDeferred) and not is_in_doubt(error):
         emit(tool_result_event(call.tool_call_id, call.tool_name, str(error) if has_details else None, failed=True))
 
 
