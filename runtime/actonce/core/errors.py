@@ -56,8 +56,9 @@ have their own roots, `actonce_crdt.CrdtError` and `actonce_transports.Transport
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import TypeVar
 
+from actonce.core import instance_checks
 from actonce.core.durations import Duration, read_seconds
 from actonce.core.url_keys import mask_url_keys
 
@@ -207,17 +208,7 @@ class ScheduleInvalid(NonRetryable):
     """A schedule was refused, for an argument or a limit. Nothing changed, and the message says how to correct it."""
 
 
-class _ReportsIsinstance(type):
-    """Tells an error that a program has tested for its class: see `features/effects/repeats.py`."""
-
-    def __instancecheck__(cls, instance: Any) -> bool:
-        is_instance = super().__instancecheck__(instance)
-        if is_instance:
-            instance._on_isinstance()
-        return is_instance
-
-
-class EffectInDoubt(ActonceError, metaclass=_ReportsIsinstance):
+class EffectInDoubt(ActonceError, metaclass=instance_checks.ReportsIsinstance):
     """The function of `ctx.effect` may or may not have acted, and is not called again. `key` names the effect."""
 
     def __init__(self, reason: str, key: str = "") -> None:
