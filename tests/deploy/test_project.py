@@ -13,7 +13,7 @@ import subprocess
 import httpx
 import pytest
 from tests.processes import WAIT_S
-from tests.ui.conftest import expect, page  # noqa: F401
+from tests.ui.conftest import context_options, expect, page  # noqa: F401
 
 from . import origins
 from .image import Image
