@@ -12,6 +12,7 @@ from tests.runtime.harness import Lab
 
 from actonce.core.errors import GateClosed, QuotaTimeout
 from actonce.engine.context import Context, SyncContext
+from actonce.engine.engine import Engine
 from actonce.engine.services import HandlerServices
 from actonce.features.quotas.api import Spending
 from actonce.lab.sim.cluster import Cluster
@@ -59,6 +60,14 @@ def long_days(monkeypatch: pytest.MonkeyPatch) -> None:
     began = 1_700_000_000
     monkeypatch.setattr(Resource, "period", lambda self, wall_s: int((wall_s - began) // 1000) + 100)
     monkeypatch.setattr(Resource, "period_ends", lambda self, wall_s: ((wall_s - began) // 1000 + 1) * 1000 + began)
+
+
+async def form_later_in_the_day(lab: Lab, at_s: float = 300.0) -> Engine:
+    """Form the mesh by this second of the day. No rights of a budget move in the first two minutes."""
+    await anyio.sleep(at_s - 5.0)  # costs nothing while no replica runs
+    engine = await lab.form()
+    await anyio.sleep(5.0)  # the replicas divide the budget
+    return engine
 
 
 @dataclass

@@ -8,7 +8,7 @@ from typing import Any
 import anyio
 import pytest
 from tests.runtime.harness import Lab, run
-from tests.simulation.quotas.quota_work import Work, long_days, quick
+from tests.simulation.quotas.quota_work import Work, form_later_in_the_day, long_days, quick
 
 from actonce.core.journal import UPDATE, Recovered
 from actonce.engine.context import Context
@@ -136,9 +136,8 @@ def test_a_budget_survives_restarts_and_raises_alarms(monkeypatch: pytest.Monkey
 
     async def scenario() -> None:
         lab = Lab(work.agent, "ab")
-        await lab.form()
+        await form_later_in_the_day(lab, 950.0)
         work.do = do
-        await anyio.sleep(300.0)  # rights of a budget do not move just after its renewal
         assert (await lab.outcome("do", 80, "one"))[0]
         notes = [text for engine in lab.live() for _, text in engine.notes if "budget" in text]
         assert notes == []
@@ -178,9 +177,8 @@ def test_what_a_replica_spent_before_it_left_stays_spent(monkeypatch: pytest.Mon
 
     async def scenario() -> None:
         lab = Lab(work.agent, "ab")
-        await lab.form()
+        await form_later_in_the_day(lab)
         work.do = do
-        await anyio.sleep(300.0)
         numbers = iter(range(100))
         while not lab.engine("b").quotas.pools["llm"].permit_pools[0].busy_total:
             assert (await lab.outcome("do", 10, f"k{next(numbers)}", "b"))[0]

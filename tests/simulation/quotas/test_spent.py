@@ -8,7 +8,7 @@ from typing import Any
 import anyio
 import pytest
 from tests.runtime.harness import Lab, run
-from tests.simulation.quotas.quota_work import Work, long_days, permits, spending
+from tests.simulation.quotas.quota_work import Work, form_later_in_the_day, long_days, permits, spending
 
 from actonce.core.errors import QuotaTimeout
 from actonce.core.limit_headers import LimitNotice
@@ -21,10 +21,9 @@ from actonce.tasks.poison import WAITED_LONG_S
 
 
 async def lab_of(cents: int) -> Lab:
-    """Two replicas that share a budget, later than it was renewed: just then no rights of it move."""
+    """Two replicas that share a budget."""
     lab = Lab(Work(cents=(cents, "day")).agent, "ab")
-    await lab.form()
-    await anyio.sleep(300.0)
+    await form_later_in_the_day(lab)
     return lab
 
 
@@ -98,7 +97,7 @@ def test_a_new_day_opens_no_more_of_a_budget_than_is_waited_for(monkeypatch: pyt
 
     async def scenario() -> None:
         lab = Lab(Work(limit=2, per=15.0, cents=(200, "day")).agent)
-        await lab.form()
+        await form_later_in_the_day(lab, 900.0)
         await spend(lab, "a", 80, times=2)
         await anyio.sleep(995.0 - lab.loop.time())
         await spend(lab, "a", 1, times=3)
@@ -119,8 +118,7 @@ def test_a_replica_that_is_ended_as_it_should_be_costs_nothing_of_a_budget(
 
     async def scenario() -> None:
         lab = Lab(Work(cents=(1000, "day")).agent, names)
-        await lab.form()
-        await anyio.sleep(300.0)
+        await form_later_in_the_day(lab)
         for _ in range(3):
             await spend(lab, "a", 1)
             await lab.leave("a")
@@ -143,8 +141,7 @@ def test_what_calls_wait_for_while_their_replica_ends_is_not_spent(monkeypatch: 
 
     async def scenario() -> None:
         lab = Lab(work.agent, "ab")
-        engine = await lab.form()
-        await anyio.sleep(300.0)
+        engine = await form_later_in_the_day(lab)
         work.do = do
         engine.quotas.cooling.record_notice("llm", "", LimitNotice(300.0, refused=False))
         await anyio.sleep(1.0)
@@ -250,7 +247,7 @@ def test_tasks_that_wait_for_the_next_day_leave_room_for_others(monkeypatch: pyt
 
     async def scenario() -> None:
         lab = Lab(work.agent, "ab", replace(LAN, slots=2))
-        await lab.form()
+        await form_later_in_the_day(lab, 900.0 - WAITED_LONG_S)
         work.do = spend_a_cent
         for number in range(30):
             lab.put("do", key=f"{number}")
