@@ -23,6 +23,7 @@ from actonce.core.errors import (
 )
 from actonce.core.hooks import current_hooks
 from actonce.core.logs import LogScope, revive_loggers
+from actonce.core.outage_errors import outage_wait_s
 from actonce.core.values.refused_payloads import refusal_in
 from actonce.core.values.typed import unpack_typed
 from actonce.engine.calling import ReplayAttempt, call_handler, exc_info, trace
@@ -42,6 +43,7 @@ from actonce.features.steps.diagnostics import TRACEBACK_ATTEMPTS_MAX, traceback
 from actonce.features.steps.errors import is_non_retryable, related
 from actonce.features.telemetry.api import ObservedAttempt
 from actonce.model.errands import ERRAND
+from actonce.model.outages import Outage
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
 from actonce.model.writes import Put
@@ -114,6 +116,8 @@ def _finish(services: HandlerServices, run: Run, how: Finished, until: float) ->
         elif services.world.now() < until:
             services.world.call_later(services.settings.tick_s, lambda: _finish(services, run, how, until))
             return
+    if how.outage is None:
+        services.steps.write_held_notes(run)
     if how.result is None and not how.again:
         if not how.has_diverged:  # the history must still fit the code that wrote it
             services.steps.release_tentative(run)
@@ -137,7 +141,7 @@ def _log_failure(scope: LogScope, how: Finished) -> None:
 
 
 def _keep_traceback(services: HandlerServices, run: Run, how: Finished) -> None:
-    is_wanted = how.traceback and (run.attempt <= TRACEBACK_ATTEMPTS_MAX or how.ends(run))
+    is_wanted = how.traceback and (run.attempt - run.outage_attempts <= TRACEBACK_ATTEMPTS_MAX or how.ends(run))
     if is_wanted and services.for_steps.keeps_tracebacks and services.values.blobs.keeps_notes:
         services.steps.write_note(run, Note.TRACEBACK, str(run.attempt), pack_value(how.traceback))
 
@@ -182,8 +186,8 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
         return _failed(error, _describe(run, error), final=True, timed_out=True)
     except TimeoutError as error:
         late = scope.cancelled_caught
-        text = f"timed out after {run.spec.timeout_s:g} s" if late else _describe(run, error)
-        return _failed(error, text, timed_out=True)
+        how = _failed(error, f"timed out after {run.spec.timeout_s:g} s") if late else _raised(services, run, error)
+        return replace(how, timed_out=True)
     except no_failures:
         raise
     except ReplayAttempt:
@@ -191,7 +195,23 @@ async def _attempt(services: HandlerServices, run: Run) -> Finished:
     except BaseException as error:  # sys.exit() must not end one replica after the other; and Rust code may panic
         if run.missing_blob is not None or run.gives_way:
             return READ_AGAIN
-        return _failed(error, _describe(run, error), final=is_non_retryable(error))
+        return _raised(services, run, error, final=is_non_retryable(error))
+
+
+def _raised(services: HandlerServices, run: Run, error: BaseException, *, final: bool = False) -> Finished:
+    """How an attempt ends with this error of its handler, which may mean an outage to wait out."""
+    wall_s = services.world.wall()
+    limit_s = run.spec.retry_for_s
+    if final or limit_s is None or (asked_s := outage_wait_s(error, wall_s)) is None:
+        return _failed(error, _describe(run, error), final=final)
+    since_s = wall_s if run.outage is None else run.outage.since_s
+    outage = Outage(since_s=since_s, until_s=since_s + limit_s, step=run.failed_step, wait_s=asked_s)
+    if outage.is_too_long(wall_s):
+        return _failed(error, f"{_describe(run, error)} (the outage outlasts retry_for)", final=True)
+    if run.outage is None:
+        return replace(_failed(error, _describe(run, error)), outage=outage)
+    log.info("task %s, attempt %d: the outage goes on: %s", run.task, run.attempt, told(error))
+    return Finished(None, told(error), outage=outage, exception=error)
 
 
 def _failed(error: BaseException, text: str, *, final: bool = False, timed_out: bool = False) -> Finished:

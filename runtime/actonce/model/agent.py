@@ -51,6 +51,7 @@ class TaskOptions(TypedDict):
     """The options that tasks and schedules share: see `Agent.task`."""
 
     retries: int
+    retry_for: Duration | None
     timeout: Duration | None
     on_doubt: OnDoubt
     on_changed: OnChanged
@@ -96,6 +97,8 @@ class TaskSpec:
     interrupt: Callable[[Any], object] | None = None
     """Whether a payload cancels the running turn of its conversation."""
     concurrency: Concurrency | None = None
+    retry_for_s: float | None = field(default=None, kw_only=True)
+    """How long an outage is waited out; None if its errors count against `retries`."""
     is_exact: bool = field(default=False, kw_only=True)
     """Whether its agent has `replay="exact"`."""
     stripped_guard: GuardName | None = field(default=None, kw_only=True)
@@ -227,6 +230,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         kind: str,
         *,
         retries: int = 3,
+        retry_for: Duration | None = None,
         timeout: Duration | None = "10m",
         on_doubt: OnDoubt = "resend",
         on_changed: OnChanged = "fail",
@@ -249,6 +253,9 @@ class Agent(SourceDeclarations, MergeDeclarations):
 
         Args:
             retries: attempts after the first, counted over all replicas.
+            retry_for: how long to wait out an outage, such as "2h". Connection errors, timeouts of calls, and the
+                statuses 408, 429 and 5xx are then retried for this long, no sooner than `Retry-After` asks, and do not
+                count against `retries`.
             timeout: limit for one attempt: seconds, or text such as "90s", "2m", "1h"; None for no limit.
             on_doubt: what to do with an in-doubt effect: one that was in flight when its replica stopped, so that it
                 may or may not have happened. A sink that can look up a key is always asked. Otherwise "resend" sends it
@@ -300,6 +307,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         return self._task(
             kind=kind,
             retries=retries,
+            retry_for=retry_for,
             timeout=timeout,
             on_doubt=on_doubt,
             on_changed=on_changed,
@@ -316,7 +324,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         )
 
     def on_failure(
-        self, kind: str, *, retries: int = 3, timeout: Duration | None = "10m"
+        self, kind: str, *, retries: int = 3, retry_for: Duration | None = None, timeout: Duration | None = "10m"
     ) -> Callable[[Handler], Handler]:
         """Call the decorated `hook(ctx, failure)` once for each task of `kind` that ends without success.
 
@@ -326,7 +334,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
 
         Args:
             kind: a kind, or the name of a schedule, that is already declared. The hook has its other options.
-            retries, timeout: as for `task`.
+            retries, retry_for, timeout: as for `task`.
         """
         known = {name: spec for name, spec in self.tasks.items() if spec.poll is None and not is_hook(name)}
         known = {name: self.tasks[schedule.kind] for name, schedule in self.schedules.items()} | known
@@ -338,6 +346,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         return self._task(
             kind=HOOK + spec.kind,
             retries=retries,
+            retry_for=retry_for,
             timeout=timeout,
             on_doubt=spec.on_doubt,
             on_changed=spec.on_changed,
@@ -376,6 +385,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         stand_in_after: Duration | None,
         guard: GuardName | None,
         executor: ExecutorName = "inline",
+        retry_for: Duration | None = None,
         **more: Any,
     ) -> Callable[[Handler], Handler]:
         """Check the options and return the registering decorator. `more` holds further fields of `TaskSpec`."""
@@ -392,6 +402,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         if executor not in ("inline", "process"):
             raise ConfigError(f"executor={executor!r}: use 'inline' or 'process'")
         timeout_s = None if timeout is None else parse_duration_s(timeout)
+        retry_for_s = None if retry_for is None else parse_duration_s(retry_for)
         placed = Placement.parse(placement)
         if stand_in_after is not None and placed == SPREAD:
             raise ConfigError("stand_in_after: with placement='spread' every replica is the first choice of some tasks")
@@ -405,6 +416,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 kind=kind,
                 handler=handler,
                 retries=retries,
+                retry_for_s=retry_for_s,
                 timeout_s=timeout_s,
                 on_doubt=on_doubt,
                 guard=guard,
@@ -428,6 +440,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         missed: Missed = "once",
         overlap: Overlap = "skip",
         retries: int = 3,
+        retry_for: Duration | None = None,
         timeout: Duration | None = "10m",
         on_doubt: OnDoubt = "resend",
         on_changed: OnChanged = "fail",
@@ -449,14 +462,15 @@ class Agent(SourceDeclarations, MergeDeclarations):
                 them, run the newest "once", or run "all" of them, up to 100.
             overlap: what to do with an occurrence while an earlier one is unfinished: "skip" it, "queue" it behind that
                 one, or "allow" both at once.
-            retries, timeout, on_doubt, on_changed, placement, stand_in_after, guard, executor: as for `task`, except
-                for "local" placement, since no replica receives an occurrence.
+            retries, retry_for, timeout, on_doubt, on_changed, placement, stand_in_after, guard, executor: as for
+                `task`, except for "local" placement, since no replica receives an occurrence.
         """
         missed = missed or "once"
         overlap = overlap or "skip"
         check_rules(missed, overlap, placement)
         options = TaskOptions(
             retries=retries,
+            retry_for=retry_for,
             timeout=timeout,
             on_doubt=on_doubt,
             on_changed=on_changed,
@@ -475,6 +489,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         missed: Missed = "skip",
         overlap: Overlap = "skip",
         retries: int = 3,
+        retry_for: Duration | None = None,
         timeout: Duration | None = "10m",
         on_doubt: OnDoubt = "resend",
         on_changed: OnChanged = "fail",
@@ -489,6 +504,7 @@ class Agent(SourceDeclarations, MergeDeclarations):
         check_rules(missed, overlap, placement)
         options = TaskOptions(
             retries=retries,
+            retry_for=retry_for,
             timeout=timeout,
             on_doubt=on_doubt,
             on_changed=on_changed,

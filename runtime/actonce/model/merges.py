@@ -49,6 +49,7 @@ class MergeDeclarations:
         *,
         name: str | None = None,
         retries: int = 3,
+        retry_for: Duration | None = None,
         timeout: Duration | None = "1m",
         placement: str = "spread",
         stand_in_after: Duration | None = None,
@@ -69,8 +70,8 @@ class MergeDeclarations:
         Args:
             pattern: an `fnmatch` pattern such as "mood" or "profile/*". If several match, the first declared applies.
             name: the merge's name; the function's name by default. Its tasks have the kind "merge:NAME".
-            retries, timeout, placement, stand_in_after, guard: as for `task`, but not "local". When the last attempt
-                fails, the conflict stays as it is, and the task is listed by `actonce dead list`.
+            retries, retry_for, timeout, placement, stand_in_after, guard: as for `task`, but not "local". When the last
+                attempt fails, the conflict stays as it is, and the task is listed by `actonce dead list`.
         """
         if type(pattern) is not str or not pattern.isprintable() or not 0 < len(pattern) <= PATTERN_CHARS_MAX:
             raise ConfigError(f"merge {pattern!r}: use a pattern of names in memory, such as 'mood' or 'profile/*'")
@@ -88,6 +89,7 @@ class MergeDeclarations:
             self._task(
                 kind=made.kind,
                 retries=retries,
+                retry_for=retry_for,
                 timeout=timeout,
                 on_doubt="skip",
                 on_changed="keep",

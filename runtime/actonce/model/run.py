@@ -20,6 +20,7 @@ from actonce.model.agent import TaskSpec
 from actonce.model.conversations import split_conversation
 from actonce.model.footprint import Footprint, Part
 from actonce.model.home_only import IMPORT_MARKERS, HomeOnly, HomeUses
+from actonce.model.outages import Outage
 from actonce.model.schedule import STORED_MARK
 from actonce.model.writes import Write
 from actonce_crdt import BlobRef, EffectState, Policy, State, Step, TaskState, Turn, is_diagnostic
@@ -50,6 +51,12 @@ class Run:
     """On our clock: until when the guard of its kind lets effects leave."""
     last_attempt: int = 1
     """The attempt after which a failure is the outcome."""
+    outage: Outage | None = field(default=None, kw_only=True)
+    """The outage that ended the last attempt, until the task has got past it."""
+    outage_attempts: int = field(default=0, kw_only=True)
+    """How many of the earlier attempts do not count against `retries`."""
+    failed_step: str = field(default="", kw_only=True)
+    """The label of the call whose error ends the attempt. Written by the handler loop."""
     reopened_epoch: int = -1
     """An operator asked for a retry after the claims up to this epoch."""
     retried_stamp: int = field(default=0, kw_only=True)

@@ -15,6 +15,7 @@ from actonce.mesh.condition import Condition
 from actonce.mesh.membership import Membership
 from actonce.mesh.suspicion import is_out
 from actonce.model.agent import TaskSpec
+from actonce.model.outages import retry_wait_s
 from actonce.storage.ledger import Ledger
 from actonce.tasks.awaited import AwaitedTasks
 from actonce.tasks.concurrency import ConcurrencyGroups, group_in
@@ -93,8 +94,8 @@ class Claims:
         """Kind -> ready tasks blocked by an unavailable guard, a control command or throttling."""
         self._granted: dict[str, tuple[int, int]] = {}
         """Claims of ours that may be acted under, and wait for a slot: task -> epoch, fence."""
-        self._waited: dict[str, float] = {}
-        """Task -> the end, on our clock, of the retry delay that a dead replica recorded."""
+        self._waited: dict[str, tuple[object, float]] = {}
+        """Task -> its latest failure, and the end, on our clock, of the retry delay that another replica recorded."""
         self._given_up: dict[str, None] = {}
         """Tasks stopped by a control command or our eviction while the claim is still ours. They are claimed again."""
         self._delegated: dict[str, float] = {}
@@ -535,10 +536,7 @@ class Claims:
     def _waits(self, task: str, state: TaskState) -> bool:
         """Whether to defer the task, because its retry is due later or another replica may return. Sets a timer."""
         now = self._world.now()
-        if state.tries is not None and task not in self._waited:  # once, and capped: its wall clock may be wrong
-            wait_s = state.tries.retry_at_ms / 1000 - self._world.wall()
-            self._waited[task] = now + min(max(0.0, wait_s), RETRY_WAIT_S_MAX)
-        wait_s = self._waited.get(task, now) - now
+        wait_s = self._retry_wait_s(task, state, now)
         if wait_s <= 0 or state.cancel is not None:  # a cancelled task only needs its outcome
             wait_s = stand_in_s(self._membership, self._kinds[self._kind(task)], placement_key(task, state), now)
         if wait_s <= 0 and self._stall_holds.defers(task, state):
@@ -548,6 +546,15 @@ class Claims:
         if wait_s > 0:
             self._world.call_later(wait_s, lambda: self.changed([task]))
         return wait_s > 0
+
+    def _retry_wait_s(self, task: str, state: TaskState, now: float) -> float:
+        """The wall clock is read once for each failure, so that a wrong time does not defer the task again."""
+        if state.tries is None:
+            return 0.0
+        failure = (state.attempt, state.attempts)
+        if task not in self._waited or self._waited[task][0] != failure:
+            self._waited[task] = failure, now + retry_wait_s(state, self._world.wall(), limit_s=RETRY_WAIT_S_MAX)
+        return self._waited[task][1] - now
 
     def _claim(self, task: str, kind: str) -> None:
         state = self._ledger.tasks.resident[task]

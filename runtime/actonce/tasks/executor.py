@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
 
+import msgspec
+
 from actonce.core.errors import storable
 from actonce.core.events import Event, Port
 from actonce.core.ownership import Member
@@ -15,6 +17,7 @@ from actonce.core.world import Cancel, World
 from actonce.guards.guard import Guards
 from actonce.model.agent import Agent, TaskSpec
 from actonce.model.failures import is_hook, is_success_or_merged
+from actonce.model.outages import Outage, counted_attempts, error_of, outage_backoff_s, outage_of, stored_error
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
 from actonce.model.writes import Write
@@ -49,6 +52,8 @@ class Finished:
     holds: bool = False
     """The handler does not fit the task's history, and the task is to wait for other code."""
     timed_out: bool = False
+    outage: Outage | None = field(default=None, kw_only=True)
+    """The task waits this outage out, and the attempt does not count against its `retries`."""
     unseen_steps: frozenset[str] = frozenset()
     """Labels of the steps whose recorded messages never reached the handler that succeeded."""
     traceback: str = ""
@@ -57,7 +62,7 @@ class Finished:
 
     def ends(self, run: Run) -> bool:
         """Whether there is no further attempt, unless another replica has the task."""
-        return not (self.again or self.holds) and (
+        return not (self.again or self.holds or self.outage) and (
             self.result is not None or self.final or run.attempt >= run.last_attempt
         )
 
@@ -211,9 +216,11 @@ class Executor:
             self._write_done(task, epoch, how=how, why=why)
             return
         attempt = state.attempt + 1
-        last = state.reopen.attempts if state.reopen else 0
         run = Run(task, spec, state.task.payload, epoch, attempt, self._world.now(), fence)
-        run.last_attempt = last + spec.retries + 1
+        run.outage_attempts = state.attempts - counted_attempts(state)
+        run.last_attempt = attempt + spec.retries - counted_attempts(state)
+        if state.tries is not None and spec.retry_for_s is not None:
+            run.outage = outage_of(state, self._ledger.state.steps_of(task))
         run.reopened_epoch = state.reopen.epoch if state.reopen else -1
         run.turn = state.turn
         run.policy = state.policy
@@ -260,8 +267,8 @@ class Executor:
             return Finished(None, deadly), "aside"
         if (frozen := self._stalls.verdict(state.task.key, state, epoch)) is not None:
             return Finished(None, frozen), "aside"
-        if state.attempts > spec.retries:  # its last owner died between the last failure and writing the outcome
-            return Finished(None, state.tries.error if state.tries else ""), ""
+        if counted_attempts(state) > spec.retries:  # its owner died between the last failure and writing the outcome
+            return Finished(None, error_of(state.tries)), ""
         return None
 
     def _cancellation(self, state: TaskState) -> tuple[Finished, str]:
@@ -387,7 +394,7 @@ class Executor:
                     self.memory.get().write(run.writes, run.task)
                 self._write_done(run.task, run.epoch, how)
             else:
-                self._retry(run, how.error)
+                self._retry(run, how.error, how.outage)
         elif run in self._interrupted and not self.leaving:
             self._due[run.task] = run
         self._interrupted.discard(run)
@@ -509,10 +516,16 @@ class Executor:
             self._left.update(self.running)
             self.revoke_all()
 
-    def _retry(self, run: Run, error: str) -> None:
-        wait_s = self._backoff_s(run.attempt)
-        at_ms = int((self._world.wall() + wait_s) * 1000)
+    def _retry(self, run: Run, error: str, outage: Outage | None) -> None:
+        counted = counted_attempts(self._ledger.task(run.task))
         told = storable(error)[:ERROR_CHARS_MAX]
+        if outage is not None:
+            wait_s = outage_backoff_s(outage, self._world, self._settings)
+            told = stored_error(told, counted=counted, outage=msgspec.structs.replace(outage, wait_s=wait_s))
+        else:
+            wait_s = self._backoff_s(run.attempt - run.outage_attempts)
+            told = stored_error(told, counted=counted + 1, outage=None) if run.outage_attempts else told
+        at_ms = int((self._world.wall() + wait_s) * 1000)
         self._ledger.write(Try(run.task, self._ledger.stamp(), self._me.name, run.epoch, run.attempt, at_ms, told))
         if self.leaving:
             self._left[run.task] = run

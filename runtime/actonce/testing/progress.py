@@ -16,6 +16,7 @@ import actonce
 from actonce.core.archive import NEVER, OpenTask
 from actonce.engine.engine import Engine
 from actonce.engine.status import reporting
+from actonce.model.outages import SLOW_WAIT_S, outage_of
 from actonce.model.run import Run
 from actonce.testing.loop import awaited_frames
 
@@ -47,6 +48,8 @@ def _waits(engine: Engine, task: str) -> bool:
         return not run.revoked and bool(engine.executor.idle_waits(run) or engine.doubts.of(task))
     if state.task is None or state.task.kind not in engine.agent.tasks:
         return True
+    if (outage := outage_of(state)) is not None and state.tries is not None and state.cancel is None:
+        return outage.wait_s >= SLOW_WAIT_S and state.tries.retry_at_ms > engine.world.wall() * 1000
     blockers = engine.claims.groups.blockers(task)
     if blockers and not any(map(engine.waits.will_unload, blockers)):  # one that is unloaded gives its place up
         return True
@@ -74,6 +77,8 @@ def _due_times(engine: Engine) -> Iterator[float]:
         state = engine.ledger.task(task)
         if state.task is not None:
             yield state.task.not_before_ms / 1000
+        if state.tries is not None and outage_of(state) is not None:
+            yield state.tries.retry_at_ms / 1000 + engine.settings.tick_s  # its timer only makes it ready to claim
         if state.current_wait is not None:
             yield from (condition.until_ms / 1000 for condition in state.current_wait.waits)
     yield from (one.due_ms / 1000 for one in _dormant(engine))

@@ -23,6 +23,7 @@ from actonce.features.steps.attempt import Replay
 from actonce.features.waits.api import HandlerStopped
 from actonce.model.agent import Agent, TaskSpec
 from actonce.model.errands import ERRAND
+from actonce.model.outages import error_of
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
 from actonce.model.sources import POLLER
@@ -237,7 +238,7 @@ class DryRuns:
         if not is_in_time or isinstance(progress.error, Interrupted):
             return Finding(Verdict.HANGS, f"its replay did not end within {self._limit_s:g} s")
         if progress.error is not None:
-            return of_error(progress.error, spec, last_error=state.tries.error if state.tries else "")
+            return of_error(progress.error, spec, last_error=error_of(state.tries))
         if progress.calls is None or replay is None:
             return Finding(Verdict.FITS)
         changes = sorted(replay.questions.open_changes(), key=lambda change: change.may_ask_again)

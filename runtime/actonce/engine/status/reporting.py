@@ -46,6 +46,7 @@ from actonce.features.replay.recorded import describe_step, is_bookkeeping, mome
 from actonce.features.sources.scheduler import mesh_wall
 from actonce.mesh.condition import UNFIT
 from actonce.mesh.peers import Peer
+from actonce.model.outages import error_of
 from actonce.model.schedule import slot_text
 from actonce.tasks.readiness import Wait, waits
 from actonce.tasks.turn_queues import placement_key
@@ -446,7 +447,7 @@ def _words(record: Record) -> Iterator[str]:
             what = f"delegated it to {name}" if record.holder else "claimed it"
             yield f"{what}: epoch {record.epoch}, incarnation {incarnation}"
         case Try():
-            yield f"failed attempt {record.attempt} (epoch {record.epoch}): {record.error}"
+            yield f"failed attempt {record.attempt} (epoch {record.epoch}): {error_of(record)}"
         case Done():
             verb = "finished it" if record.ok else "ended it without a result"
             yield f"{verb} (epoch {record.epoch}) {record.how}".rstrip()

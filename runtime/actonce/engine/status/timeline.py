@@ -18,6 +18,7 @@ from actonce.features.conversations.api import NEXT_MESSAGE
 from actonce.features.conversations.taking import TAKE
 from actonce.features.endings.api import FAILURES
 from actonce.features.replay.recorded import is_bookkeeping, summary
+from actonce.model.outages import error_of
 from actonce_crdt import (
     Cancel,
     Claim,
@@ -213,7 +214,7 @@ def _event(record: Record, event_type: str, name: str | None, *, whole: bool) ->
     )
     match record:
         case Try():
-            event.update({"attempt": record.attempt, "error": record.error})
+            event.update({"attempt": record.attempt, "error": error_of(record)})
         case Intent():
             event["sink"] = record.sink
         case Doubt() if event_type == "resolution":

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any
 
 from actonce.core.errors import ConfigError, EffectFailed, EffectInDoubt, KeyReused, SinkError, SinkRefused
+from actonce.core.outage_errors import VERDICT
 from actonce.core.values.payloads import PACKED_NONE
 from actonce.core.values.typed import has_model, unpack_typed
 from actonce.features.changes.arguments import Changes, effect_changes
@@ -320,7 +321,9 @@ class _Send(api.Effect):
         return packed
 
     def _rebuild_error(self) -> Exception:
-        return rebuild_error(self._recorded_error, self.steps.errors.home).error
+        error = rebuild_error(self._recorded_error, self.steps.errors.home).error
+        vars(error)[VERDICT] = None  # no outage to wait out: the function is not called again until it is resolved
+        return error
 
     def _prepare(self, reply: Callable[[Plan], None]) -> None:
         for earlier, is_barred in self.steps.replay.history.barred.copy().items():

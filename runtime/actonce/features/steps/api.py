@@ -15,6 +15,7 @@ import anyio
 from actonce.core.blocks import contextmanager
 from actonce.core.errors import ConfigError, GateClosed, StepTimeout, told
 from actonce.core.hooks import Hooks
+from actonce.core.outage_errors import outage_wait_s
 from actonce.core.thread_bridge import ThreadBridge
 from actonce.core.values.typed import has_model, unpack_typed
 from actonce.core.world import RunAsync, nothing
@@ -57,6 +58,7 @@ from actonce.features.steps.threads import Reservation, StepThreads, uses_thread
 from actonce.features.steps.timeouts import time_limit
 from actonce.features.telemetry.api import BUILT_IN, ObservedStep
 from actonce.features.telemetry.service import Telemetry
+from actonce.model.outages import STEP_RETRIES_S
 from actonce.model.run import Gate, Run
 from actonce.tasks.barrier import Barrier
 from actonce.tasks.deadline import AttemptDeadline
@@ -406,11 +408,12 @@ class StepRunner:
                         observation.returned(value)
                     break
                 except BaseException as error:
-                    if not self._is_retried(step, error, retries):
+                    wait_s = self._retry_wait_s(step, error, retries)
+                    if wait_s is None:
                         await self.deliver_error(step, error)
                         raise
                 retries += 1
-                await self._back_off(step, retries)
+                await self._back_off(step, wait_s)
             return await self.remember(step, value, step.returns)
 
     def perform_in_thread(self, step: Call, run_async: RunAsync) -> Any:
@@ -434,12 +437,13 @@ class StepRunner:
                         observation.returned(value)
                     break
                 except BaseException as error:
-                    if not self._is_retried(step, error, retries):
+                    wait_s = self._retry_wait_s(step, error, retries)
+                    if wait_s is None:
                         if not is_control(error):
                             run_async(partial(self.deliver_error, step, error))
                         raise
                 retries += 1
-                run_async(partial(self._back_off, step, retries))
+                run_async(partial(self._back_off, step, wait_s))
             return run_async(lambda: self.remember(step, value, step.returns))
 
     def _observe(self, step: Call) -> Observation:
@@ -531,18 +535,29 @@ class StepRunner:
                 return await call(self.services, fn, step.args, step.kwargs, reservation)
         raise StepTimeout(f"step {step.label!r} timed out after {timeout_s:g} s")
 
-    def _is_retried(self, step: Call, error: BaseException, retries: int) -> bool:
-        """Whether the function is called again after this error. If not, the error is the step's outcome."""
+    def _retry_wait_s(self, step: Call, error: BaseException, retries: int) -> float | None:
+        """The longest wait before the function is called again, or None if the error is the step's outcome."""
         may_retry = retries < step.options.retries and not is_control(error) and not is_non_retryable(error)
         if may_retry and isinstance(error, Exception) and wants_retry(step.options, error):
-            log.warning("task %s, step %r, try %d failed: %s", self.run.task, step.label, retries + 1, told(error))
-            return True
+            first_s = step.options.backoff_s
+            backoff_s = min(first_s * 2.0 ** min(retries, 32), max(first_s, BACKOFF_S_MAX))
+            wait_s = self._wait_in_outage_s(step, error, backoff_s)
+            if wait_s is not None:
+                log.warning("task %s, step %r, try %d failed: %s", self.run.task, step.label, retries + 1, told(error))
+                return wait_s
         self.raised(step, error)
-        return False
+        return None
 
-    async def _back_off(self, step: Call, retries: int) -> None:
-        first_s = step.options.backoff_s
-        half_s = min(first_s * 2.0 ** min(retries - 1, 32), max(first_s, BACKOFF_S_MAX)) / 2
+    def _wait_in_outage_s(self, step: Call, error: Exception, wait_s: float) -> float | None:
+        """With `retry_for`, a step retries only in the first seconds of an outage, and then leaves it to its task."""
+        if self.run.spec.retry_for_s is None or (asked_s := outage_wait_s(error, self.services.world.wall())) is None:
+            return wait_s
+        wait_s = max(wait_s, 2 * asked_s)  # at least half of it is waited
+        is_early = self.replay.now() + wait_s - step.operation.started_s <= STEP_RETRIES_S
+        return wait_s if is_early and self.run.outage is None else None
+
+    async def _back_off(self, step: Call, wait_s: float) -> None:
+        half_s = wait_s / 2
         try:
             with self.deadline.waiting():
                 await anyio.sleep(half_s + await self.services.draw(half_s))

@@ -45,6 +45,8 @@ class CaughtErrors:
         self.has_new = False
         """A call has raised since the last operation began."""
         self._actions_before: dict[str, int] = {}
+        self._labels: dict[int, str] = {}
+        """By the id of one of `_errors`, the label of its call."""
         self._errors: list[tuple[BaseException, Callable[[], None], int]] = []
         """Errors that calls raised, what the engine does if one ends the attempt, and `Replay.commitments` by then."""
 
@@ -106,6 +108,7 @@ class CaughtErrors:
     def release_if_uncaught(self, error: BaseException, label: str) -> None:
         """The call runs again if this error, or one raised from it, ends the attempt."""
         self._actions_before[label] = self._replay.actions
+        self._labels[id(error)] = label
         self.if_uncaught(error, partial(self._steps.release, self._run, label))
 
     def if_uncaught(self, error: BaseException, action: Callable[[], None]) -> None:
@@ -122,6 +125,8 @@ class CaughtErrors:
             acted_on = [label for label, count in self._actions_before.items() if count < self._replay.actions]
             self._bridge.tell(partial(self._steps.keep, self._run, acted_on))
         stated = {id(one) for one in related(error, implicit=False)}
+        if labels := [label for key, label in self._labels.items() if key in stated]:
+            self._run.failed_step = labels[0]
         latest = max((count for _, _, count in found), default=0)
         for known, action, count in found:
             if id(known) in stated or count == latest:  # else a fallback has acted on it, and then a call has failed

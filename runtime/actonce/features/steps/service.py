@@ -98,6 +98,8 @@ class Steps:
         self._loose_numbers: dict[Run, int] = {}
         self._deferred: dict[Run, tuple[str, bytes]] = {}
         """The label and the record of a running step, after which the run has written nothing."""
+        self._held: dict[Run, list[tuple[Note, str, bytes]]] = {}
+        """The notes on a run's calls during an outage. They are dropped if the attempt ends like the one before."""
         self.recorded: Event[[Run, Step]] = Event()
         """This run has recorded the result of a step. What a subscriber writes goes into the same update."""
         self.replayed: Event[[Run, Step]] = Event()
@@ -173,6 +175,9 @@ class Steps:
         memory = self._current(run)
         if memory is None:
             raise GateClosed(f"task {run.task!r} was taken over: step {name!r} is not remembered")
+        if run.outage is not None:
+            self.write_held_notes(run)
+            run.outage = None if run.outage.ends_with(name) else run.outage
         if self._deferred.get(run, ("", b""))[0] == name:
             before += RECORD_MARK + b64encode(self._deferred.pop(run)[1]).decode()
         self._write_errors(memory, name)
@@ -183,7 +188,8 @@ class Steps:
     def raised(self, run: Run, label: str, before: str, error: bytes) -> None:
         """The call raised this error, or `RELEASED` for one that must not be replayed. It is not written yet."""
         if not run.revoked:
-            self._write_deferred(run)
+            if run.outage is None or run.outage.step != label:  # else an earlier attempt has written the same record
+                self._write_deferred(run)
             memory = self._memory_of(run)
             memory.errors.append(_Error(label, before, error))
             memory.results.pop(label, None)  # it was cancelled before its result had reached the handler
@@ -273,6 +279,17 @@ class Steps:
 
     def write_note(self, run: Run, note: Note, subject: str, packed: bytes) -> None:
         """Write a loose note, unless the run is over."""
+        if run.outage is not None and note in (Note.CALL_BEGAN, Note.CALL_ENDED) and not run.revoked:
+            self._held.setdefault(run, []).append((note, subject, packed))
+        else:
+            self._write_note(run, note, subject, packed)
+
+    def write_held_notes(self, run: Run) -> None:
+        """Write the notes that were held back during an outage."""
+        for held in self._held.pop(run, ()):
+            self._write_note(run, *held)
+
+    def _write_note(self, run: Run, note: Note, subject: str, packed: bytes) -> None:
         if not run.revoked:
             self._write_deferred(run)
             number = self._loose_numbers.get(run) or last_loose_number(self._ledger, run.task)
@@ -315,6 +332,7 @@ class Steps:
         """The run has ended."""
         self._loose_numbers.pop(run, None)
         self._deferred.pop(run, None)
+        self._held.pop(run, None)
         memory = self._memories.get(run.task)
         if memory is not None and memory.run is run:
             del self._memories[run.task]

@@ -6,9 +6,11 @@ a step's function, is the original object with its traceback.
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from itertools import count
 
+from actonce.core.outage_errors import VERDICT, outage_wait_s
 from actonce.features.steps.diagnostics import WORKER_TRACEBACK
 from actonce.features.steps.errors import RECORD, pack_error, rebuild_error, related
 
@@ -20,6 +22,8 @@ class SentError:
     number: int
     record: bytes
     traceback: str
+    outage_wait_s: float | None
+    """The copy cannot tell, if only the sender has imported the error's library."""
 
 
 class ErrorTable:
@@ -34,7 +38,8 @@ class ErrorTable:
     def send(self, error: Exception, *, traceback: str = "") -> SentError:
         """The form in which an error crosses."""
         number = self._by_id.get(id(error)) or self._add(next(self._numbers), error)
-        return SentError(number=number, record=pack_error(error), traceback=traceback)
+        wait_s = outage_wait_s(error, time.time())
+        return SentError(number=number, record=pack_error(error), traceback=traceback, outage_wait_s=wait_s)
 
     def receive(self, sent: SentError) -> Exception:
         """The original of an error that has crossed before, or else a copy."""
@@ -42,6 +47,7 @@ class ErrorTable:
         if error is None:
             error = rebuild_error(sent.record, self._home).error
             vars(error)[RECORD] = sent.record
+            vars(error)[VERDICT] = sent.outage_wait_s
             self._add(sent.number, error)
         if sent.traceback:
             vars(error)[WORKER_TRACEBACK] = sent.traceback
