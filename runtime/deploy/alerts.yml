@@ -49,6 +49,15 @@ groups:
           summary: Posts to sink {{ $labels.sink }} keep failing.
           runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actoncesinkfailing"
 
+      - alert: ActonceWaitingOutOutage
+        expr: max by (job, kind) (max_over_time(actonce_mesh_outage_tasks[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} tasks of kind {{ $labels.kind }} wait for a service that is down."
+          runbook_url: "{{ $externalLabels.actonce_docs }}runtime/docs/operations/runbook.md#actoncewaitingoutoutage"
+
       - alert: ActonceQueueOld
         expr: max by (job, kind) (actonce_mesh_queue_age_seconds) > 300
         for: 5m

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from actonce.core.archive import Position
 from actonce.features.telemetry.service import due_since_s
+from actonce.model.outages import outage_of
 from actonce.storage.ledger import Ledger
 from actonce.tasks.alarms import Alarms
 from actonce.tasks.concurrency import group_in
@@ -77,6 +78,7 @@ class Census:
         self._places: dict[str, tuple[Group, Position]] = {}
         self._queued_since_s: dict[str, dict[str, float]] = {}
         """Kind -> queued task -> since when it has waited."""
+        self._outages: dict[str, tuple[str, int]] = {}
         self._starts = Alarms[str]()
         self._latest_start_ms = 0
         """The latest start time that was taken to have come."""
@@ -99,6 +101,11 @@ class Census:
         """Kind -> the unix time since which its oldest queued task has waited."""
         self._refresh()
         return {kind: min(times_s.values()) for kind, times_s in self._queued_since_s.items() if times_s}
+
+    def outages(self) -> Mapping[str, tuple[str, int]]:
+        """Task in an outage -> its kind, and the unix milliseconds of its next attempt: a live view."""
+        self._refresh()
+        return self._outages
 
     def tick(self) -> None:
         """Classify some of the tasks that have changed."""
@@ -157,9 +164,12 @@ class Census:
 
     def _place(self, task: str, state: TaskState | None, wall_ms: float) -> tuple[Group, Position] | None:
         self._starts.discard(task)
+        self._outages.pop(task, None)
         if state is None:
             return None
         group = self._classify(task, state, wall_ms)
+        if state.tries is not None and outage_of(state) is not None:
+            self._outages[task] = group.kind, state.tries.retry_at_ms
         return _shared(group), (state.task.stamp if state.task is not None else 0, task)
 
     def _classify(self, task: str, state: TaskState, wall_ms: float) -> Group:
@@ -198,6 +208,8 @@ def queued_since_s(ledger: Ledger, state: TaskState, wall_ms: float) -> float:
     """Since when a task has been due; for one that ran before, its last claim or what may have ended its wait."""
     assert state.task is not None
     times_s = [stamp_wall_s(entry.stamp) for entry in (state.claim, state.tries, state.waiting) if entry is not None]
+    if state.tries is not None and outage_of(state) is not None:
+        times_s.append(min(state.tries.retry_at_ms, wall_ms) / 1000)
     if state.suspended is not None:
         times_s += [wait.until_ms / 1000 for wait in state.suspended.waits if wait.until_ms <= wall_ms]
         times_s += [stamp_wall_s(signal.stamp) for signal in ledger.state.signals_of(state.task.key)]

@@ -13,6 +13,7 @@ from itertools import islice, takewhile
 from actonce.core.archive import NEVER, OpenOrder, OpenTask
 from actonce.core.settings import Settings
 from actonce.core.world import World
+from actonce.model.outages import outage_of
 from actonce.storage.ledger import Ledger
 from actonce.tasks.alarms import Alarms
 from actonce.tasks.claims import Claims
@@ -173,4 +174,6 @@ class Dormancy:
         return [one.task for one in entries]
 
     def _is_in_use(self, task: str) -> bool:
+        if outage_of(self._ledger.task(task)) is not None:  # reports count only resident tasks
+            return True
         return self._executor.has(task) or task in self.pinned or self._ledger.is_blocked(task)

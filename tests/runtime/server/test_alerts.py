@@ -38,6 +38,10 @@ CASES = {
         {'actonce_post_errors_total{sink="s"}': "0+1x90"},
         {'actonce_post_errors_total{sink="s"}': "0x78 5x10"},
     ),
+    "ActonceWaitingOutOutage": (
+        {'actonce_mesh_outage_tasks{kind="k"}': "3x90"},
+        {'actonce_mesh_outage_tasks{kind="k"}': "0x78 3x10"},
+    ),
     "ActonceQueueOld": (
         {'actonce_mesh_queue_age_seconds{kind="k"}': "0+60x90"},
         {'actonce_mesh_queue_age_seconds{kind="k"}': "0x78 900x10"},

@@ -13,7 +13,7 @@ from itertools import chain
 
 from actonce.engine.census import Category, queued_since_s
 from actonce.engine.engine import Engine
-from actonce.engine.status import counts
+from actonce.engine.status import counts, outages
 from actonce.engine.status.overdue import overdue
 from actonce.engine.status.steps import Steps, slices
 from actonce.storage.archive_rows import OPEN
@@ -43,6 +43,8 @@ class Backlog:
     """By kind and one of `DEAD`."""
     overdue: Counter[str] = field(default_factory=Counter)
     """By `Cause`."""
+    in_outage: Counter[str] = field(default_factory=Counter)
+    """By kind."""
 
 
 def backlog(engine: Engine) -> Steps[Backlog]:
@@ -78,6 +80,8 @@ def backlog(engine: Engine) -> Steps[Backlog]:
         found.open[label(kind), phase] += count
     for kind, since_s in scan.queued_since_s.items():
         found.queue_age_s[label(kind)] = max(wall_s - since_s, found.queue_age_s.get(label(kind), 0.0))
+    for kind, tasks in outages.waiting(engine).items():
+        found.in_outage[label(kind)] += len(tasks)
     for row in (yield from overdue(engine)):
         found.overdue[row["cause"]] += row["count"]
     return found
@@ -99,7 +103,7 @@ class _Scan:
         is_held = engine.claims.sleepers.is_asleep(task.key, state) or engine.turns.blocker(task.key) is not None
         if state.standing is not None and (engine.follow or engine.claims.holders(state) & engine.membership.in_play()):
             self.open[task.kind, Phase.CLAIMED] += 1
-        elif is_held or waits(state, engine.ledger.task, self._wall_ms) is not None:
+        elif is_held or outages.reason(engine, state) or waits(state, engine.ledger.task, self._wall_ms) is not None:
             self.open[task.kind, Phase.HELD] += 1
         else:
             since_s = queued_since_s(engine.ledger, state, self._wall_ms)

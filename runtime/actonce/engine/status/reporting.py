@@ -20,6 +20,7 @@ from actonce.engine.status import (
     elections,
     encryption,
     followers,
+    outages,
     versions,
     wait_reasons,
 )
@@ -183,7 +184,7 @@ def read_status(engine: Engine) -> Steps[Status]:
         "settled": membership.settled.value if membership.settled else None,
         "acting": may_act(engine),
         "degraded": degraded(engine),
-        "notices": list(engine.expiry_notices.by_kind.values()),
+        "notices": [*outages.notices(engine), *engine.expiry_notices.by_kind.values()],
         "view": view_facts(membership.view),
         "replicas": [
             _self_facts(engine),
@@ -281,6 +282,8 @@ def task_state(engine: Engine, task: str, state: TaskState) -> str:
         return outcome_state(state.done)
     if task in engine.claims.sleepers.asleep or wait_report.conditions(engine, state):
         return "held"
+    if state.tries is not None and outages.reason(engine, state):
+        return "waiting"
     claim = state.standing
     here = engine.follow or engine.claims.holders(state) & engine.membership.in_play()  # a follower cannot tell
     if claim is None or not here:
@@ -397,8 +400,8 @@ def _wait(engine: Engine, state: TaskState) -> Wait | None:
 
 
 def _held(engine: Engine, state: TaskState) -> str | None:
-    """The wait reason of an open task that is held by a time, a signal, another task or a control command."""
-    if reason := wait_report.reason(engine, state):
+    """The wait reason of an open task that is held by an outage, a time, a signal, a task or a control command."""
+    if reason := outages.reason(engine, state) or wait_report.reason(engine, state):
         return reason
     wait = _wait(engine, state)
     if wait is None:

@@ -12,7 +12,7 @@ from actonce.core import ownership
 from actonce.core.ownership import Member, View
 from actonce.core.placement import SPREAD
 from actonce.engine.engine import Engine
-from actonce.engine.status import blobs, control, elections, followers
+from actonce.engine.status import blobs, control, elections, followers, outages
 from actonce.engine.status import waits as wait_report
 from actonce.features.conversations.taking import taker_of
 from actonce.mesh.condition import Condition
@@ -119,7 +119,8 @@ def of_overdue(engine: Engine, state: TaskState) -> Reason:
         )
     if text := held_by_turn(engine, state):
         head = engine.ledger.task(engine.turns.blocker(task) or "")
-        return Reason(Cause.EARLIER_TURN, ", which ".join(filter(None, (text, wait_report.reason(engine, head)))))
+        its_wait = outages.reason(engine, head) or wait_report.reason(engine, head)
+        return Reason(Cause.EARLIER_TURN, ", which ".join(filter(None, (text, its_wait))))
     if engine.controls.held(kind):
         return _paused(engine, kind)
     if text := held_by_control(engine, state):

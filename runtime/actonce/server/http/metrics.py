@@ -116,6 +116,8 @@ def _backlog(backlog: Backlog, declared: Sequence[str]) -> Iterator[str]:
     yield _family(
         "tasks_overdue", "gauge", "Due tasks that have not started for 10 s, as this replica sees them.", overdue
     )
+    in_outage = [({"kind": kind}, backlog.in_outage[kind]) for kind in kinds]
+    yield _family("mesh_outage_tasks", "gauge", "Tasks in the mesh that wait an outage out.", in_outage)
     dead = [({"kind": kind, "outcome": outcome}, backlog.dead[kind, outcome]) for kind in kinds for outcome in DEAD]
     yield _family("mesh_dead_letters", "gauge", "Retained tasks in the mesh that ended without a result.", dead)
 
