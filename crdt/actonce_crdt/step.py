@@ -92,6 +92,8 @@ class Note(Enum):
     """Loose: the tool calls and the text that a chat's turn has streamed after its question with this number."""
     UNHEARD = "unheard"
     """Loose: whether the client of the chat request with this fingerprint has left without an answer."""
+    REPLACED = "replaced"
+    """Loose: the user has regenerated, edited or repeated this chat turn's message after it failed or was stopped."""
     GATHERS = "gathers"
     """Loose: the tasks that the handler waits for now, so that other replicas can find a deadlock."""
     USED = "used"

@@ -234,6 +234,12 @@ class Commands:
         """Note that a message answers an approval. The signal that follows makes the note durable."""
         self._engine.chats.record_reply(task, message_key, reply)
 
+    def replace_turns(self, tasks: list[str], reply: Callable[[None], None]) -> None:
+        """Note that the user has replaced these turns, so none needs an operator. Replies once that is on disk."""
+        for task in tasks:
+            self._engine.replacements.replace(task)
+        self._engine.ledger.when_durable(partial(reply, None))
+
     def record_sent(self, task: str, subject: str, noted: questions.Sent | questions.Reason) -> None:
         """Note the id of a page's message, or the reason that came with its answer to an approval."""
         self._engine.chats.record_sent(task, subject, noted)

@@ -232,6 +232,7 @@ class Engine(Parts):
         if now < self.gate.until and self.ledger.slots.owned:
             self.deletions.tick()
             self.expiry_notices.sample_once()
+            self.replacements.tick()
             self.due_schedules.tick()
             self.deadlocks.tick()
             self.revoked_tokens.tick()

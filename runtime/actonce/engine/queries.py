@@ -62,6 +62,8 @@ from actonce.engine.status.user_chats import UserChats, has_content, user_chats
 from actonce.features.cells.errands import stored_by_cell
 from actonce.features.cells.service import Cell
 from actonce.features.chats.activity import Activity, read_activity
+from actonce.features.chats.replacements import is_marked
+from actonce.features.conversations.failure_log import Failed, FailureLog
 from actonce.features.conversations.titles import is_indexed
 from actonce.features.memory.scopes import AFTER_SCOPES
 from actonce.features.schedules.definitions import Arguments, Definition, define, read_conversation
@@ -542,6 +544,24 @@ class Queries:
         """The turns of recent requests with this fingerprint whose clients have left without an answer."""
         tasks = self._engine.chats.unheard.tasks(fingerprint, self.wall())
         return [turn for task in tasks if (turn := self.chat_turn(task)) is not None]
+
+    def is_replaced(self, task: str) -> bool:
+        """Whether a task is an unsuccessful turn that its user has replaced, or a child or failure hook of one."""
+        return self._engine.replacements.is_replaced(task)
+
+    def is_continued(self, task: str) -> bool:
+        """Whether a task is an unsuccessful turn after which its user has written more, or a child or hook of one."""
+        return self._engine.replacements.is_continued(task)
+
+    def chat_failures(self, conversation: str) -> list[Failed]:
+        """The latest tasks of a conversation that have failed or were stopped, and have not succeeded in a retry."""
+        return FailureLog(self._engine.memory, conversation).entries
+
+    def failed_chat_turns(self, conversation: str) -> list[ChatTurn]:
+        """The latest turns that have failed, and have neither succeeded nor been replaced since. Some may run again."""
+        entries = self.chat_failures(conversation)
+        turns = (self.chat_turn(one.task) for one in entries if one.cause not in ("cancelled", "interrupted"))
+        return [turn for turn in turns if turn is not None and turn.state != "done" and not is_marked(turn.steps)]
 
     def current_chat_turn(self, conversation: str) -> ChatTurn | None:
         """The turn that runs, waits or runs next."""

@@ -29,6 +29,7 @@ from actonce.features.cells.revoked_tokens import RevokedTokens
 from actonce.features.cells.service import Cell
 from actonce.features.cells.stopping import Stopping
 from actonce.features.cells.transfer import Transfer
+from actonce.features.chats.replacements import Replacements
 from actonce.features.chats.service import Chats
 from actonce.features.conversations.api import MessageServices
 from actonce.features.conversations.deletion import Deletions
@@ -618,6 +619,9 @@ class Parts:
             waits=self.waits,
         )
         self.chats = Chats(ledger=self.ledger, steps=self.steps, queues=self.turns, confirmations=self.confirmations)
+        self.replacements = Replacements(
+            agent=self.agent, ledger=self.ledger, steps=self.steps, queues=self.turns, commands=self.commands
+        )
         self.tokens = Tokens(
             wall=self.world.wall, ledger=self.ledger, confirmations=self.confirmations, webhooks=self.agent.webhooks
         )
@@ -1029,6 +1033,7 @@ class Parts:
         self.ledger.version_raised.subscribe(lambda version: self.world.call_soon(self._rescan_reminders))
         self.executor.ended.subscribe(self.taking.task_ended)
         self.executor.ended.subscribe(self.endings.task_ended)
+        self.executor.ended.subscribe(self.replacements.task_ended)
         self.ledger.written.subscribe(self.telemetry.entry_written)
         self.claims.sleepers.moved.subscribe(self.census.mark_dirty)
         self.turns.moved.subscribe(self.census.mark_dirty)

@@ -43,8 +43,8 @@ class Page:
         del self.messages[index:]
         await self._post(trigger="regenerate-message")
 
-    async def click(self, approved, **fields):
-        message = self.messages[-1]
+    async def click(self, approved, index=-1, **fields):
+        message = self.messages[index]
         part = next(part for part in message["parts"] if part.get("state") == "approval-requested")
         part |= {"state": "approval-responded", "approval": part["approval"] | {"approved": approved, **fields}}
         await self._post(message, messageId=message["id"])

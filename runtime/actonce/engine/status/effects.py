@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from actonce.core.times import moment
+from actonce.engine.engine import Engine
 from actonce.engine.status.blobs import show_value
 from actonce.engine.status.previews import turn_preview
 from actonce.engine.status.results import DeadRow, DoubtRow
@@ -34,7 +35,7 @@ def doubt_row(ledger: Ledger, key: str, effect: EffectState, waits: str = "") ->
     }
 
 
-def dead_row(ledger: Ledger, view: State, submission: Task, done: Done) -> DeadRow:
+def dead_row(engine: Engine, view: State, submission: Task, done: Done) -> DeadRow:
     """A dead letter with its unposted effects, from a state that holds the task."""
     task = submission.key
     known = view.tasks[task]
@@ -48,5 +49,6 @@ def dead_row(ledger: Ledger, view: State, submission: Task, done: Done) -> DeadR
         "deaths": known.deaths,
         "error": show_value(done.result),
         "not_posted": {key: state for key, state in effects.items() if state != "posted"},
-        **turn_preview(ledger, known),
+        "continued": engine.replacements.is_continued(task),
+        **turn_preview(engine.ledger, known),
     }

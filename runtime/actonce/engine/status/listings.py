@@ -84,7 +84,7 @@ def dead(engine: Engine, selection: Selection) -> Steps[Page[DeadRow]]:
     def matches(view: State, task: str) -> Iterator[Match[DeadRow]]:
         known = view.tasks.get(task)
         if known is not None and known.task and known.done and is_wanted(known.task.kind, outcome_state(known.done)):
-            yield Match(partial(dead_row, engine.ledger, view, known.task, known.done))
+            yield Match(partial(dead_row, engine, view, known.task, known.done))
 
     def may_match(group: Group) -> bool:
         return group.category is Category.ENDED and is_wanted(group.kind, ended_state(ok=group.ok, how=group.how))

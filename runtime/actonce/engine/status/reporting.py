@@ -316,6 +316,7 @@ def task_row(engine: Engine, submission: Task, state: TaskState) -> TaskRow:
         "result": show_value(state.done.result) if state.done else None,
         "waits": why or elections.waits(engine, state),
         "waiting_for": wait_report.rows(engine, state),
+        "replaced": state.done is not None and state.done.how == "dropped" and engine.replacements.is_replaced(task),
         **turn_preview(engine.ledger, state),
     }
 

@@ -249,7 +249,7 @@ class WaitRow(TypedDict):
 
 
 class TaskRow(TurnPreview):
-    """One task. `waits` is its wait reason."""
+    """One task. `waits` is its wait reason. `replaced`: it was dropped because its user has replaced its turn."""
 
     task: str
     state: str
@@ -262,10 +262,11 @@ class TaskRow(TurnPreview):
     result: Any
     waits: str | None
     waiting_for: list[WaitRow]
+    replaced: bool
 
 
 class DeadRow(TurnPreview):
-    """A dead letter, with the states of its effects that were not posted."""
+    """A dead letter, with the states of its effects that were not posted. `continued`: its chat has gone on since."""
 
     task: str
     state: str
@@ -275,6 +276,7 @@ class DeadRow(TurnPreview):
     deaths: int
     error: Any
     not_posted: dict[str, str]
+    continued: bool
 
 
 class PostRow(TypedDict):

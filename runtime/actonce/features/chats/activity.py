@@ -36,8 +36,17 @@ def read_activity(view: State, task: str, after: int) -> Activity:
     )
 
 
+def children_of(view: State, task: str) -> list[str]:
+    """The ids of the child tasks that a task has begun to spawn."""
+    return [read_note(step)[1] for step in view.steps_of(task) if _is_child(step)]
+
+
 def _is_action(step: Step) -> bool:
+    return _is_child(step) or read_note(step)[0] is Note.SCHEDULED
+
+
+def _is_child(step: Step) -> bool:
     note, subject, _ = read_note(step)
-    if note is Note.BEGAN and step.result:
-        return Record.unpack(subject, step.result, BEGINNING).group.type == CHILD
-    return note is Note.SCHEDULED
+    if note is not Note.BEGAN or not step.result:
+        return False
+    return Record.unpack(subject, step.result, BEGINNING).group.type == CHILD

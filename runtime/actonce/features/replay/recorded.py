@@ -295,6 +295,8 @@ def describe_step(step: Step) -> str:
             return "noted what it has streamed"
         case Note.UNHEARD:
             return "noted whether a client has left without its answer"
+        case Note.REPLACED:
+            return "noted that its user has replaced it"
         case Note.GATHERS:
             return "told the other replicas which tasks it gathers"
         case Note.CALL_BEGAN:

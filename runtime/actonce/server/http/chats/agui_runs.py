@@ -99,14 +99,15 @@ async def _send(chat: Conversation, run: RunAgentInput, recent: Sequence[ChatTur
         return TurnFollower(chat, turns[-1].task)
     if queries.mesh_version() < MESSAGE_KEYS_VERSION:
         key, alias = alias, key
-    said = Utterance(message=last, history=history, key=key, has_id=is_known or not turns)
+    note = _alias_note(chat, run.messages[-1])
+    said = Utterance(message=last, history=history, key=key, has_id=is_known or not turns, id_note=note)
     answer = await send(chat, said, message, may_queue=bool(run.resume))
     if isinstance(answer, Question):
         raise WrongState("this thread has an open interrupt: answer it in `resume`. A run without messages shows it")
     if isinstance(answer, str):
         raise WrongState(answer.strip("*"))
     if queries.mesh_version() >= NOTES_VERSION:
-        chat.call.commands.record_reply(answer.turn.task, alias, _alias_note(chat, run.messages[-1]))
+        chat.call.commands.record_reply(answer.turn.task, alias, note)
     return answer
 
 

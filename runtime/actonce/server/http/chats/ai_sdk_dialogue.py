@@ -72,7 +72,7 @@ async def _replaced_turns(chat: Conversation, message_id: str, turns: Sequence[C
     Raises:
         WrongState: one of them has acted.
     """
-    tasks = await tasks_from(chat, message_id, next(iter(turns), None)) if chat.chat.pass_turn_ids else []
+    tasks = await tasks_from(chat, message_id, next(iter(turns), None))
     if chat.task_of(key) in tasks:
         return []
     await refuse_if_acted(chat, tasks)

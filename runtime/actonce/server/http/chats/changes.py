@@ -23,7 +23,7 @@ from actonce.server.http.chats.following import KEEP_ALIVE, data_line
 from actonce.server.http.responses import Refused
 
 WATCHED_TURNS = 10
-"""A version covers this many turns that had ended, and as many after them. Earlier ones hardly ever change."""
+"""A version covers this many turns that had ended, as many after them, and the earlier ones that may be retried."""
 PAUSE_S = 0.2
 """Between two looks at a chat, which each step of a running turn would cause."""
 
@@ -67,7 +67,11 @@ async def settled_digest(chat: Conversation, settled: Cursor | None) -> str:
     """Another one tells of a retry, an erasure, or a turn that has come late from the other side of a partition."""
     if settled is None:
         return ""
-    return _digest(await _turns(chat, Cursor(settled.stamp, settled.task + "\0"), WATCHED_TURNS))
+    turns = await _turns(chat, Cursor(settled.stamp, settled.task + "\0"), WATCHED_TURNS)
+    if len(turns) == WATCHED_TURNS:
+        failed = (chat.find_turn(one.task) for one in chat.call.queries.chat_failures(chat.id))
+        turns += [turn for turn in failed if turn is not None and turn.stamp < turns[-1].stamp]
+    return _digest(turns)
 
 
 def message_digest(turn: ChatTurn) -> str:

@@ -14,7 +14,13 @@ from actonce.features.chats.questions import Question, Reply
 from actonce.server.http.chats.conversation import Conversation, Message
 from actonce.server.http.chats.following import TurnFollower
 from actonce.server.http.chats.messages import RESTART_NOTICE, ReasoningText, Utterance, prompt
-from actonce.server.http.chats.rewrites import NOT_RETRIED, answer_if_rewritten, stop_turns
+from actonce.server.http.chats.rewrites import (
+    NOT_RETRIED,
+    answer_if_rewritten,
+    replace_turns,
+    replaced_turns,
+    stop_turns,
+)
 from actonce.server.http.responses import Refused
 
 HAD_HISTORY = "-h"
@@ -78,6 +84,11 @@ async def send(
         passes = may_queue or message.terms.interrupts or chat.chat.interrupt_approvals
         if current is not None and current.task != task and current.approvals and not passes:
             return current.approvals[0]
+        if replaced := await replaced_turns(chat, said):
+            # This waits for the other replicas, so a twin may come meanwhile.
+            answer = await replace_turns(chat, said, replaced) or await answer_if_rewritten(chat, said, message)
+            if answer is not None:
+                return answer
         if said.turns and (asking := chat.turn_to_interrupt()) not in ("", task):
             await stop_turns(chat, [asking])  # the history must say whether a click elsewhere has made it act
             message = await _prepare(chat, said)

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from actonce.core.replies import read_verdict
 from actonce.features.chats.events import PARAGRAPH
-from actonce.features.chats.questions import Question, digest
+from actonce.features.chats.questions import Question, Reply, digest
 
 RESTART_NOTICE = "\n\n---\n*Disregard the text above. The answer starts again:*\n\n"
 ACTED_NOTICE = "*The same message has already led to an action, so it was not run again. To run it, send it once more.*"
@@ -147,8 +147,10 @@ class Utterance:
     """Its conversation is named after a person, who may have several chats."""
     turns: Mapping[int, str] = field(default_factory=dict)
     """The turns that the client names for its answers, by their index in `history`."""
-    replaces: Sequence[str] = ()
-    """The turns that it removes from the chat, newest first. Known only in a chat with `pass_turn_ids`."""
+    replaces: Sequence[str] | None = None
+    """The turns that it removes from the chat, newest first. None if only its history tells."""
+    id_note: Reply | None = None
+    """The note that each turn has whose AG-UI message had the same id."""
     page: PageData | None = None
 
     @property

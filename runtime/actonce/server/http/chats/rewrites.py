@@ -5,7 +5,6 @@ A *twin* of a message is an earlier turn with the same words after the same hist
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from contextlib import ExitStack
 from functools import partial
@@ -19,6 +18,7 @@ from actonce.engine.status.chats import ChatTurn
 from actonce.engine.status.selection import Selection
 from actonce.engine.status.steps import paced
 from actonce.features.chats.events import PARAGRAPH
+from actonce.features.chats.successors import CHAT_KEY
 from actonce.server.http.chats.conversation import RECENT_TURNS, Conversation, Message, TurnRow
 from actonce.server.http.chats.following import TurnFollower
 from actonce.server.http.chats.messages import ACTED_NOTICE, BUSY_NOTICE, Said, Utterance, as_typed, fingerprint_of
@@ -42,8 +42,6 @@ NOT_RETRIED = 400
 """The status of an error that must not be retried. Vercel's SDK retries 409, and LangChain.js 422."""
 _NOT_SHOWN = "To get the answer after a retry, send an Idempotency-Key or name the conversation."
 _UNSUCCESSFUL = ("failed", "stopped")
-_CHAT_KEY = re.compile(r"[0-9a-f]{24}(-\d+)?|(?P<fingerprint>[0-9a-f]{16})-.+")
-"""The keys that the routes for stock clients make."""
 
 
 async def answer_if_rewritten(chat: Conversation, said: Utterance, message: Message) -> TurnFollower | str | None:
@@ -70,7 +68,7 @@ async def answer_if_rewritten(chat: Conversation, said: Utterance, message: Mess
     if answer is None and said.replaces:
         await stop_turns(chat, said.replaces)
         await refuse_if_acted(chat, said.replaces)
-    elif answer is None:
+    if answer is None and not (said.replaces and chat.chat.pass_turn_ids):
         await _stop_withdrawn_turn(chat, said)
     return answer
 
@@ -98,10 +96,12 @@ async def _may_remember(chat: Conversation) -> bool:
 async def refuse_if_acted(chat: Conversation, replaced: Sequence[str]) -> None:
     """Keep each turn that has acted in its chat. A model that no longer saw it could act again.
 
+    This holds only with `pass_turn_ids`.
+
     Raises:
         WrongState: one of these turns has acted.
     """
-    for task in replaced:
+    for task in replaced if chat.chat.pass_turn_ids else ():
         if chat.call.queries.chat_activity(task).has_acted:
             raise WrongState(CANNOT_UNDO)
         await anyio.lowlevel.checkpoint()
@@ -110,6 +110,66 @@ async def refuse_if_acted(chat: Conversation, replaced: Sequence[str]) -> None:
 def refusal_of_retry(notice: str) -> Refused:
     """A program would take a notice for the answer to its call."""
     return Refused(NOT_RETRIED, f"{notice.strip('*').partition('. ')[0]}. {_NOT_SHOWN}")
+
+
+# Turns that have not succeeded
+
+
+async def replaced_turns(chat: Conversation, said: Utterance) -> list[ChatTurn]:
+    """Find the unsuccessful turns that the client has removed from its chat, or whose message this one repeats."""
+    failed = [turn for turn in chat.call.queries.failed_chat_turns(chat.id) if turn.task != chat.task_of(said.key)]
+    if said.replaces is None:
+        removed = await _removed_from_history(chat, said, failed)
+    else:
+        removed = [turn for task in said.replaces if (turn := chat.turn(task)).state != "done"]
+    return [*removed, *[turn for turn in failed if await _is_repeated(chat, turn, said.message)]]
+
+
+async def replace_turns(chat: Conversation, said: Utterance, turns: Sequence[ChatTurn]) -> str | None:
+    """Withdraw the `replaced_turns`. Returns a notice if an operator's retry of the same message has acted."""
+
+    def has_acted(turn: ChatTurn) -> bool:
+        return chat.call.queries.chat_activity(turn.task).has_acted
+
+    # A user who was told that a turn has failed after an action may ask for it again.
+    unreported = [turn for turn in turns if turn.done is None or not has_acted(turn)]
+    repeated = [turn for turn in unreported if await _is_repeated(chat, turn, said.message)]
+    if not any(map(has_acted, repeated)):
+        await _withdraw(chat, turns)
+    return ACTED_NOTICE if any(map(has_acted, repeated)) else None
+
+
+async def _is_repeated(chat: Conversation, turn: ChatTurn, message: Said) -> bool:
+    if turn.payload is None or as_typed((await chat.row(turn))["text"] or "") != as_typed(message.text):
+        return False
+    return tuple(await chat.files_of(turn)) == message.files
+
+
+async def _removed_from_history(chat: Conversation, said: Utterance, failed: Sequence[ChatTurn]) -> list[ChatTurn]:
+    """List the failed turns that come after the end of the client's history."""
+    sent = _texts_of_turns(said.history)
+    if not failed or (said.by_user and not sent):  # it may begin another chat of that person
+        return []
+    if not sent and not said.is_whole and chat.chat.history == "agent":
+        return [turn for turn in failed if said.id_note in turn.replies.values()]
+    if sent and [row["text"] for row in await _latest_messages(chat, 1)] == sent[-1:] != [as_typed(said.message.text)]:
+        return []  # the latest turn settles nearly every request
+    rows = await _latest_messages(chat, RECENT_TURNS)
+    removed = {row["task"] for row in rows[_end_of_history(said, sent, rows) :] if _was_in_this_chat(chat, said, row)}
+    return [turn for turn in failed if turn.task in removed]
+
+
+async def _withdraw(chat: Conversation, turns: Sequence[ChatTurn]) -> None:
+    """Mark turns as replaced, and return when none of them can act, though another replica may have just retried it."""
+    call = chat.call
+    tasks = list(dict.fromkeys(turn.task for turn in turns))
+    if not tasks:
+        return
+    call.refuse_if_cut_off(chat.guard)
+    await call.command(partial(call.commands.replace_turns, tasks))
+    with call.until_cut_off(chat.guard):
+        await call.command(call.commands.when_all_known, cancellable=True)
+    await stop_turns(chat, tasks)
 
 
 # The client keeps the history
@@ -125,6 +185,7 @@ async def _turns_by_fingerprint(chat: Conversation, fingerprint: str) -> list[Ch
 async def _notice_of_strangers(chat: Conversation, fingerprint: str, *, is_retry: bool) -> str | None:
     """These twins may be other people's, so nothing of them is shown. What they did after a question is asked again."""
     chat.call.allowance.open_stream()
+    replaced: set[str] = set()
     with anyio.move_on_after(TWIN_WAIT_S):
         while True:
             twins = await _turns_by_fingerprint(chat, fingerprint)
@@ -132,6 +193,11 @@ async def _notice_of_strangers(chat: Conversation, fingerprint: str, *, is_retry
                 await until_asked_or_done(chat, twin)
                 if chat.call.queries.chat_activity(twin.task).has_acted_unasked:
                     return ACTED_NOTICE
+            twins = [turn for twin in twins if (turn := chat.call.queries.chat_turn(twin.task)) is not None]
+            if failed := [twin for twin in twins if twin.state == "failed" and twin.task not in replaced]:
+                replaced.update(twin.task for twin in failed)
+                await _withdraw(chat, failed)
+                continue
             if not is_retry or not any(map(may_act_unasked, twins)):
                 return None
             await anyio.sleep(1)  # its first attempt has waited for the same twins, and goes first
@@ -152,7 +218,7 @@ async def until_asked_or_done(chat: Conversation, turn: ChatTurn) -> None:
 
 async def stop_turns(chat: Conversation, tasks: Sequence[str]) -> None:
     """Cancel the unfinished ones, and wait for their outcomes: until then they may act on another replica."""
-    unfinished = [task for task in tasks if chat.turn(task).done is None]
+    unfinished = [task for task in tasks if (turn := chat.call.queries.chat_turn(task)) and turn.done is None]
     if unfinished:
         async with chat.confirming():
             for task in unfinished:  # the latest first, or it would start
@@ -183,9 +249,7 @@ async def _compare_with_transcript(chat: Conversation, said: Utterance) -> list[
         return []
     text = as_typed(said.message.text)
     for limit in (1, RECENT_TURNS):  # the latest turn settles nearly every request
-        rows = [row for row in (await chat.transcript(limit=limit))["turns"] if row["text"] is not None]
-        for row in rows:
-            row["text"] = as_typed(row["text"] or "")
+        rows = await _latest_messages(chat, limit)
         if rows and sent and rows[-1]["text"] == sent[-1] != text:
             return []
     twins = []
@@ -198,6 +262,14 @@ async def _compare_with_transcript(chat: Conversation, said: Utterance) -> list[
                 raise WrongState(CANNOT_EDIT if said.has_id and said.is_whole else CANNOT_FORGET)
             break
     return twins[::-1]
+
+
+async def _latest_messages(chat: Conversation, limit: int) -> list[TurnRow]:
+    """The end of the transcript without reminders, and with the texts as the user has typed them."""
+    rows = [row for row in (await chat.transcript(limit=limit))["turns"] if row["text"] is not None]
+    for row in rows:
+        row["text"] = as_typed(row["text"] or "")
+    return rows
 
 
 def _texts_of_turns(history: Sequence[Said]) -> list[str]:
@@ -226,7 +298,7 @@ def _end_of_history(said: Utterance, sent: list[str], rows: list[TurnRow]) -> in
 
 def _was_in_this_chat(chat: Conversation, said: Utterance, row: TurnRow) -> bool:
     """False for a turn that the app has submitted itself, or that the person sent from another chat."""
-    key = _CHAT_KEY.fullmatch(row["task"].partition("/")[2])
+    key = CHAT_KEY.fullmatch(row["task"].partition("/")[2])
     if key is None or not said.by_user:
         return key is not None
     return key["fingerprint"] == fingerprint_of(chat.id, [*said.history, Said("user", row["text"] or "")])

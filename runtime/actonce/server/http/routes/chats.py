@@ -8,13 +8,16 @@ from typing import Annotated, TypedDict
 from msgspec import Meta, Struct
 
 from actonce.core.auth.tokens import Scope
+from actonce.core.errors import WrongState
 from actonce.engine.status.selection import Cursor
 from actonce.features.chats.events import ChatEvent
 from actonce.server.http.call import Call
 from actonce.server.http.chats.changes import versions
 from actonce.server.http.chats.conversation import Conversation, Transcript, header_text, row_size, visible_chats
 from actonce.server.http.chats.following import KEEP_ALIVE, TurnFollower, data_line
+from actonce.server.http.chats.messages import Said, Utterance
 from actonce.server.http.chats.reminders import reminder_rows, said_events
+from actonce.server.http.chats.rewrites import replace_turns, replaced_turns
 from actonce.server.http.pages import LIMIT, read_limit
 from actonce.server.http.places import by_handler, of_stream, this_cell
 from actonce.server.http.reach import named_in_path, own_conversation, turn_in_path
@@ -70,7 +73,13 @@ async def send_message(call: Call, kind: ChatKind, conversation: ConversationKey
     """Send a message to a chat."""
     chat = Conversation(call, kind, conversation)
     key = body.key if body.key is not None else header_text(call, "idempotency-key") or None
-    submitted = await chat.submit(chat.ahead_of_approval(await chat.prepare(body.text)), chat.task_key(key))
+    message = await chat.prepare(body.text)
+    said = Utterance(message=Said("user", body.text), history=(), key=chat.task_key(key), replaces=())
+    replaced = await replaced_turns(chat, said)
+    is_repeat = bool(replaced) and chat.find_turn(chat.task_of(said.key)) is not None
+    if not is_repeat and (notice := await replace_turns(chat, said, replaced)) is not None:
+        raise WrongState(notice.strip("*"))
+    submitted = await chat.submit(chat.ahead_of_approval(message), said.key)
     is_new = submitted.new or key is None
     return json_response(202 if is_new else 200, Submitted(task=submitted.task, new=is_new))
 

@@ -12,6 +12,7 @@ from actonce.core.cells import slot_of
 from actonce.core.errors import PayloadInvalid
 from actonce.core.http_protocol import JSON
 from actonce.features.chats.questions import digest
+from actonce.features.chats.successors import UNNAMED
 from actonce.features.chats.usage import Usage
 from actonce.server.http.call import Call
 from actonce.server.http.chats.completions import ERRORS, NO_RETRY, Completion, CompletionRequest, housekeeping_answer
@@ -28,8 +29,6 @@ from actonce.server.http.routes.chats import READS_CHATS, WRITES_CHATS, ChatKind
 from actonce.server.http.streams import HEADERS
 from actonce_transports import HttpResponse
 
-_UNNAMED = "single-"
-"""Begins the key of a conversation that no request has named."""
 _END_OF_TIME_MS = 16**12 - 1
 
 
@@ -158,7 +157,7 @@ async def _read(call: Call, body: CompletionRequest, key: str | None) -> tuple[C
     if spec.history == "client":
         key = None if is_ui else key  # a UI's key is that of the answer, and so new for "regenerate"
         if not conversation and (marked := await call.work_on_body(partial(marked_chat, history))):
-            conversation = _UNNAMED + marked
+            conversation = UNNAMED + marked
     elif not conversation and any(one.role == "assistant" for one in history):
         raise PayloadInvalid(
             f"the agent keeps the history itself, so name the conversation in {spec.conversation_header} or in `user`, "
@@ -169,8 +168,8 @@ async def _read(call: Call, body: CompletionRequest, key: str | None) -> tuple[C
         slot = slot_of(await call.work_on_body(partial(fingerprint_of, "", [message])))  # where its twins are
         first = digest(*seed)
         seeds = ([first, str(number)] for number in count())
-        seed = next(one for one in seeds if slot_of(f"{body.model}/{_UNNAMED}{digest(*one)}") == slot)
-    chat = Conversation(call, body.model, conversation or _UNNAMED + digest(*seed))
+        seed = next(one for one in seeds if slot_of(f"{body.model}/{UNNAMED}{digest(*one)}") == slot)
+    chat = Conversation(call, body.model, conversation or UNNAMED + digest(*seed))
     sender = [chat.user] if chat.user else [call.caller.token.key if call.caller.token is not None else "", body.user]
     said = Utterance(
         message=message,
@@ -207,7 +206,7 @@ async def _with_mark(
         async for text in texts:
             yield text
     if isinstance(answer, str) or not said.is_anonymous or await _needs_mark(chat, answer):
-        yield chat_mark(chat.name.removeprefix(_UNNAMED))
+        yield chat_mark(chat.name.removeprefix(UNNAMED))
 
 
 async def _needs_mark(chat: Conversation, answer: TurnFollower) -> bool:
