@@ -335,8 +335,14 @@ def test_trying_again_waits_to_hear_of_a_retry_on_another_replica():
     assert run(orders_after_an_unheard_retry) == ["lamp"]
 
 
-def test_the_planted_bug_of_not_waiting_for_other_replicas_orders_twice(monkeypatch):
-    monkeypatch.setattr(Commands, "when_all_known", lambda self, reply: reply(None) or (lambda: None))
+def test_the_planted_bug_of_not_waiting_until_the_mark_is_known_orders_twice(monkeypatch):
+    replace_turns = Commands.replace_turns
+
+    def reply_before_the_disk(self, tasks, reply):
+        replace_turns(self, tasks, lambda _: None)
+        reply(None)
+
+    monkeypatch.setattr(Commands, "replace_turns", reply_before_the_disk)
     assert run(orders_after_an_unheard_retry) == ["lamp", "lamp"]
 
 
