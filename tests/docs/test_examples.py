@@ -22,7 +22,7 @@ GUIDES = {
     "conversations": [],
     "erasure": [],
     "guards": [],
-    "hooks": ["close_old_connections", "sqlalchemy", "sentry_sdk"],
+    "hooks": ["class NoSession", "def add_order", "AsyncSession", "django.db", "sentry_sdk"],
     "memory": [],
     "quotas": [],
     "retries": [],

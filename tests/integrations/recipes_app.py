@@ -1,4 +1,4 @@
-"""Runs an app with or without one of the manual's hook recipes, and prints what became of its tasks as JSON.
+"""Runs an app with or without one of 0.5.0's hook recipes, and prints what became of its tasks as JSON.
 
     python -m tests.integrations.recipes_app django|sqlalchemy|sentry with|without FOLDER [POSTGRES]
 
@@ -9,8 +9,9 @@ import asyncio
 import json
 import logging
 import sys
+from pathlib import Path
 
-from tests.docs.pages import DOCS, blocks
+from tests.docs.pages import blocks
 
 from actonce import Agent, Replica, TaskFailed
 
@@ -20,7 +21,7 @@ WAIT_S = 90
 
 
 def use_recipe(word, **names):
-    (code,) = (code for _, code in blocks(DOCS / "howto" / "hooks.md") if word in code)
+    (code,) = (code for _, code in blocks(Path(__file__).with_name("released_recipes.md")) if word in code)
     names["agent"] = agent
     exec(code, names)
     return names

@@ -1,4 +1,4 @@
-"""The manual's hooks for Django, SQLAlchemy and Sentry cure what an app without them suffers from."""
+"""The hooks of 0.5.0's manual for Django, SQLAlchemy and Sentry still cure what an app without them suffers from."""
 
 import json
 import subprocess

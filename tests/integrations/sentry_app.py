@@ -1,0 +1,102 @@
+"""Fails turns under the manual's Sentry recipe, and prints all that Sentry would get, and the model's calls, as JSON.
+
+It is a program of its own because Sentry configures the whole process.
+"""
+
+import asyncio
+import functools
+import json
+import logging
+import os
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import openai
+import sentry_sdk
+from sentry_sdk.transport import Transport
+from tests.docs.pages import DOCS, blocks
+
+from actonce import Agent
+from actonce.core.user_keys import chat_key, user_prefix
+from actonce.tasks import turn_terms
+from actonce.testing import Harness
+
+TEXT = sys.stdin.read()  # not in this file or in the arguments, which Sentry quotes
+sent = []
+calls = []
+
+
+class Local(Transport):
+    def capture_envelope(self, envelope):
+        sent.extend({"type": item.type, "body": item.get_bytes().decode()} for item in envelope.items)
+
+
+class FailingModel(BaseHTTPRequestHandler):
+    def do_POST(self):
+        request = self.rfile.read(int(self.headers["Content-Length"]))
+        calls.append(json.loads(request)["model"])
+        self.send_response(503)
+        self.end_headers()
+        self.wfile.write(request)  # its error quotes the prompt
+
+    def log_message(self, *_):
+        pass
+
+
+server = HTTPServer(("127.0.0.1", 0), FailingModel)
+threading.Thread(target=server.serve_forever, daemon=True).start()
+url = f"http://key@127.0.0.1:{server.server_port}"
+model = openai.OpenAI(base_url=f"http://127.0.0.1:{server.server_port}", api_key="test", max_retries=0)
+
+agent = Agent("bot")
+os.environ["SENTRY_DSN"] = f"{url}/1"
+sentry_sdk.init = functools.partial(sentry_sdk.init, transport=Local)
+(recipe,) = (code for _, code in blocks(DOCS / "howto" / "hooks.md") if "sentry_sdk" in code)
+exec(recipe, {"agent": agent})
+
+
+def ask(name, text):
+    logging.getLogger("shop").warning("asking about %s", text)
+    model.chat.completions.create(model=name, messages=[{"role": "user", "content": text}])
+
+
+@agent.task("reply")
+async def reply(ctx, text):
+    await ctx.step("model", ask, "reply", text)
+
+
+@agent.task("sync")
+def sync(ctx, text):
+    ctx.step("model", ask, "sync", text)
+
+
+@agent.task("slow", timeout=1)
+async def slow(ctx, text):
+    await asyncio.sleep(60)
+
+
+@agent.task("named", retries=0)
+async def named(ctx, user):
+    sentry_sdk.set_user({"id": user})
+    await asyncio.sleep(1)
+    raise ValueError(TEXT)
+
+
+@agent.task("recovers")
+async def recovers(ctx, text):
+    if ctx.attempt == 1:
+        await ctx.step("model", ask, "recovers", text)
+
+
+turn_terms.refuse_user_key = lambda conversation: None  # the harness has no user tokens
+with Harness(agent) as bot:
+    turns = [("reply", "ada"), ("reply", "ada"), ("sync", "bob"), ("slow", "eve"), ("recovers", "kim")]
+    for number, (kind, user) in enumerate(turns):
+        bot.submit(kind, TEXT, key=number, conversation=chat_key(kind, user_prefix(user), str(number)), run=False)
+    bot.submit("reply", TEXT, key="room", conversation="room", run=False)
+    for user in ("lea", "max"):
+        bot.submit("named", user, key=user, run=False)
+    bot.skip("3h")
+sentry_sdk.flush()
+print(json.dumps({"sent": sent, "calls": calls}))
