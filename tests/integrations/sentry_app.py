@@ -25,6 +25,7 @@ from actonce.testing import Harness
 TEXT = sys.stdin.read()  # not in this file or in the arguments, which Sentry quotes
 sent = []
 calls = []
+both_named = asyncio.Barrier(2)
 
 
 class Local(Transport):
@@ -71,15 +72,20 @@ def sync(ctx, text):
     ctx.step("model", ask, "sync", text)
 
 
+@agent.task("patient", retry_for="2h")
+async def patient(ctx, text):
+    await ctx.step("model", ask, "patient", text)
+
+
 @agent.task("slow", timeout=1)
 async def slow(ctx, text):
-    await asyncio.sleep(60)
+    await asyncio.Event().wait()
 
 
 @agent.task("named", retries=0)
 async def named(ctx, user):
     sentry_sdk.set_user({"id": user})
-    await asyncio.sleep(1)
+    await both_named.wait()
     raise ValueError(TEXT)
 
 
@@ -91,7 +97,14 @@ async def recovers(ctx, text):
 
 turn_terms.refuse_user_key = lambda conversation: None  # the harness has no user tokens
 with Harness(agent) as bot:
-    turns = [("reply", "ada"), ("reply", "ada"), ("sync", "bob"), ("slow", "eve"), ("recovers", "kim")]
+    turns = [
+        ("reply", "ada"),
+        ("reply", "ada"),
+        ("sync", "bob"),
+        ("slow", "eve"),
+        ("recovers", "kim"),
+        ("patient", "ida"),
+    ]
     for number, (kind, user) in enumerate(turns):
         bot.submit(kind, TEXT, key=number, conversation=chat_key(kind, user_prefix(user), str(number)), run=False)
     bot.submit("reply", TEXT, key="room", conversation="room", run=False)

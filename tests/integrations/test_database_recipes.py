@@ -5,7 +5,6 @@ import contextlib
 import os
 import socket
 import tempfile
-import time
 
 import pytest
 from tests.docs.pages import DOCS, blocks
@@ -41,13 +40,6 @@ def query(database, sql):
         return cursor.fetchall() if cursor.description else None
 
 
-def until_rows(database, sql, rows):
-    deadline = time.monotonic() + WAIT_S
-    while (found := query(database, sql)) != rows and time.monotonic() < deadline:
-        time.sleep(0.1)
-    assert found == rows
-
-
 @pytest.fixture(scope="module")
 def server():
     for module in ("psycopg", "sqlalchemy", "greenlet", "django"):
@@ -65,14 +57,19 @@ def database(server):
 
 
 @pytest.fixture(scope="module")
-def addresses(server, tmp_path_factory):
+def replicas(server, tmp_path_factory):
     folder = tmp_path_factory.mktemp("shop")
     (folder / "bot.py").write_text("from tests.integrations.recipes_bot import agent\n")
     path = os.pathsep.join([*CURRENT.roots.values(), str(CURRENT.source)])
     with Replicas(folder, POSTGRES=server, PYTHONPATH=path) as replicas:
         for name in "abc":
             replicas.start(name)
-        yield list(replicas.addresses.values())
+        yield replicas
+
+
+@pytest.fixture
+def addresses(replicas):
+    return list(replicas.addresses.values())
 
 
 async def error_of(client, kind, payload):
@@ -91,7 +88,10 @@ def model_socket():
 
 
 @pytest.mark.parametrize("recipe", RECIPES)
-async def test_200_chats_hold_no_connection_at_their_model_and_outlast_a_restart(recipe, database, addresses):
+async def test_200_chats_hold_no_connection_at_their_model_and_outlast_a_restart(recipe, database, replicas, addresses):
+    def until_rows(sql, rows):
+        replicas.processes["a"].until(f"{rows} from {sql}", lambda: query(database, sql) == rows, WAIT_S)
+
     kinds = ["in_step", "in_handler", "in_tool"] * 2 + ["in_sync_handler"]
     if recipe != "async":
         kinds += ["in_sync_tool"] * 2
@@ -103,11 +103,11 @@ async def test_200_chats_hold_no_connection_at_their_model_and_outlast_a_restart
                 turns = await asyncio.gather(
                     *(client.submit(kinds[n % len(kinds)], message | {"chat": f"{recipe} {n}"}) for n in range(CHATS))
                 )
-                until_rows(database, BLOCKED, [(len(addresses) * RECIPES[recipe],)])
+                until_rows(BLOCKED, [(len(addresses) * RECIPES[recipe],)])
 
             for _ in range(CHATS):
                 calls.enter_context(model.accept()[0])
-            until_rows(database, HELD, [])
+            until_rows(HELD, [])
             assert query(database, "SELECT count(*) FROM orders") == [(CHATS,)]
             restart(database)
 

@@ -21,6 +21,7 @@ def test_a_failed_turn_makes_one_event_with_its_user_and_without_its_text():
     assert ended.returncode == 0, ended.stderr
     found = json.loads(ended.stdout)
     assert found["calls"].count("sync") == 4
+    assert found["calls"].count("patient") > 50
     assert "diagnosis" not in json.dumps(found["sent"])
 
     events = [json.loads(item["body"]) for item in found["sent"] if item["type"] == "event"]
@@ -31,6 +32,7 @@ def test_a_failed_turn_makes_one_event_with_its_user_and_without_its_text():
     ) == [
         ("named/lea", "lea", "ValueError"),
         ("named/max", "max", "ValueError"),
+        ("patient/5", "ida", "InternalServerError"),
         ("reply/0", "ada", "InternalServerError"),
         ("reply/1", "ada", "InternalServerError"),
         ("reply/room", None, "InternalServerError"),
