@@ -6,6 +6,7 @@ Libraries are recognised by the names of their classes, so none of them is impor
 from __future__ import annotations
 
 import errno
+import re
 from collections.abc import Iterator, Mapping
 
 from actonce.core.errors import ActonceError, StepTimeout
@@ -37,6 +38,8 @@ _STREAM_CODES = (
     "timeout_error",
 )
 """A stream has the status 200 before it fails, so only its error's type or code tells the reason."""
+_CODE_IN_TEXT = re.compile(r"Responses stream ended with terminal event .*?code='?(\w+)")
+"""The OpenAI Agents SDK keeps nothing else of such an error."""
 _NO_CREDIT = "insufficient_quota"
 
 
@@ -111,6 +114,8 @@ def _status(error: BaseException) -> int | None:
 
 def _codes(error: BaseException) -> list[object]:
     """Return the type and the code in the JSON body that an SDK has parsed."""
+    if _is_one_of(error, {"agents": {"ModelBehaviorError"}}):
+        return _CODE_IN_TEXT.findall(str(error))
     body = getattr(error, "body", None)
     details = body.get("error", body) if isinstance(body, dict) else None
     return [details.get("type"), details.get("code")] if isinstance(details, dict) else []

@@ -24,6 +24,8 @@ SPREAD_S = 30.0
 
 _PREFIX = "retry_for "
 _WAITS = ("ctx.sleep", "ctx.wait_for", "ctx.next_message")
+_CHECKPOINTS = "langgraph:"
+"""Begins the labels of a graph's progress. Its nodes are no steps."""
 
 
 class Outage(msgspec.Struct, frozen=True, kw_only=True):
@@ -42,7 +44,9 @@ class Outage(msgspec.Struct, frozen=True, kw_only=True):
 
         Not every result does, since a step may have the attempt in its key.
         """
-        return label.startswith(_WAITS) or (label == self.step if self.step else ":" not in label)
+        if label.startswith(_WAITS):
+            return True
+        return label == self.step if self.step else ":" not in label or label.startswith(_CHECKPOINTS)
 
     def is_too_long(self, wall_s: float) -> bool:
         """Whether the task's time is over, or will long be over when the service wants to be called again."""

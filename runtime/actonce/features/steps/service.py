@@ -98,6 +98,8 @@ class Steps:
         self._loose_numbers: dict[Run, int] = {}
         self._deferred: dict[Run, tuple[str, bytes]] = {}
         """The label and the record of a running step, after which the run has written nothing."""
+        self._deferred_ends: dict[Run, bytes] = {}
+        """The end of that step, if it has failed again in an outage. Neither is written if the attempt ends so."""
         self._held: dict[Run, list[tuple[Note, str, bytes]]] = {}
         """The notes on a run's calls during an outage. They are dropped if the attempt ends like the one before."""
         self.recorded: Event[[Run, Step]] = Event()
@@ -145,7 +147,10 @@ class Steps:
 
     def _write_deferred(self, run: Run) -> None:
         if (deferred := self._deferred.pop(run, None)) is not None:
-            self.write_note(run, Note.BEGAN, *deferred)
+            end = self._deferred_ends.pop(run, None)
+            self._write_note(run, Note.BEGAN, *deferred)
+            if end is not None:
+                self._write_note(run, Note.ENDED, deferred[0], end)
 
     def bind(self, run: Run, label: str, before: str, binding: bytes) -> None:
         """Write the note by which a replica of an earlier release finds a parallel step."""
@@ -279,8 +284,12 @@ class Steps:
 
     def write_note(self, run: Run, note: Note, subject: str, packed: bytes) -> None:
         """Write a loose note, unless the run is over."""
-        if run.outage is not None and note in (Note.CALL_BEGAN, Note.CALL_ENDED) and not run.revoked:
+        if run.outage is None or run.revoked:
+            self._write_note(run, note, subject, packed)
+        elif note in (Note.CALL_BEGAN, Note.CALL_ENDED):
             self._held.setdefault(run, []).append((note, subject, packed))
+        elif note is Note.ENDED and run in self._deferred and self._deferred[run][0] == subject == run.outage.step:
+            self._deferred_ends[run] = packed
         else:
             self._write_note(run, note, subject, packed)
 
@@ -332,6 +341,7 @@ class Steps:
         """The run has ended."""
         self._loose_numbers.pop(run, None)
         self._deferred.pop(run, None)
+        self._deferred_ends.pop(run, None)
         self._held.pop(run, None)
         memory = self._memories.get(run.task)
         if memory is not None and memory.run is run:
