@@ -43,7 +43,7 @@ from actonce.features.steps.diagnostics import TRACEBACK_ATTEMPTS_MAX, traceback
 from actonce.features.steps.errors import is_non_retryable, related
 from actonce.features.telemetry.api import ObservedAttempt
 from actonce.model.errands import ERRAND
-from actonce.model.outages import Outage
+from actonce.model.outages import GAVE_UP, Outage
 from actonce.model.reclaim import RECLAIM
 from actonce.model.run import Run
 from actonce.model.writes import Put
@@ -116,6 +116,13 @@ def _finish(services: HandlerServices, run: Run, how: Finished, until: float) ->
         elif services.world.now() < until:
             services.world.call_later(services.settings.tick_s, lambda: _finish(services, run, how, until))
             return
+    if how.outage is not None and run.turn is not None and not run.revoked:
+        services.passing.unload_until_retry(run, lambda: _record_end(services, run, how))
+    else:
+        _record_end(services, run, how)
+
+
+def _record_end(services: HandlerServices, run: Run, how: Finished) -> None:
     if how.outage is None:
         services.steps.write_held_notes(run)
     if how.result is None and not how.again:
@@ -207,7 +214,7 @@ def _raised(services: HandlerServices, run: Run, error: BaseException, *, final:
     since_s = wall_s if run.outage is None else run.outage.since_s
     outage = Outage(since_s=since_s, until_s=since_s + limit_s, step=run.failed_step, wait_s=asked_s)
     if outage.is_too_long(wall_s):
-        return _failed(error, f"{_describe(run, error)} (the outage outlasts retry_for)", final=True)
+        return _failed(error, f"{_describe(run, error)} {GAVE_UP}", final=True)
     if run.outage is None:
         return replace(_failed(error, _describe(run, error)), outage=outage)
     log.info("task %s, attempt %d: the outage goes on: %s", run.task, run.attempt, told(error))

@@ -21,6 +21,10 @@ QUICK_RETRIES_S = 45.0
 SLOW_WAIT_S = 60.0
 SPREAD_S = 30.0
 """The most that is added at random to `SLOW_WAIT_S`, or to the wait that a service asks for."""
+AWAITS_OUTAGE = "outage"
+"""The type of the wait of a turn that is unloaded until its next attempt."""
+GAVE_UP = "(the outage outlasts retry_for)"
+"""Ends the error of a task whose time is over."""
 
 _PREFIX = "retry_for "
 _WAITS = ("ctx.sleep", "ctx.wait_for", "ctx.next_message")
@@ -106,7 +110,8 @@ def outage_of(state: TaskState, steps: Iterable[Step] = ()) -> Outage | None:
     stored = _read(tries)
     if tries is None or stored is None or stored.outage is None or state.done is not None or not state.attempts:
         return None
-    if state.waiting is not None and state.waiting.stamp > tries.stamp and state.waiting.conditions:
+    later_waits = state.waiting.waits if state.waiting is not None and state.waiting.stamp > tries.stamp else ()
+    if any(wait.source != AWAITS_OUTAGE for wait in later_waits):
         return None
     results = (step.name for step in steps if step.stamp > tries.stamp and read_note(step)[0] is None)
     return None if any(map(stored.outage.ends_with, results)) else stored.outage

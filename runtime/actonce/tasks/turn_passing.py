@@ -9,6 +9,7 @@ from collections.abc import Container, Mapping
 
 from actonce.core.archive import AWAITS_SIGNAL
 from actonce.core.ownership import CLAIMS_OF_A_VIEW
+from actonce.model.outages import AWAITS_OUTAGE
 from actonce_crdt import TaskState
 
 PASSING_VERSION = 4
@@ -19,6 +20,8 @@ OTHER_TURNS = "other turns"
 """The type of a further wait of a turn that was unloaded early. It is replayed as soon as no other turn can run."""
 AWAITS_MESSAGE = "message"
 QUESTIONS = (AWAITS_SIGNAL, AWAITS_MESSAGE)
+PASSABLE = (*QUESTIONS, AWAITS_OUTAGE)
+"""The types of waits during which a reminder may pass a turn."""
 
 
 def has_given_way(state: TaskState) -> bool:
@@ -49,7 +52,7 @@ def next_in_line(party: Mapping[str, TaskState], *, asleep: Container[str], remi
     waiting = [task for task, state in party.items() if task == first or not has_given_way(state)]
     if woken := [task for task in waiting if task not in asleep]:
         return woken[0]
-    return reminder if all(asked_at(party[task]) for task in waiting) else None
+    return reminder if all(asked_at(party[task], PASSABLE) for task in waiting) else None
 
 
 def _resting_head(party: Mapping[str, TaskState]) -> str:

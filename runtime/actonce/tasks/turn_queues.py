@@ -2,7 +2,7 @@
 
 Every replica keeps the same queues, from the entries alone. Only the *head* of a queue may run. A turn that has been
 claimed stands ahead of all that have not, so it keeps the head through takeovers and retries. While it waits for
-a person, reminders may pass it: see `turn_passing`.
+a person or for the end of an outage, reminders may pass it: see `turn_passing`.
 """
 
 from __future__ import annotations

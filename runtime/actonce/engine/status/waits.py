@@ -9,6 +9,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.status.results import WaitRow
 from actonce.features.waits.service import SLEEP
 from actonce.features.waits.signals import SIGNAL
+from actonce.model.outages import AWAITS_OUTAGE
 from actonce.tasks.sleepers import DEPLOY
 from actonce.tasks.turn_passing import AWAITS_MESSAGE, EARLIER_TURN, OTHER_TURNS
 from actonce_crdt import Condition, Signal, TaskState, Waiting
@@ -66,6 +67,8 @@ def _describe(condition: Condition) -> str:
     until = f" until {_iso(condition.until_ms)}" if condition.until_ms else ""
     if condition.source == SLEEP:
         return f"sleeps{until}"
+    if condition.source == AWAITS_OUTAGE:
+        return f"waits{until} for its next attempt in an outage"
     if condition.source == DEPLOY:
         return f"is held until a rollback, a fix or `actonce dead retry`, because {condition.name}"
     subject = f"{condition.source} {condition.name!r}" if condition.name else f"a {condition.source}"

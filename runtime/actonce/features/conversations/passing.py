@@ -16,10 +16,11 @@ from actonce.features.memory.store import MemoryStore
 from actonce.features.steps.service import Steps
 from actonce.features.waits.service import Waits
 from actonce.model.footprint import EVERYTHING, Footprint, is_append, last_member_at, overlaps, part_of, position_of
+from actonce.model.outages import AWAITS_OUTAGE
 from actonce.model.run import Run
 from actonce.model.writes import Put, Wipe, Write, only_adds
 from actonce.storage.ledger import Ledger
-from actonce.tasks.turn_passing import EARLIER_TURN, PASSING_VERSION
+from actonce.tasks.turn_passing import EARLIER_TURN, PASSING_VERSION, asked_at
 from actonce.tasks.turn_queues import TurnQueues
 from actonce_crdt import Note, Step, place, read_note
 
@@ -62,6 +63,13 @@ class Passing:
         self._fix_view(run)
         self._note(run)
 
+    def unload_until_retry(self, run: Run, fail: Callable[[], None]) -> None:
+        """Let reminders pass a turn that has met an outage. Its many attempts share a note, unless it changes."""
+        self._fix_view(run)
+        if run.footprint.pack() != self._noted_footprint(run.task).pack():
+            self._note(run)
+        self._waits.holds.hold_until_retry(run, fail, needs=self._waits.needs(run))
+
     def _fix_view(self, run: Run) -> None:
         footprint = run.footprint
         for name in sorted(footprint.lists - footprint.ends.keys()):
@@ -82,11 +90,15 @@ class Passing:
     def _footprint(self, task: str) -> Footprint:
         """A turn that was unloaded without a note, as by an earlier release, may have used anything."""
         state = self._ledger.task(task)
-        reopened_epoch = state.reopen.epoch if state.reopen is not None else -1
-        footprint = Footprint.read(self._ledger.view_of(task).steps_of(task), reopened_epoch=reopened_epoch)
-        if state.waiting is None or footprint.epoch < state.waiting.epoch:
+        footprint = self._noted_footprint(task)
+        if (state.waiting is None or footprint.epoch < state.waiting.epoch) and not asked_at(state, [AWAITS_OUTAGE]):
             footprint.used.add(EVERYTHING)
         return footprint
+
+    def _noted_footprint(self, task: str) -> Footprint:
+        reopen = self._ledger.task(task).reopen
+        steps = self._ledger.view_of(task).steps_of(task)
+        return Footprint.read(steps, reopened_epoch=reopen.epoch if reopen is not None else -1)
 
     # A reminder's end
 

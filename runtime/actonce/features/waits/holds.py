@@ -10,6 +10,7 @@ from hashlib import blake2b
 
 from actonce.core.world import World
 from actonce.mesh.membership import Membership
+from actonce.model.outages import AWAITS_OUTAGE
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce.tasks.barrier import ReplicationBarrier
@@ -58,16 +59,31 @@ class Holds:
                 self._write(run, why, source, needs)
             then()
 
-        self._barrier.when_all_read(run, lambda: self._barrier.when_open(run, unload))
+        self._when_known(run, unload)
 
-    def _write(self, run: Run, why: str, source: str, needs: Sequence[str]) -> None:
+    def hold_until_retry(self, run: Run, fail: Callable[[], None], *, needs: Sequence[str]) -> None:
+        """As `hold`, until the next attempt after an outage. `fail` ends the run, and records when that is due."""
+
+        def unload() -> None:
+            is_ours = not run.revoked
+            fail()
+            if is_ours and (tries := self._ledger.task(run.task).tries) is not None:
+                self._executor.revoke(run.task)
+                self._write(run, "", AWAITS_OUTAGE, needs, until_ms=tries.retry_at_ms)
+
+        self._when_known(run, unload)
+
+    def _when_known(self, run: Run, then: Callable[[], None]) -> None:
+        self._barrier.when_all_read(run, lambda: self._barrier.when_open(run, then))
+
+    def _write(self, run: Run, why: str, source: str, needs: Sequence[str], *, until_ms: int = 0) -> None:
         earlier = self._ledger.task(run.task).waiting
         condition = Condition(
             source=source,
             name=why.encode()[:WHY_BYTES_MAX].decode(errors="ignore"),
             mark=self._members_mark(),
             since_ms=int(self._world.wall() * 1000),
-            until_ms=0,
+            until_ms=until_ms,
         )
         self._ledger.write(
             Waiting(
