@@ -17,6 +17,7 @@ from actonce.features.conversations.taking import taker_of
 from actonce.features.replay.recorded import is_approval, moment_of
 from actonce.features.waits.signals import SIGNAL
 from actonce.model.conversations import split_conversation
+from actonce.model.outages import outage_of
 from actonce.model.run import is_reminder
 from actonce.storage.archive_rows import conversation_link
 from actonce.storage.scopes import scope_of
@@ -38,6 +39,7 @@ from actonce_crdt import (
 )
 
 TurnState = Literal["queued", "running", "waiting", "done", "failed", "stopped"]
+Outage = Literal["", "waiting", "retrying"]
 _STOPPED = ("cancelled", "interrupted", "erased", "skipped")
 _APPROVES = pack_value(True)
 
@@ -66,6 +68,9 @@ class ChatTurn:
     """What a reminder has returned. It may still have to commit its writes, and then lacks `done`."""
     is_foreign: bool = False
     """It is a reminder of another kind, of which a user sees only `said`."""
+    outage: Outage = ""
+    """How far an outage holds it up, under `retry_for`. A turn that is queued behind such a turn is "waiting" too."""
+    failed_attempts: int = 0
     steps: Sequence[Step] = field(default=(), repr=False)
     """With the notes that only a reader of the whole chat needs."""
     signals: Sequence[Signal] = field(default=(), repr=False)
@@ -214,9 +219,24 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
         signal_keys={signal.id[1:] for signal in view.signals_of(task) if signal.keyed},
         said=said,
         is_foreign=_is_foreign(state),
+        outage=_outage(engine, task, state) if said is None else "",
+        failed_attempts=state.attempt,
         steps=view.steps_of(task),
         signals=view.signals_of(task),
     )
+
+
+def _outage(engine: Engine, task: str, state: TaskState) -> Outage:
+    if _meets_outage(state):
+        return "waiting" if state.suspended is not None else "retrying"
+    if state.done is not None or state.claim is not None or (head := engine.turns.blocker(task)) is None:
+        return ""
+    ahead = engine.turns.party(state.conversation) or {head: engine.ledger.task(head)}
+    return "waiting" if any(map(_meets_outage, ahead.values())) else ""
+
+
+def _meets_outage(state: TaskState) -> bool:
+    return outage_of(state) is not None and state.cancel is None
 
 
 def _asked_before(view: State, host: str, message: TaskState) -> list[Question]:

@@ -59,6 +59,17 @@ class Passage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         placed: list[tuple[int, Tool | Reasoning]] = [(one.tools_before, one) for one in self.reasoning]
         return [item for _, item in sorted([*placed, *enumerate(self.tools)], key=itemgetter(0))]
 
+    def is_repeated_by(self, event: ChatEvent, text: str) -> bool:
+        """Whether an event of a later run shows nothing new. `text` is all that this run has written."""
+        match event["type"]:
+            case "delta":
+                return text in self.text
+            case "reasoning":
+                return event["text"] in "".join(one.text for one in self.reasoning)
+            case "tool_call" | "tool_result":
+                return any(tool.id == event.get("id", "") for tool in self.tools)
+        return event["type"] == "reset" or event.get("state") == "delayed"
+
 
 class Recording:
     """The passage that a run is streaming."""

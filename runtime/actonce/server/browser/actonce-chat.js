@@ -83,6 +83,7 @@ class Bot {
       onData: (part) => part.type === RESTART || options.onData?.(part),
     });
     discardLostRuns(chat);
+    replaceEarlierAnswers(chat);
     const rewrite = trackRewrites(chat);
     const mirror = new Mirror(this, chat, answers);
     Object.defineProperty(chat, "hasEarlier", { get: () => mirror.earlier !== null });
@@ -111,8 +112,8 @@ class Bot {
   }
 
   /** A page of a chat in the AI SDK's format: `{ messages, earlier }`. */
-  messages(id, { cursor, since, limit, signal } = {}) {
-    const path = `/ai-sdk/${this.#kind}/${segment(id)}/messages${query({ cursor, since, limit })}`;
+  messages(id, { cursor, since, limit, delays, signal } = {}) {
+    const path = `/ai-sdk/${this.#kind}/${segment(id)}/messages${query({ cursor, since, limit, delays })}`;
     return this.#replicas.json(path, { signal });
   }
 
@@ -194,6 +195,8 @@ class Answers {
   accepted = Promise.resolve();
   /** The ids of the approvals whose answers a replica has. */
   sentApprovals = new Set();
+  /** A stream may end while its turn waits an outage out, because the chat is watched and will resume it. */
+  endsAtDelays = false;
 
   constructor(replicas) {
     this.#replicas = replicas;
@@ -203,7 +206,7 @@ class Answers {
     let accept;
     this.accepted = new Promise((resolve) => (accept = resolve));
     const chunks = this.#chunks(
-      `${path}${path.includes("?") ? "&" : "?"}failover=true`,
+      `${path}${path.includes("?") ? "&" : "?"}failover=true${this.endsAtDelays ? "&delays=true" : ""}`,
       { body, headers, signal },
       accept,
     );
@@ -335,6 +338,15 @@ function discardLostRuns({ state }) {
   state.replaceMessage = (index, message) => replace(index, discard(message));
 }
 
+/** A reminder may have come after the answer that is resumed. Older SDKs look only at the last message. */
+function replaceEarlierAnswers({ state }) {
+  const push = state.pushMessage.bind(state);
+  state.pushMessage = (message) => {
+    const index = state.messages.findLastIndex(({ id }) => id === message.id);
+    return index === -1 ? push(message) : state.replaceMessage(index, message);
+  };
+}
+
 /** In any message: a reminder may have come after the question. A failed turn leaves an answer that was `sent`. */
 function hasAnswersToSend(messages, sent) {
   const isUnsent = (part) => part.state === "approval-responded" && !sent.has(part.approval.id);
@@ -414,6 +426,7 @@ class Mirror {
     const page = globalThis.document;
     let watching;
     this.#wasWatched = true;
+    this.#answers.endsAtDelays = true;
     const update = () => {
       watching?.abort();
       if (isHidden() && this.#version !== undefined) return;
@@ -423,6 +436,7 @@ class Mirror {
     page?.addEventListener("visibilitychange", update);
     update();
     return () => {
+      this.#answers.endsAtDelays = false;
       page?.removeEventListener("visibilitychange", update);
       watching?.abort();
     };
@@ -459,9 +473,9 @@ class Mirror {
   async #load(accepts, signal) {
     const chat = this.#chat;
     const shown = chat.messages;
-    let page = await this.#bot.messages(chat.id, { since: this.#version, signal });
+    let page = await this.#bot.messages(chat.id, { since: this.#version, delays: true, signal });
     const kept = shown.findIndex((message) => message.id === page.after) + 1;
-    if (page.after && kept === 0) page = await this.#bot.messages(chat.id, { signal });
+    if (page.after && kept === 0) page = await this.#bot.messages(chat.id, { delays: true, signal });
     if (this.#isBusy || chat.messages !== shown || !accepts(page.version)) return;
 
     const messages = [...shown.slice(0, kept), ...page.messages];

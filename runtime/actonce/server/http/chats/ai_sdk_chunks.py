@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 
 from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.events import PARAGRAPH, ChatEvent, tool_error
-from actonce.features.chats.passages import arguments_of
+from actonce.features.chats.passages import Passage, arguments_of, read_passages
 from actonce.features.chats.questions import Question
 from actonce.server.http.chats.ai_sdk_ids import answer_id
 from actonce.server.http.chats.ai_sdk_messages import StoredMessage, usage_metadata
@@ -74,17 +74,31 @@ class MessageWriter:
         yield _encode([start, *self._replay(parts), {"type": "finish-step"}, finish]) + _DONE
 
     async def write(self, answer: TurnFollower, begun: StoredMessage | None = None) -> AsyncGenerator[bytes, None]:
-        """`begun` is the message up to where `answer` reads on."""
+        """`begun` is the message up to where `answer` reads on.
+
+        An attempt during an outage is held back until it shows something new, so the client keeps its delayed message.
+        """
         name = answer_id(answer.turn.task, answer.after)
+        known = None
         if begun is not None:
             name, self._stored = begun["id"], begun["parts"]
+            if answer.is_delayed():
+                known = read_passages(answer.turn.steps).get(answer.after, Passage())
         self._start = {"type": "start"} if self._continued else {"type": "start", "messageId": name}
-        yield _encode(self._begin(answer.turn))
+        chunks = self._begin(answer.turn)
+        held = [] if known is None else chunks[1:]
+        yield _encode(chunks if known is None else chunks[:1])
         async with aclosing(answer.events(until_question=True, can_retract=self._fails_over)) as events:
             try:
                 async for event in events:
-                    yield KEEP_ALIVE if event is None else _encode(self._translate(event, answer))
-                    if self._fails_over and event and event.get("state") == "failed" and answer.turn.state != "failed":
+                    if event is None:
+                        yield KEEP_ALIVE
+                        continue
+                    held += self._translate(event, answer)
+                    if known is None or not known.is_repeated_by(event, answer.shown):
+                        yield _encode(held)
+                        known, held = None, []
+                    if self._fails_over and event.get("state") == "failed" and answer.turn.state != "failed":
                         return  # only the reading has failed, and another replica may do better
             except CutOff:
                 if self._fails_over:
@@ -180,8 +194,11 @@ class MessageWriter:
             yield from self._ask(follower.turn, follower.shown)
         yield from self._end_text()
         reason = "tool-calls" if follower.turn.approvals else "stop"
+        metadata = usage_metadata(follower.usage())
+        if follower.is_delayed():
+            metadata["delayed"] = True
         yield {"type": "finish-step"}
-        yield {"type": "finish", "finishReason": reason, "messageMetadata": usage_metadata(follower.usage())}
+        yield {"type": "finish", "finishReason": reason, "messageMetadata": metadata}
 
     def _ask(self, turn: ChatTurn, shown: str, *, suffix: str = "") -> Iterator[Chunk]:
         """The first question is text too, for a page without buttons, whose user types the reply."""

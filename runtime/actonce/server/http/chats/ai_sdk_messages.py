@@ -21,7 +21,7 @@ from actonce.server.large_values import REPORT_BYTES_MAX
 
 
 class StoredMessage(TypedDict):
-    """A `UIMessage`. The `metadata` of an answer has `usage`, and may have `error`, `stopped` or `reminder`."""
+    """A `UIMessage`. An answer's `metadata` has `usage`, and may have `error`, `stopped`, `delayed` or `reminder`."""
 
     id: str
     role: str
@@ -62,7 +62,7 @@ async def read_messages(chat: Conversation, *, limit: int, cursor: Cursor | None
     """A page of `limit` turns, which ends early if it is large, or where the chat was the same at `since`."""
     version = await read_version(chat)  # first, so that the page hears of whatever changes meanwhile
     latest = await latest_turn(chat)
-    is_running = latest is not None and _answering(chat, latest).state in ("queued", "running")
+    is_running = latest is not None and _is_running(chat, _answering(chat, latest))
     page = Messages(messages=[], earlier=None, after=None, version=version.encode(), running=is_running)
     if since is not None and since.of_settled != await settled_digest(chat, since.settled):
         since = None
@@ -109,6 +109,10 @@ def _answering(chat: Conversation, turn: ChatTurn) -> ChatTurn:
     return (chat.find_turn(turn.merged_into) if turn.merged_into else None) or turn
 
 
+def _is_running(chat: Conversation, turn: ChatTurn) -> bool:
+    return turn.state in ("queued", "running") and chat.outage(turn) != "waiting"
+
+
 async def _messages_of(chat: Conversation, turn: ChatTurn, ends: dict[str, int]) -> list[StoredMessage]:
     """Call it for the newest turn first. It keeps `ends` up to date."""
     messages = [] if turn.payload is None else [await _user_message(chat, turn)]
@@ -129,8 +133,9 @@ async def _messages_of(chat: Conversation, turn: ChatTurn, ends: dict[str, int])
             messages.append(await stored_answer(chat, host, name, start, reply.number))
             messages.append(StoredMessage(id=typed.id, role="user", parts=[{"type": "text", "text": typed.text}]))
             name, start = answer_id(host.task, reply.number), reply.number
-    answer = await stored_answer(chat, host, name, start, end)
-    is_unwritten = len(answer["parts"]) == 1 and host.state in ("queued", "running")
+    is_delayed = end is None and bool(chat.outage(host))
+    answer = await stored_answer(chat, host, name, start, end, is_delayed=is_delayed)
+    is_unwritten = len(answer["parts"]) == 1 and host.state in ("queued", "running") and not is_delayed
     return messages if is_unwritten else [*messages, answer]
 
 
@@ -153,12 +158,16 @@ async def _user_message(chat: Conversation, turn: ChatTurn) -> StoredMessage:
     return message
 
 
-async def stored_answer(chat: Conversation, turn: ChatTurn, name: str, start: int, end: int | None) -> StoredMessage:
+async def stored_answer(
+    chat: Conversation, turn: ChatTurn, name: str, start: int, end: int | None, *, is_delayed: bool = False
+) -> StoredMessage:
     """The part of a turn between two of its questions, as in `answer_parts`."""
     metadata = usage_metadata(usage_between(turn.steps, start, end))
     answer = None
     if turn.payload is None:
         metadata["reminder"] = True
+    if is_delayed:
+        metadata["delayed"] = True
     if end is None and turn.state == "stopped":
         metadata["stopped"] = True
     try:
@@ -171,5 +180,5 @@ async def stored_answer(chat: Conversation, turn: ChatTurn, name: str, start: in
             raise
         metadata["error"] = str(error)
     has_acted = turn.state in ("failed", "stopped") and chat.call.queries.chat_activity(turn.task).has_acted
-    parts = answer_parts(turn, start, end, answer=answer, has_acted=has_acted)
+    parts = answer_parts(turn, start, end, answer=answer, has_acted=has_acted, is_delayed=is_delayed)
     return StoredMessage(id=name, role="assistant", parts=parts, metadata=metadata)

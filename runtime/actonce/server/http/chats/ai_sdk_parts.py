@@ -39,14 +39,17 @@ def last_answered(turn: ChatTurn) -> int:
     return max((question.number for question in turn.asked if question.key in turn.decisions), default=0)
 
 
-def answer_parts(turn: ChatTurn, start: int, end: int | None, *, answer: str | None, has_acted: bool) -> list[Part]:
+def answer_parts(
+    turn: ChatTurn, start: int, end: int | None, *, answer: str | None, has_acted: bool, is_delayed: bool = False
+) -> list[Part]:
     """From the question with the number `start` up to and with that of `end`, or else as far as the turn is settled.
 
     Args:
         answer: the turn's result as text, if it has succeeded.
         has_acted: it has failed or was stopped after an action.
+        is_delayed: add what its last attempt has streamed before an outage.
     """
-    if end is None and turn.state in ("queued", "running"):
+    if end is None and turn.state in ("queued", "running") and not is_delayed:
         end = max(start, last_answered(turn))
     passages = read_passages(turn.steps)
     questions = {one.number: one for one in turn.asked}

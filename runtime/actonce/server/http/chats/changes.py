@@ -92,7 +92,8 @@ def _outline(turn: ChatTurn) -> object:
     state = "running" if turn.state == "queued" else turn.state
     notes = [len(notes_in(turn.steps, Sent)), len(notes_in(turn.steps, Reason))]
     ending = None if turn.done is None else [turn.done.stamp, sorted(passage_notes(turn.steps))]
-    return [turn.task, state, turn.merged_into, [one.key for one in turn.pending], turn.decisions, notes, ending]
+    outline = [turn.task, state, turn.merged_into, [one.key for one in turn.pending], turn.decisions, notes, ending]
+    return [*outline, turn.outage, turn.failed_attempts] if turn.outage else outline
 
 
 async def versions(chat: Conversation) -> AsyncGenerator[bytes, None]:

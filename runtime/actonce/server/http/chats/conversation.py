@@ -17,7 +17,7 @@ from actonce.core.trace_context import read_trace_headers
 from actonce.core.user_keys import chat_key, chat_of
 from actonce.core.values.payloads import pack_payload
 from actonce.core.values.typed import unpack_typed
-from actonce.engine.status.chats import ChatTurn, TurnState
+from actonce.engine.status.chats import ChatTurn, Outage, TurnState
 from actonce.engine.status.previews import message_start
 from actonce.engine.status.selection import Cursor
 from actonce.engine.status.steps import paced
@@ -26,6 +26,7 @@ from actonce.features.chats.questions import Question, digest
 from actonce.mesh.blobs.pieces import PIECES_VERSION, CutValue
 from actonce.model.chats import ChatSpec
 from actonce.model.conversations import call_payload_function, conversation_id, split_conversation
+from actonce.model.outages import GAVE_UP
 from actonce.server.http.allowances import SMALL_MESSAGE_BYTES, URGENT_FACTOR
 from actonce.server.http.call import Call
 from actonce.server.http.chats.chunks import cut_files, cut_payload
@@ -42,6 +43,7 @@ from actonce_crdt import parse_ref, unpack_value
 
 UNDISCLOSED = "the agent could not answer this message"
 """Stands for an error in the agent's code, by default also for a backend, which may pass it on to its users."""
+UNAVAILABLE = "a service that the agent needs has stayed unavailable, so this answer will not come"
 RECENT_TURNS = 100
 """How far back a request looks in its conversation."""
 SHARING_TURNS = 3
@@ -135,8 +137,10 @@ def approval_row(question: Question) -> Approval:
 class Conversation:
     """Use it on the engine thread."""
 
-    def __init__(self, call: Call, kind: str, name: str) -> None:
+    def __init__(self, call: Call, kind: str, name: str, *, shows_delays: bool = False) -> None:
         """`name` is what the request calls it. With a user token, that counts only among the user's own chats.
+
+        With `shows_delays`, the client is told of an outage, and follows the chat's changes until that is over.
 
         Raises:
             UnknownKind, PayloadInvalid: there can be no such conversation.
@@ -147,6 +151,7 @@ class Conversation:
         self.call = call
         self.chat = find_chat(call, kind)
         self.name = name
+        self._shows_delays = shows_delays
         self.user = grant.user if grant is not None else ""
         self.key = chat_key(kind, grant.key, name) if grant is not None and grant.user else name
         self.id = conversation_id(kind, self.key)
@@ -189,6 +194,10 @@ class Conversation:
         if turn is None:
             raise NoSuchTask(f"this conversation has no turn {task[:300]!r}")
         return turn
+
+    def outage(self, turn: ChatTurn) -> Outage:
+        """Return `ChatTurn.outage`, if the client has asked to be told. To other clients the turn is merely slow."""
+        return turn.outage if self._shows_delays else ""
 
     def task_of(self, key: str) -> str:
         return f"{self.chat.kind}/{key}"
@@ -516,7 +525,9 @@ class Conversation:
         """Why a turn has failed, as far as the caller may know."""
         if turn.done is None or turn.state != "failed":
             return None
-        return as_text(await self.call.values.read(turn.done.result)) if self._shows_errors else UNDISCLOSED
+        if self._shows_errors:
+            return as_text(await self.call.values.read(turn.done.result))
+        return UNAVAILABLE if turn.done.result.endswith(GAVE_UP.encode()) else UNDISCLOSED
 
     async def _read_text(self, option: str, stored: bytes, annotation: Any) -> str | None:
         function = getattr(self.chat, option)

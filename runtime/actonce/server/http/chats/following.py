@@ -91,6 +91,10 @@ class TurnFollower:
         """Of the part of the turn that this reader shows."""
         return self._conversation.call.queries.chat_activity(self.turn.task, after=self.after).usage
 
+    def is_delayed(self) -> bool:
+        """Whether the client is told that an outage holds the turn up."""
+        return bool(self._conversation.outage(self.turn))
+
     def has_acted(self) -> bool:
         return self._conversation.call.queries.chat_activity(self.turn.task).has_acted
 
@@ -119,7 +123,9 @@ class TurnFollower:
             while True:
                 if self._is_stale:
                     self._refresh()
-                if not self._has_due_news():
+                if self._conversation.outage(self.turn) == "waiting":
+                    events = [self._end("delayed")]
+                elif not self._has_due_news():
                     if self._lag_ends_at == math.inf and self._is_cut_off():
                         raise CutOff.refusal()
                     events = await self._take(await self._read(min(keep_alive_at, self._lag_ends_at)))

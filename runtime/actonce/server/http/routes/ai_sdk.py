@@ -39,6 +39,11 @@ FAILOVER = Parameter(
     "failover",
     "With `true`, a second `start` chunk replaces the text of a lost run, and closing the stream stops nothing.",
 )
+DELAYS = Parameter(
+    "delays",
+    "With `true`, an answer that waits an outage out has `delayed` in its metadata. Between its attempts, its stream "
+    "ends and it is not `running`.",
+)
 SEEN = Parameter(
     "task", "The turn that the user sees. A copy that arrives late then stops or regenerates no newer one."
 )
@@ -51,7 +56,7 @@ SEEN = Parameter(
     repeatable=lambda call, body: body.trigger != "regenerate-message",
     reach=lambda call, kind, body: named_chat(call, kind, body.id),
     answer={200: STREAM},
-    parameters=(FAILOVER, SEEN),
+    parameters=(FAILOVER, DELAYS, SEEN),
     on_timeout="send it again with the same message id",
     body_types=(JSON,),
     large_body=True,
@@ -83,7 +88,7 @@ async def send_ui_message(call: Call, kind: ChatKind, body: UiRequest) -> HttpRe
     place=by_handler,
     reach=named_in_path,
     answer={200: STREAM, 204: Answer("The chat has no turn, or the latest was stopped.")},
-    parameters=(FAILOVER,),
+    parameters=(FAILOVER, DELAYS),
     timed_out="this replica has not caught up",
     on_timeout="ask another",
     holds_drain=True,
@@ -139,7 +144,7 @@ async def _turns_up_to(chat: Conversation, task: str | None) -> list[ChatTurn]:
 
 
 async def _open(call: Call, kind: str, conversation: str) -> Conversation:
-    chat = Conversation(call, kind, conversation)
+    chat = Conversation(call, kind, conversation, shows_delays=call.query.get(DELAYS.name) == "true")
     if call.request.crowded:
         raise Refused(503, CROWDED)
     await chat.catch_up()

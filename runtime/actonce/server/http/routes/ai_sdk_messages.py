@@ -13,7 +13,7 @@ from actonce.server.http.places import by_handler
 from actonce.server.http.reach import named_in_path
 from actonce.server.http.responses import json_response
 from actonce.server.http.route import Answer, Parameter, Route
-from actonce.server.http.routes.ai_sdk import ERRORS
+from actonce.server.http.routes.ai_sdk import DELAYS, ERRORS
 from actonce.server.http.routes.chats import READS_CHATS, ChatKind, ConversationKey
 from actonce_transports import HttpResponse
 
@@ -26,6 +26,7 @@ from actonce_transports import HttpResponse
     answer={200: Answer("One page. An unknown chat has no messages.", Messages)},
     parameters=(
         LIMIT,
+        DELAYS,
         Parameter("cursor", "The `earlier` of another page."),
         Parameter("since", "The `version` of an earlier answer, to get only the end of the chat."),
     ),
@@ -35,7 +36,7 @@ from actonce_transports import HttpResponse
 )
 async def get_ui_messages(call: Call, kind: ChatKind, conversation: ConversationKey) -> HttpResponse:
     """Read the messages of a chat, with their files, tool calls and approvals. `limit` counts turns."""
-    chat = Conversation(call, kind, conversation)
+    chat = Conversation(call, kind, conversation, shows_delays=call.query.get(DELAYS.name) == "true")
     cursor = Cursor.decode(call.query["cursor"]) if call.query.get("cursor") else None
     since = Version.decode(call.query["since"]) if call.query.get("since") else None
     if cursor is not None and since is not None:
