@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import chain, zip_longest
 from typing import Any
 
@@ -10,6 +12,7 @@ from msgspec import convert
 
 from actonce.cli.client import Client, Refused
 from actonce.cli.failure import Failure
+from actonce.client.bulk import select
 from actonce.core.cells import Layout
 
 Row = dict[str, Any]
@@ -21,18 +24,19 @@ def layout_of(client: Client) -> Layout:
 
 def all_rows(client: Client, path: str, query: dict[str, str], *, limit: int) -> list[Row]:
     """As `Client.rows`. If there are several cells, each row names its own, and one that is down fails the command."""
+    if query.keys() & {"user", "error", "error_group"} or (path == "/dead" and "conversation" in query):
+        with naming_cells():  # release 0.5.0 would ignore these filters at `path`
+            rows = client.run(select(client.session, path.removeprefix("/"), query, limit=limit))
+        client.note_damage(bool(client.answer["damaged"]))
+        return rows
     rows = client.rows(path, query, limit=limit)
     if "conversation" in query or not client.spans_cells():
         return rows
     layout = layout_of(client)
     pages = {}
     for cell in sorted(set(layout.owners)):
-        try:
+        with naming_cells():
             rows = client.rows(path, {**query, "cell": cell}, limit=limit, with_moved="state" in query)
-        except Refused as refused:
-            if refused.status != 503:
-                raise
-            raise Failure(f"{refused}. Use --cell NAME for each of the other cells") from None
         pages[cell] = [{"cell": cell, **row} for row in rows]
     if client.router.layout_version[0] > layout.epoch:
         raise Failure("a split has entered another phase: repeat the command")
@@ -41,6 +45,17 @@ def all_rows(client: Client, path: str, query: dict[str, str], *, limit: int) ->
         pages[move.source] = [row for row in pages[move.source] if _identity(row) not in moved]
     in_turns = filter(None, chain.from_iterable(zip_longest(*pages.values())))  # for effects, which have no time
     return sorted(in_turns, key=_rank, reverse=True)[:limit]
+
+
+@contextmanager
+def naming_cells() -> Iterator[None]:
+    """If the block fails because a cell is down, say how to reach the others."""
+    try:
+        yield
+    except Refused as refused:
+        if refused.status != 503 or not str(refused).startswith("cell "):
+            raise
+        raise Failure(f"{refused}. Use --cell NAME for each of the other cells") from None
 
 
 def _identity(row: Row) -> tuple[str, str | None]:

@@ -150,9 +150,13 @@ class Client(BlockingOperations[SyncClientHandle]):
                 break
             target = link.partition("<")[2].partition(">")[0]
             query = {**query, "cursor": parse_qs(urlsplit(target).query)["cursor"][0]}
-        if DAMAGED_HEADER in answer.headers:
-            click.echo("this list may be incomplete: the archive has damaged rows; see `actonce status`", err=True)
+        self.note_damage(DAMAGED_HEADER in answer.headers)
         return rows
+
+    def note_damage(self, is_damaged: bool) -> None:
+        """Say on stderr if damaged archive rows may be missing from a listing."""
+        if is_damaged:
+            click.echo("this list may be incomplete: the archive has damaged rows; see `actonce status`", err=True)
 
     def post(self, path: str, body: object, *, repeatable: bool = False, cell: str | None = None) -> Any:
         """Like `get`, for requests that change something.

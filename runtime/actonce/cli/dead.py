@@ -8,38 +8,47 @@ from typing import Any
 import click
 
 from actonce.cli.all_cells import all_rows
+from actonce.cli.bulk import all_option, apply_to_selected, check_choice, dry_run_option
 from actonce.cli.client import Client, Refused, part
 from actonce.cli.confirmation import confirm
 from actonce.cli.failure import Failure
-from actonce.cli.filters import filter_options, filter_query
+from actonce.cli.filters import filter_options, rows_option
 from actonce.cli.options import cell_option, client_options
-from actonce.cli.show import print_json, print_rows
-from actonce.core.http_protocol import ROWS_MAX
-from actonce.engine.status.states import DEAD
+from actonce.cli.show import print_json, print_tasks
+from actonce.engine.status.states import DEAD, OPEN_STATES
 
-NAMED_ONLY = ("cancelled", "late")
-"""`retry --all` skips these: they are no longer wanted, or may have run and been forgotten."""
-
-all_option = click.option(
-    "--all", "everything", is_flag=True, help="Apply to the newest 10,000 tasks of `actonce dead list`."
-)
+dead_filters = filter_options(DEAD, "Only tasks that ended this way.")
 tasks_argument = click.argument("tasks", nargs=-1, metavar="[TASK]...")
 
 
 @click.command(epilog="Example: actonce cancel reply/message-1")
-@click.argument("task")
+@click.argument("task", required=False)
+@all_option
+@filter_options(OPEN_STATES, "Only tasks in this state.")
+@dry_run_option
 @cell_option
 @client_options
-def cancel(task: str, at: str, secret_file: Path | None, as_json: bool) -> None:
-    """Cancel a task.
+def cancel(
+    task: str | None,
+    everything: bool,
+    query: dict[str, str],
+    dry_run: bool,
+    at: str,
+    secret_file: Path | None,
+    as_json: bool,
+) -> None:
+    """Cancel a task, or those that pass filters.
 
     It gets no further attempt, and none of its effects leaves once its replica has read the cancellation.
     """
-    state = Client(at, secret_file).cancel(task)
-    if as_json:
-        print_json({"task": task, "state": state})
+    check_choice([] if task is None else [task], query, everything=everything, dry_run=dry_run)
+    client = Client(at, secret_file)
+    if task is None:
+        apply_to_selected(client, "cancel", query, everything=everything, as_json=as_json, dry_run=dry_run)
+    elif as_json:
+        print_json({"task": task, "state": client.cancel(task)})
     else:
-        click.echo(f"{task} is {state}")
+        click.echo(f"{task} is {client.cancel(task)}")
 
 
 @click.group(epilog="Example: actonce dead list")
@@ -52,32 +61,25 @@ def dead() -> None:
 
 
 @dead.command("list", epilog="Example: actonce dead list --json")
-@click.option("--state", type=click.Choice(DEAD), help="Only tasks that ended this way.")
-@filter_options
+@dead_filters
+@rows_option
 @cell_option
 @client_options
-def list_dead(
-    state: str | None,
-    kind: str | None,
-    since: float | None,
-    until: float | None,
-    limit: int,
-    at: str,
-    secret_file: Path | None,
-    as_json: bool,
-) -> None:
+def list_dead(query: dict[str, str], limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
     """List dead tasks, newest first.
 
     Each row shows why the task ended and which of its effects were not posted.
     """
-    query = filter_query(kind=kind, state=state, since=since, until=until)
     rows = all_rows(Client(at, secret_file), "/dead", query, limit=limit)
-    print_rows(rows, ("task", "state", "ended", "retries", "deaths", "error", "not_posted"), as_json)
+    print_tasks(rows, ("task", "state", "ended", "retries", "deaths", "error", "not_posted"), as_json)
 
 
 @dead.command(epilog="Example: actonce dead retry reply/message-1")
 @tasks_argument
 @all_option
+@dead_filters
+@click.option("--skip-continued", is_flag=True, help="Skip a turn whose chat has gone on since it failed.")
+@dry_run_option
 @click.option("--from", "step", metavar="STEP", help="Run this finished step again, and all that finished after it.")
 @click.option(
     "--void-answers", is_flag=True, help="With --from: ask again the questions behind the step, and void their answers."
@@ -94,6 +96,9 @@ def list_dead(
 def retry(
     tasks: tuple[str, ...],
     everything: bool,
+    query: dict[str, str],
+    skip_continued: bool,
+    dry_run: bool,
     step: str | None,
     void_answers: bool,
     repeat: tuple[str, ...],
@@ -105,21 +110,28 @@ def retry(
 ) -> None:
     """Run dead or held tasks again.
 
-    Each TASK gets all its attempts back. Effects that it posted are not posted again. --all skips held and cancelled
-    tasks, and late ones, which may have run already: name those explicitly.
+    Each TASK gets all its attempts back. Effects that it posted are not posted again. --all and filters retry the
+    oldest failure first. They skip turns that a user has replaced, held and cancelled tasks, and late ones, which may
+    have run already: name those explicitly.
 
     --from and --repeat take one TASK. They first list the effects and children that are concerned, and ask.
     """
     if void_answers and step is None:
         raise click.UsageError("--void-answers needs --from")
     accepting = {"accept_differences": True} if accept_differences else {}
-    if step is None and not repeat:
-        _apply("retry", tasks, everything, Client(at, secret_file), as_json, accepting)
-        return
-    if everything or len(tasks) != 1:
+    is_rewind = step is not None or bool(repeat)
+    if is_rewind and (everything or len(tasks) != 1):
         raise click.UsageError("--from and --repeat take exactly one task")
-    body = {"step": step, "void_answers": void_answers, "repeat": list(repeat), **accepting}
-    _rewind(tasks[0], body, Client(at, secret_file), yes=yes, as_json=as_json)
+    options = {"dry_run": dry_run, "skip_continued": skip_continued}
+    check_choice(tasks, query, everything=everything, **options)
+    client = Client(at, secret_file)
+    if is_rewind:
+        body = {"step": step, "void_answers": void_answers, "repeat": list(repeat), **accepting}
+        _rewind(tasks[0], body, client, yes=yes, as_json=as_json)
+    elif tasks:
+        _apply_to_named("rewind" if accepting else "retry", tasks, accepting, client, as_json)
+    else:
+        apply_to_selected(client, "retry", query, everything=everything, as_json=as_json, **options, **accepting)
 
 
 def _rewind(task: str, body: dict[str, Any], client: Client, *, yes: bool, as_json: bool) -> None:
@@ -144,39 +156,38 @@ def _rewind(task: str, body: dict[str, Any], client: Client, *, yes: bool, as_js
 @dead.command(epilog="Example: actonce dead drop reply/message-1")
 @tasks_argument
 @all_option
+@dead_filters
+@dry_run_option
 @cell_option
 @client_options
-def drop(tasks: tuple[str, ...], everything: bool, at: str, secret_file: Path | None, as_json: bool) -> None:
+def drop(
+    tasks: tuple[str, ...],
+    everything: bool,
+    query: dict[str, str],
+    dry_run: bool,
+    at: str,
+    secret_file: Path | None,
+    as_json: bool,
+) -> None:
     """Remove tasks from the list.
 
     Each TASK still counts as failed, and `actonce dead retry` still works.
     """
-    _apply("drop", tasks, everything, Client(at, secret_file), as_json)
+    check_choice(tasks, query, everything=everything, dry_run=dry_run)
+    client = Client(at, secret_file)
+    if tasks:
+        _apply_to_named("drop", tasks, {}, client, as_json)
+    else:
+        apply_to_selected(client, "drop", query, everything=everything, as_json=as_json, dry_run=dry_run)
 
 
-def _apply(
-    action: str,
-    tasks: tuple[str, ...],
-    everything: bool,
-    client: Client,
-    as_json: bool,
-    options: dict[str, bool] | None = None,
-) -> None:
-    route = "rewind" if options else action
-    if bool(tasks) == everything:
-        raise click.UsageError("name tasks, or give --all")
-    rows = all_rows(client, "/dead", {}, limit=ROWS_MAX) if everything else []
-    selected = [row for row in rows if action != "retry" or row["state"] not in NAMED_ONLY]
-    targets: list[tuple[str, str | None]] = [(task, None) for task in tasks]
-    if everything:
-        selected.reverse()  # oldest first: a task that failed because of another would otherwise fail again
-        targets = [(row["task"], row.get("cell")) for row in sorted(selected, key=lambda row: str(row["ended"]))]
+def _apply_to_named(route: str, tasks: tuple[str, ...], body: dict[str, bool], client: Client, as_json: bool) -> None:
     answers = list[dict[str, str]]()
     refused = False
     try:
-        for task, cell in targets:
+        for task in tasks:
             try:
-                answers.append(client.post(f"/{route}/{part(task)}", options or {}, cell=cell))
+                answers.append(client.post(f"/{route}/{part(task)}", body))
             except Refused as error:
                 if repr(task) not in str(error):  # not about this task: the rest would be refused, too
                     raise
@@ -188,13 +199,5 @@ def _apply(
     finally:  # report what was done, even if the replica stopped answering
         if as_json:
             print_json(answers)
-    if len(selected) < len(rows):
-        left_out = len(rows) - len(selected)
-        click.echo(f"left out {left_out:,} that were cancelled or came late: name those that are to run", err=True)
-    if len(rows) == ROWS_MAX:
-        rest = (
-            "run the command again for the rest" if selected else "`actonce dead drop --all` makes room for older ones"
-        )
-        click.echo(f"these were the newest {ROWS_MAX:,}: {rest}", err=True)
     if refused:
         raise click.exceptions.Exit(1)

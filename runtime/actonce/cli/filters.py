@@ -1,16 +1,17 @@
-"""The options of the commands that list tasks and effects."""
+"""The options of the commands that select tasks and effects."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
-from functools import reduce
+from collections.abc import Callable, Sequence
+from functools import wraps
 from typing import Any
 
 import click
 
 from actonce.cli.options import Decorator
 from actonce.core.durations import read_seconds
+from actonce.core.filters import DESCRIPTIONS, Filters
 from actonce.core.times import read_time_s
 
 BARE_AGE_DIGITS_MAX = 7
@@ -33,9 +34,13 @@ def _parse_moment(ctx: click.Context, param: click.Parameter, text: str | None) 
         raise click.BadParameter(f"{text!r}: {error}; or use an age such as 2h") from None
 
 
-def filter_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --kind, --since, --until and --limit."""
-    options: tuple[Decorator, ...] = (
+def filter_options(states: Sequence[str], state_help: str, *, of_tasks: bool = True) -> Decorator:
+    """Add the filters. The command receives those that were given as `query`, in the form of HTTP parameters.
+
+    Without `of_tasks`, it has only those that also apply to effects.
+    """
+    options: list[Decorator] = [
+        click.option("--state", type=click.Choice(states), help=state_help),
         click.option("--kind", metavar="KIND", help="Only tasks of this kind."),
         click.option(
             "--since",
@@ -45,19 +50,25 @@ def filter_options(command: Callable[..., Any]) -> Callable[..., Any]:
             "seconds.",
         ),
         click.option("--until", metavar="TIME", callback=_parse_moment, help="Only tasks submitted before TIME."),
-        click.option(
-            "--limit",
-            type=click.IntRange(min=1),
-            default=100,
-            show_default=True,
-            metavar="N",
-            help="Show at most N rows.",
-        ),
-    )
-    return reduce(lambda made, option: option(made), reversed(options), command)
+    ]
+    for name, description in DESCRIPTIONS.items() if of_tasks else ():
+        metavar = {"user": "USER", "conversation": "KIND/KEY"}.get(name, "TEXT")
+        options.append(click.option(f"--{name.replace('_', '-')}", metavar=metavar, help=description))
+
+    def decorate(command: Callable[..., Any]) -> Callable[..., Any]:
+        @wraps(command)
+        def with_query(**arguments: Any) -> Any:
+            given = {name: arguments.pop(name, None) for name in Filters.__annotations__}
+            return command(query={name: str(one) for name, one in given.items() if one is not None}, **arguments)
+
+        decorated: Callable[..., Any] = with_query
+        for option in reversed(options):
+            decorated = option(decorated)
+        return decorated
+
+    return decorate
 
 
-def filter_query(*, kind: str | None, state: str | None, since: float | None, until: float | None) -> dict[str, str]:
-    """The query parameters for the filters that were given."""
-    given = {"kind": kind, "state": state, "since": since, "until": until}
-    return {name: str(value) for name, value in given.items() if value is not None}
+rows_option = click.option(
+    "--limit", type=click.IntRange(min=1), default=100, show_default=True, metavar="N", help="Show at most N rows."
+)

@@ -16,7 +16,7 @@ from rich.text import Text
 from actonce.cli.all_cells import all_rows
 from actonce.cli.client import Client
 from actonce.cli.console import make_console
-from actonce.cli.filters import filter_options, filter_query
+from actonce.cli.filters import filter_options, rows_option
 from actonce.cli.options import cell_option, client_options
 from actonce.engine.status.progress import progress_text
 from actonce.engine.status.states import EFFECT_STATES, TASK_STATES, WAIT_TYPES
@@ -50,64 +50,40 @@ def status(at: str, secret_file: Path | None, as_json: bool) -> None:
 
 
 @click.command(epilog="Example: actonce tasks --state running --limit 20")
-@click.option(
-    "--state",
-    type=click.Choice(TASK_STATES),
-    help="Only tasks in this state. open: not claimed yet. held: waiting for a time, a signal or other tasks. "
+@filter_options(
+    TASK_STATES,
+    "Only tasks in this state. open: not claimed yet. held: waiting for a time, a signal or other tasks. "
     "waiting: failed and due for a retry. set aside: quarantined after repeatedly crashing its process.",
 )
 @click.option("--waiting-for", type=click.Choice(WAIT_TYPES), help="Only tasks whose handler is in such a wait.")
-@click.option("--conversation", metavar="KIND/KEY", help="Only the turns of this conversation.")
-@filter_options
+@rows_option
 @cell_option
 @client_options
 def tasks(
-    state: str | None,
-    waiting_for: str | None,
-    conversation: str | None,
-    kind: str | None,
-    since: float | None,
-    until: float | None,
-    limit: int,
-    at: str,
-    secret_file: Path | None,
-    as_json: bool,
+    query: dict[str, str], waiting_for: str | None, limit: int, at: str, secret_file: Path | None, as_json: bool
 ) -> None:
     """List tasks, newest first.
 
     Each row shows the state, the claimant, the number of retries and the result.
     """
-    query = filter_query(kind=kind, state=state, since=since, until=until)
     if waiting_for is not None:
         query["waiting_for"] = waiting_for
-    if conversation is not None:
-        query["conversation"] = conversation
     rows = all_rows(Client(at, secret_file), "/tasks", query, limit=limit)
     columns = ("task", "state", "submitted", "claimed_by", "epoch", "retries", "deaths", "result", "waits")
-    print_rows(rows, columns, as_json)
+    print_tasks(rows, columns, as_json)
 
 
 @click.command(epilog="Example: actonce posts --json | head")
-@click.option("--state", type=click.Choice(EFFECT_STATES), help="Only effects in this state.")
-@filter_options
+@filter_options(EFFECT_STATES, "Only effects in this state.", of_tasks=False)
+@rows_option
 @cell_option
 @client_options
-def posts(
-    state: str | None,
-    kind: str | None,
-    since: float | None,
-    until: float | None,
-    limit: int,
-    at: str,
-    secret_file: Path | None,
-    as_json: bool,
-) -> None:
+def posts(query: dict[str, str], limit: int, at: str, secret_file: Path | None, as_json: bool) -> None:
     """List effects, newest first.
 
     Each row shows what was posted, to which sink and by whom, the receipt, and whether it was in doubt. Effects are
     ordered by the submission of their task, to which --kind, --since and --until apply.
     """
-    query = filter_query(kind=kind, state=state, since=since, until=until)
     rows = all_rows(Client(at, secret_file), "/posts", query, limit=limit)
     print_rows(rows, ("effect", "state", "doubt", "sink", "by", "body", "receipt"), as_json)
 
@@ -177,6 +153,12 @@ def print_facts(facts: dict[str, Any], rows: Sequence[tuple[str, str]], as_json:
         print_rendered(table(("", ""), rows))
     else:
         print_lines(f"{name}: {value}" for name, value in rows)
+
+
+def print_tasks(rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: bool) -> None:
+    """As `print_rows`, with a column for the conversation if any of the tasks is a turn."""
+    has_turns = not as_json and any(row.get("conversation") for row in rows)
+    print_rows(rows, (*columns, "conversation") if has_turns else columns, as_json)
 
 
 def print_rows(rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: bool) -> None:

@@ -12,10 +12,11 @@ from collections.abc import AsyncGenerator, Callable, Iterable
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, Generic, TypeVar, Unpack, overload
 
 import msgspec
 
+from actonce.client import bulk
 from actonce.client.erasure import EXPORT_WAIT_S, WAIT_S, await_erasure
 from actonce.client.exchange import part
 from actonce.client.session import ConversationRef, RouteCall, Session, Submission, TaskRef
@@ -32,6 +33,7 @@ from actonce.core.errors import (
     TaskFailed,
     UnknownKind,
 )
+from actonce.core.filters import Filters
 from actonce.core.http_protocol import CONFIRM_S, CONFIRM_S_MAX, ROWS_MAX
 from actonce.core.naming import Key, as_seconds, as_text, key_text
 from actonce.core.user_keys import USER_ERASURE_S, user_prefix
@@ -307,6 +309,92 @@ class Operations(Generic[TaskHandle]):
             return dict(await self._session.call(call))
         except NoSuchTask:
             return None
+
+    # Many tasks
+
+    async def tasks(self, *, limit: int = 100, after: str = "", **filters: Unpack[Filters]) -> list[dict[str, Any]]:
+        """The tasks of all cells that pass the filters, newest first, as `actonce tasks --json` shows them.
+
+        For the next page, pass the last row's "cursor" as `after`.
+
+        Args:
+            filters: `kind`; `state`; `since` and `until`, the time of the submission or an age such as "2h"; `error`,
+                a part of the latest error; `error_group`, all of it with `*` for each number or id; `user`; and
+                `conversation`, as KIND/KEY.
+
+        Raises:
+            PayloadInvalid: a filter is unknown, empty, None or invalid.
+            NotSettled: a cell does not answer.
+            NeedsUpgrade: the replicas, or those of one cell, run release 0.5.0 or an earlier one.
+        """
+        return await self._select("tasks", filters, after=after, limit=limit)
+
+    async def dead_letters(
+        self, *, limit: int = 100, after: str = "", **filters: Unpack[Filters]
+    ) -> list[dict[str, Any]]:
+        """The rows of `actonce dead list --json`. The arguments and errors are those of `tasks`."""
+        return await self._select("dead", filters, after=after, limit=limit)
+
+    async def retry_tasks(
+        self,
+        *,
+        all: bool = False,
+        dry_run: bool = False,
+        skip_continued: bool = False,
+        progress: Callable[[list[dict[str, Any]], int], object] | None = None,
+        **filters: Unpack[Filters],
+    ) -> list[dict[str, Any]]:
+        """Retry the dead letters that pass the filters of `tasks`, in the order in which they failed.
+
+        Returns a row for each, with its "task", "conversation" and "state": "retried", or else "skipped" or "refused"
+        with a "reason". It skips tasks that were "cancelled", "late" or "replaced" by their user, and those that have
+        "changed" since the call began. "continued" is true for a turn whose chat has gone on.
+
+        Args:
+            all: needed if there is no filter.
+            dry_run: return the same rows, and change nothing.
+            skip_continued: also skip a turn whose chat has gone on.
+            progress: is called with the rows of each finished batch, and the number of all selected tasks.
+
+        Raises:
+            PayloadInvalid, NeedsUpgrade: as `tasks`, or there is neither a filter nor `all`.
+            NotSettled: some of the tasks may be left. Repeat the call.
+        """
+        refs = await bulk.select_refs(self._session, "retry", bulk.query_of(filters), all=all)
+        return await bulk.apply(self._session, "retry", refs, progress, dry_run=dry_run, skip_continued=skip_continued)
+
+    async def drop_tasks(
+        self,
+        *,
+        all: bool = False,
+        dry_run: bool = False,
+        progress: Callable[[list[dict[str, Any]], int], object] | None = None,
+        **filters: Unpack[Filters],
+    ) -> list[dict[str, Any]]:
+        """Drop the dead letters that pass the filters. It works like `retry_tasks`, with the state "dropped"."""
+        refs = await bulk.select_refs(self._session, "drop", bulk.query_of(filters), all=all)
+        return await bulk.apply(self._session, "drop", refs, progress, dry_run=dry_run)
+
+    async def cancel_tasks(
+        self,
+        *,
+        all: bool = False,
+        dry_run: bool = False,
+        progress: Callable[[list[dict[str, Any]], int], object] | None = None,
+        **filters: Unpack[Filters],
+    ) -> list[dict[str, Any]]:
+        """Cancel the unfinished tasks that pass the filters. It works like `retry_tasks`, with the state "cancelled".
+
+        It skips "internal" tasks, such as polled sources. A task that is submitted during the call is not cancelled.
+        """
+        refs = await bulk.select_refs(self._session, "cancel", bulk.query_of(filters), all=all)
+        return await bulk.apply(self._session, "cancel", refs, progress, dry_run=dry_run)
+
+    async def _select(self, purpose: str, filters: Filters, *, after: str, limit: int) -> list[dict[str, Any]]:
+        _check_after(after)
+        _check_limit(limit)
+        query = bulk.query_of(filters) | ({"cursor": after} if after else {})
+        return await bulk.select(self._session, purpose, query, limit=limit)
 
     # The mesh
 
@@ -646,8 +734,7 @@ class Operations(Generic[TaskHandle]):
     async def _rows(self, call: RouteCall, *, after: str, limit: int, cursor: str) -> list[dict[str, Any]]:
         """Up to `limit` rows of a listing, from as many pages as that takes. `cursor` is the rows' key for `after`."""
         _check_after(after)
-        if type(limit) is not int or limit < 1:
-            raise PayloadInvalid(f"limit={limit!r}: use a positive integer")
+        _check_limit(limit)
         rows: list[dict[str, Any]] = []
         while True:
             query = {**call.query, "limit": str(min(limit - len(rows), ROWS_MAX)), "after": after}
@@ -705,6 +792,11 @@ def _text(value: object) -> str:
 def _check_chat_kind(kind: object) -> None:
     if not isinstance(kind, str) or "/" in kind:  # in a path, the rest would be taken for a part of the key
         raise UnknownKind(f"{kind!r} is not the kind of a chat")
+
+
+def _check_limit(limit: object) -> None:
+    if type(limit) is not int or limit < 1:
+        raise PayloadInvalid(f"limit={limit!r}: use a positive integer")
 
 
 def _check_after(after: object) -> None:

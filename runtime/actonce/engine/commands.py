@@ -75,6 +75,10 @@ class Commands:
         else:
             self._engine.inbox.when_kept(0, lambda: reply(None))
 
+    def when_stored(self, reply: Callable[[None], None]) -> None:
+        """Reply once all that was written here so far is on disk, and read by one live peer if there is one."""
+        self._engine.inbox.when_kept(self._engine.ledger.next_clock, lambda: reply(None))
+
     def when_all_known(self, reply: Callable[[None], None], *, round_trip: bool = False) -> Callable[[], object]:
         """Reply once every member has read all that this one knows now. Returns a function that cancels the wait.
 
@@ -143,10 +147,14 @@ class Commands:
         check_not_merged(self._engine.ledger, task)
         self._engine.commands.retry(task, reply)
 
-    def plan_rewind(self, task: str, request: RewindRequest) -> Rewind:
-        """What `rewind` would do now. It changes nothing."""
+    def check_retry(self, task: str) -> None:
+        """Raise what `retry` would raise now."""
         self._engine.commands.retryable(task)
         check_not_merged(self._engine.ledger, task)
+
+    def plan_rewind(self, task: str, request: RewindRequest) -> Rewind:
+        """What `rewind` would do now. It changes nothing."""
+        self.check_retry(task)
         return plan_rewind(self._engine.ledger, task, request)
 
     def rewind(self, task: str, request: RewindRequest, reply: Callable[[Rewind], None]) -> None:

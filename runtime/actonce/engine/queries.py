@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -343,6 +343,10 @@ class Queries:
     def dead(self, selection: Selection) -> Steps[Page[DeadRow]]:
         """A page of dead letters, newest first."""
         return listings.dead(self._engine, selection)
+
+    def select(self, selection: Selection, states: Sequence[str]) -> Steps[Page[listings.Selected]]:
+        """A page of the tasks in these states, or of the dead letters, each with what is stored of it."""
+        return listings.select(self._engine, selection, states)
 
     def posts(self, selection: Selection) -> Steps[Page[PostRow]]:
         """A page of effects, those of the newest task first."""

@@ -278,12 +278,14 @@ async def test_orders(asked: Asked) -> None:
 @pytest.mark.slow
 @pytest.mark.anyio
 async def test_more_dead_tasks_than_one_list_has(asked: Asked, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("actonce.cli.dead.ROWS_MAX", 2)
+    monkeypatch.setattr("actonce.client.bulk.PAGE_ROWS", 2)
+    for module in ("client", "cli"):
+        monkeypatch.setattr(f"actonce.{module}.bulk.BATCH_MAX", 2)
     for number in range(3):
         await asked("submit", "fail", "1", "--key", str(number), "--wait", "20")
     dropped = await asked("dead", "drop", "--all")
-    assert dropped.stdout == "fail/1 was dropped\nfail/2 was dropped\n"
-    assert dropped.stderr == "these were the newest 2: run the command again for the rest\n"
+    assert dropped.stdout == "fail/0 was dropped\nfail/1 was dropped\nfail/2 was dropped\n"
+    assert dropped.stderr == "2 of 3\n3 of 3\n"
     assert (await asked("dead", "drop", "--all")).stderr == ""
 
 

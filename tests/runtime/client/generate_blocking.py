@@ -40,7 +40,8 @@ class BlockingOperations(Generic[TaskHandle]):
 def wrapper(method, documented_at, overloaded):
     returns = ast.unparse(method.returns)
     passed = [one.arg for one in method.args.args[1:]] + [f"{one.arg}={one.arg}" for one in method.args.kwonlyargs]
-    assert not any((method.args.posonlyargs, method.args.vararg, method.args.kwarg)), f"{method.name}: name each one"
+    passed += [f"**{method.args.kwarg.arg}"] if method.args.kwarg else []
+    assert not any((method.args.posonlyargs, method.args.vararg)), f"{method.name}: name each one"
     call = f"self._operations.{method.name}({', '.join(passed)})"
     if returns.startswith("AsyncGenerator["):
         returns = returns.removeprefix("Async").removesuffix("]") + ", None]"

@@ -37,25 +37,47 @@ from actonce.tasks.sleepers import DEPLOY
 from actonce_crdt import EffectState, State, TaskState
 
 _Row = TypeVar("_Row")
+Selected = tuple[TaskRow | DeadRow, TaskState]
 
 
 def tasks(engine: Engine, selection: Selection) -> Steps[Page[TaskRow]]:
     """Tasks, newest first; those of a search, by id."""
-    wanted = _wanted(selection, TASK_STATES if selection.waiting_for is None else ("held",))
+    return _tasks(engine, selection, TASK_STATES, lambda row, known: row)
+
+
+def dead(engine: Engine, selection: Selection) -> Steps[Page[DeadRow]]:
+    """Dead letters, newest first."""
+    return _dead(engine, selection, lambda row, known: row)
+
+
+def select(engine: Engine, selection: Selection, states: Sequence[str]) -> Steps[Page[Selected]]:
+    """The dead letters if `states` is `DEAD`, or else the tasks in these states. Each row comes with its source."""
+
+    def pair(row: TaskRow | DeadRow, known: TaskState) -> Selected:
+        return row, known
+
+    return _dead(engine, selection, pair) if states == DEAD else _tasks(engine, selection, states, pair)
+
+
+def _tasks(
+    engine: Engine, selection: Selection, states: Sequence[str], wrap: Callable[[TaskRow, TaskState], _Row]
+) -> Steps[Page[_Row]]:
+    wanted = _wanted(selection, states if selection.waiting_for is None else ("held",))
 
     def has_wanted_wait(known: TaskState) -> bool:
         return selection.waiting_for in (None, *(one.source for one in waits.conditions(engine, known)))
 
-    def matches(view: State, task: str) -> Iterator[Match[TaskRow]]:
+    def matches(view: State, task: str) -> Iterator[Match[_Row]]:
         known = view.tasks.get(task)
         if (
             known is not None
             and known.task is not None
-            and selection.conversation in (None, known.turn.conversation if known.turn is not None else "")
+            and selection.admits(known)
             and task_state(engine, task, known) in wanted
             and has_wanted_wait(known)
         ):
-            yield Match(partial(task_row, engine, known.task, known))
+            build = partial(task_row, engine, known.task, known)
+            yield Match(lambda: wrap(build(), known))
 
     def may_match(group: Group) -> bool:
         if selection.waiting_for not in (None, *group.sources) and group.category is not Category.OTHER:
@@ -69,22 +91,22 @@ def tasks(engine: Engine, selection: Selection) -> Steps[Page[TaskRow]]:
         source = replace(source, states=lambda kind, label: False)
     elif selection.waiting_for == AWAITS_SIGNAL and wanted:
         source = replace(source, awaiting_signal=True)
-    if selection.conversation is not None:
-        source = replace(source, link=conversation_link(selection.conversation))
     return read(engine.ledger, selection, source, matches)
 
 
-def dead(engine: Engine, selection: Selection) -> Steps[Page[DeadRow]]:
-    """Dead letters, newest first."""
+def _dead(engine: Engine, selection: Selection, wrap: Callable[[DeadRow, TaskState], _Row]) -> Steps[Page[_Row]]:
     wanted = _wanted(selection, DEAD)
 
     def is_wanted(kind: str, state: str | None) -> bool:
         return state in wanted and is_dead_letter(kind, state, engine.agent.chats)
 
-    def matches(view: State, task: str) -> Iterator[Match[DeadRow]]:
+    def matches(view: State, task: str) -> Iterator[Match[_Row]]:
         known = view.tasks.get(task)
-        if known is not None and known.task and known.done and is_wanted(known.task.kind, outcome_state(known.done)):
-            yield Match(partial(dead_row, engine, view, known.task, known.done))
+        if known is None or not selection.admits(known):
+            return
+        if known.task and known.done and is_wanted(known.task.kind, outcome_state(known.done)):
+            build = partial(dead_row, engine, view, known.task, known.done)
+            yield Match(lambda: wrap(build(), known))
 
     def may_match(group: Group) -> bool:
         return group.category is Category.ENDED and is_wanted(group.kind, ended_state(ok=group.ok, how=group.how))
@@ -150,7 +172,8 @@ def _tasks_in(
         ]
         return Resident(runs=runs, noted=census.resident())
 
-    return Source(resident=resident, states=lambda kind, label: ARCHIVED_STATES.get(label) in states)
+    link = "" if selection.conversation is None else conversation_link(selection.conversation)
+    return Source(resident=resident, states=lambda kind, label: ARCHIVED_STATES.get(label) in states, link=link)
 
 
 def _disputed(ledger: Ledger, selection: Selection) -> Source:

@@ -10,10 +10,16 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
+from actonce.core.durations import read_seconds
 from actonce.core.errors import PayloadInvalid
+from actonce.core.filters import DESCRIPTIONS, error_group
 from actonce.core.times import read_time_s
+from actonce.core.user_keys import user_of
+from actonce.engine.status.blobs import show_value
 from actonce.engine.status.states import WAIT_TYPES
 from actonce.model.conversations import conversation_id, split_conversation
+from actonce.model.outages import error_of
+from actonce_crdt import TaskState
 from actonce_crdt.stamps import COUNTER_BITS
 
 STAMP_MAX = 2**63 - 1
@@ -67,11 +73,33 @@ class Selection:
     search: str = ""
     """The start of a task's id or key. It applies to the listing of tasks."""
     conversation: str | None = None
-    """Only the turns of this conversation. It applies to the listing of tasks."""
+    """Only the turns of this conversation. Like the next three, it applies to tasks and dead letters."""
+    user: str | None = None
+    error: str | None = None
+    error_group: str | None = None
+
+    @property
+    def is_filtered(self) -> bool:
+        """Whether any filter can exclude a task."""
+        return self != Selection(limit=self.limit, cursor=self.cursor)
+
+    def admits(self, state: TaskState) -> bool:
+        """Whether a task passes the filters of its conversation and its error."""
+        conversation = state.turn.conversation if state.turn is not None else ""
+        if self.conversation not in (None, conversation):
+            return False
+        if self.user is not None and self.user != user_of(split_conversation(conversation)[1]):
+            return False
+        if self.error is None and self.error_group is None:
+            return True
+        error = _latest_error(state)
+        if error is None or (self.error is not None and self.error not in error):
+            return False
+        return self.error_group is None or self.error_group == error_group(error)
 
     @classmethod
-    def parse(cls, query: Mapping[str, str], *, limit: int, states: Sequence[str]) -> Selection:
-        """Read the parameters `kind`, `state`, `since`, `until`, `waiting_for`, `search`, `conversation` and `cursor`.
+    def parse(cls, query: Mapping[str, str], *, limit: int, states: Sequence[str], wall_s: float = 0.0) -> Selection:
+        """Read the filters and the cursor. An age, such as `since=2h`, counts back from `wall_s`.
 
         Raises:
             PayloadInvalid: one of them is invalid; the message says what to write.
@@ -82,8 +110,11 @@ class Selection:
         kind = query.get("kind")
         if kind == "":
             raise PayloadInvalid("kind='': name a task kind, or leave the filter out")
-        since = _parse_stamp("since", query["since"]) if "since" in query else 0
-        until = _parse_stamp("until", query["until"]) if "until" in query else STAMP_MAX
+        for name in DESCRIPTIONS:
+            if name in query and not query[name].strip():
+                raise PayloadInvalid(f"{name} is empty: give a value, or leave it out")
+        since = _parse_stamp("since", query["since"], wall_s) if "since" in query else 0
+        until = _parse_stamp("until", query["until"], wall_s) if "until" in query else STAMP_MAX
         if since > until:
             raise PayloadInvalid("since is later than until, so nothing can match: swap them")
         cursor = Cursor.decode(query["cursor"]) if "cursor" in query else None
@@ -100,7 +131,20 @@ class Selection:
             waiting_for=waiting_for,
             search=query.get("search", ""),
             conversation=_parse_conversation(query["conversation"]) if "conversation" in query else None,
+            user=query.get("user"),
+            error=query.get("error"),
+            error_group=query.get("error_group"),
         )
+
+
+def _latest_error(state: TaskState) -> str | None:
+    """The error with which a task ended, or else that of its last attempt. None if it has succeeded or never failed."""
+    if state.done is None:
+        return error_of(state.tries) if state.tries is not None and state.attempts else None
+    if state.done.ok:
+        return None
+    error = show_value(state.done.result)
+    return error if isinstance(error, str) else ""
 
 
 def _parse_conversation(text: str) -> str:
@@ -109,10 +153,12 @@ def _parse_conversation(text: str) -> str:
     return conversation_id(*split_conversation(text))
 
 
-def _parse_stamp(name: str, text: str) -> int:
+def _parse_stamp(name: str, text: str, wall_s: float) -> int:
     try:
         time: str | float = float(text)
     except ValueError:
+        if (age_s := read_seconds(text)) is not None:
+            return round(max(0.0, wall_s - age_s) * 1000) << COUNTER_BITS
         time = re.sub(r"(:\d\d(?:\.\d+)?) (\d\d:?\d\d)$", r"\1+\2", text)  # a query turns a bare plus into a space
     if isinstance(time, float) and time >= STAMP_MAX:
         return STAMP_MAX  # too large for a clock reading in any unit, so it stands for "no limit"

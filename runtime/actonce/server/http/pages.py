@@ -5,11 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import replace
+from difflib import get_close_matches
 from typing import Annotated, Any
 from urllib.parse import urlencode
 
 from msgspec import Meta
 
+from actonce.core.errors import PayloadInvalid
+from actonce.core.filters import DESCRIPTIONS, Filters
 from actonce.core.http_protocol import DAMAGED_HEADER, ROWS_MAX
 from actonce.engine.status.paging import Page
 from actonce.engine.status.selection import Selection
@@ -20,7 +23,8 @@ from actonce.server.http.route import Answer, Parameter
 from actonce_transports import HttpResponse
 
 ROWS_DEFAULT = 100
-FILTERS = ("kind", "state", "since", "until", "waiting_for", "search", "conversation")
+FILTERS = (*Filters.__annotations__, "waiting_for", "search")
+TASK_FILTERS = tuple(Parameter(name, description) for name, description in DESCRIPTIONS.items())
 LIMIT = Parameter("limit", "The most rows to return; 100 by default.", Annotated[int, Meta(ge=0, le=ROWS_MAX)])
 CURSOR = Parameter("cursor", "The next page, from the Link header. It works on every replica.")
 SEARCH = Parameter(
@@ -33,7 +37,7 @@ def filters(states: Sequence[str]) -> tuple[Parameter, ...]:
     return (
         Parameter("kind", "Only tasks of this kind, or their effects."),
         Parameter("state", "Only rows in this state.", Annotated[str, one_of(*states)]),
-        Parameter("since", "Only tasks submitted at or after this time: unix seconds, or ISO 8601."),
+        Parameter("since", "Only tasks submitted at or after this time: unix seconds, ISO 8601, or an age."),
         Parameter("until", "Only tasks submitted before this time; inf sets no limit."),
         LIMIT,
         CURSOR,
@@ -58,9 +62,12 @@ def read_selection(call: Call, states: Sequence[str]) -> Selection:
     """The page that a request asks for.
 
     Raises:
-        PayloadInvalid: a filter or the cursor is invalid.
+        PayloadInvalid: a filter or the cursor is invalid, or a filter's name is misspelled.
     """
-    return Selection.parse(call.query, limit=read_limit(call), states=states)
+    for name in call.query:  # other unknown names stay allowed, since callers add them to get past caches
+        if name not in FILTERS and (meant := get_close_matches(name.lower(), FILTERS, n=1, cutoff=0.7)):
+            raise PayloadInvalid(f"{name!r} is no filter: did you mean {meant[0]}?")
+    return Selection.parse(call.query, limit=read_limit(call), states=states, wall_s=call.queries.wall())
 
 
 async def answer_page(call: Call, steps: Steps[Page[Any]]) -> HttpResponse:

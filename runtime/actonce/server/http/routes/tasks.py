@@ -26,7 +26,16 @@ from actonce.features.steps.rewinds import RewindRequest
 from actonce.server.http.bodies import Duration, TaskId, Time, one_of, shown_as
 from actonce.server.http.call import Call, wait_for_reply
 from actonce.server.http.msgpack_body import accepts_msgpack, result_body, with_notes
-from actonce.server.http.pages import FILTERS, SEARCH, answer_page, filters, page_of, read_limit, read_selection
+from actonce.server.http.pages import (
+    FILTERS,
+    SEARCH,
+    TASK_FILTERS,
+    answer_page,
+    filters,
+    page_of,
+    read_limit,
+    read_selection,
+)
 from actonce.server.http.places import by_filter, by_handler, home_cell, of_stream, of_task, this_cell
 from actonce.server.http.reach import check_chat_turn, turn_in_path
 from actonce.server.http.responses import CROWDED, Error, LimitReached, Refused, json_response
@@ -319,7 +328,7 @@ async def stream(call: Call, task: TaskPath) -> HttpResponse:
         *filters(TASK_STATES),
         Parameter("waiting_for", "Only tasks with an open wait of this type.", Annotated[str, one_of(*WAIT_TYPES)]),
         SEARCH,
-        Parameter("conversation", "Only the turns of this conversation, written KIND/KEY."),
+        *TASK_FILTERS,
     ),
 )
 async def list_tasks(call: Call) -> HttpResponse:
@@ -360,7 +369,9 @@ async def get_timeline(call: Call, task: TaskPath) -> HttpResponse:
     return await call.report(events, whole="event" in call.query)
 
 
-@Route("GET /dead", scope=Scope.READ, place=this_cell, answer=page_of(DeadRow), parameters=filters(DEAD))
+@Route(
+    "GET /dead", scope=Scope.READ, place=this_cell, answer=page_of(DeadRow), parameters=(*filters(DEAD), *TASK_FILTERS)
+)
 async def list_dead_letters(call: Call) -> HttpResponse:
     """List failed tasks."""
     return await answer_page(call, call.queries.dead(read_selection(call, DEAD)))

@@ -1,0 +1,76 @@
+"""Reads a selection of tasks page by page, and sends a bulk action for it in batches."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping
+from datetime import datetime, timedelta
+from typing import Any
+
+from actonce.client.session import RouteCall, Session
+from actonce.core.errors import PayloadInvalid
+from actonce.core.filters import BATCH_MAX, Filters
+from actonce.core.naming import as_text
+
+PAGE_ROWS = 1_000
+WORK_S = 10.0
+"""How long a busy replica may work on a page or a batch before another one is asked."""
+
+Rows = list[dict[str, Any]]
+Progress = Callable[[Rows, int], object]
+"""Receives the rows of each finished batch, and the number of all selected tasks."""
+
+
+def query_of(filters: Mapping[str, object]) -> dict[str, str]:
+    """The query parameters for `Filters`. None is refused, since a variable that was never set must not select more."""
+    query = {}
+    for name, value in filters.items():
+        if name not in Filters.__annotations__:
+            raise PayloadInvalid(f"{name!r} is no filter: use {', '.join(Filters.__annotations__)}")
+        text = _time_text(value) if name in ("since", "until") else as_text(value)
+        if not isinstance(text, str):
+            raise PayloadInvalid(f"{name}={value!r:.80} cannot be used as this filter: give text, or leave it out")
+        query[name] = text
+    return query
+
+
+def _time_text(value: object) -> object:
+    if isinstance(value, datetime):
+        return value.isoformat()
+    if isinstance(value, timedelta):
+        return f"{value.total_seconds():f}s"
+    return str(value) if type(value) in (int, float) else value
+
+
+async def select(session: Session, purpose: str, query: Mapping[str, str], *, limit: float = math.inf) -> Rows:
+    """Up to `limit` rows of `GET /select/PURPOSE`."""
+    rows: Rows = []
+    while True:
+        query = {**query, "limit": str(min(limit - len(rows), PAGE_ROWS))}
+        call = RouteCall(path=f"/select/{purpose}", query=query, expect=("rows", "next"), wait_s=WORK_S)
+        page = await session.call(call)
+        rows += page["rows"]
+        if page["next"] is None or len(rows) >= limit:
+            return rows
+        query = {**query, "cursor": page["next"]}
+
+
+async def select_refs(session: Session, action: str, query: Mapping[str, str], *, all: bool) -> list[str]:
+    """The refs of all tasks to retry, drop or cancel, oldest first."""
+    if not isinstance(all, bool):
+        raise PayloadInvalid(f"all={all!r:.80}: use True or False")
+    rows = await select(session, action, {**query, "all": "true"} if all else query)
+    return sorted(row["ref"] for row in rows)
+
+
+async def apply(session: Session, action: str, refs: list[str], progress: Progress | None, **options: bool) -> Rows:
+    """Send `POST /bulk/ACTION` with these options for one batch after another."""
+    rows: Rows = []
+    for start in range(0, len(refs), BATCH_MAX):
+        fields = {"refs": refs[start : start + BATCH_MAX], **options}
+        call = RouteCall(method="POST", path=f"/bulk/{action}", fields=fields, row_key="task", wait_s=WORK_S)
+        batch = await session.call(call)
+        rows += batch
+        if progress is not None:
+            progress(batch, len(refs))
+    return rows

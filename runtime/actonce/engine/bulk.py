@@ -1,0 +1,138 @@
+"""Retries, drops or cancels one task of a bulk action, if it is still as it was when it was selected."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import NamedTuple, TypedDict
+
+from actonce.core.cells import SLOT_BY_TEXT
+from actonce.core.errors import NoSuchTask, PayloadInvalid, WrongState
+from actonce.core.filters import DONE
+from actonce.core.world import nothing
+from actonce.engine.commands import Commands
+from actonce.engine.queries import Queries
+from actonce.engine.status.states import DEAD, outcome_state
+from actonce.features.steps.rewinds import RewindRequest
+from actonce.model.errands import ERRAND
+from actonce.model.reclaim import RECLAIM
+from actonce.model.sources import POLLER
+from actonce.storage.slots import slot_of_task
+from actonce_crdt import TaskState
+
+NAMED_ONLY = ("cancelled", "late")
+"""A bulk retry skips these: they are no longer wanted, or may have run and been forgotten."""
+_REF = re.compile(r"([0-9a-f]{16}):(\d*):([^:]*):(.+)", re.DOTALL)
+
+
+class Ref(NamedTuple):
+    """A task as it was selected: by the stamp of its outcome, or of its submission while it has none.
+
+    As text, refs sort by that stamp. So a task that failed because of another is retried after that one.
+    """
+
+    stamp: int
+    slot: int | None
+    cell: str
+    """Where a task without a slot is."""
+    task: str
+
+    @classmethod
+    def of(cls, state: TaskState, cell: str) -> Ref:
+        assert state.task is not None
+        return cls((state.done or state.task).stamp, slot_of_task(state), cell, state.task.key)
+
+    def encode(self) -> str:
+        return f"{self.stamp:016x}:{'' if self.slot is None else self.slot}:{self.cell}:{self.task}"
+
+    @classmethod
+    def decode(cls, text: str) -> Ref:
+        """The ref that `encode` gave this text for. Raises `PayloadInvalid` if there is none."""
+        found = _REF.fullmatch(text)
+        if found is None or (found[2] and found[2] not in SLOT_BY_TEXT):
+            raise PayloadInvalid(f'{text[:80]!r} is not a ref: use the "ref" of a row of GET /select/ACTION')
+        return cls(int(found[1], 16), SLOT_BY_TEXT.get(found[2]), found[3], found[4])
+
+
+class BulkRow(TypedDict):
+    """What was done to a task: retried, dropped or cancelled; or else skipped or refused, with the reason.
+
+    `continued` says of a turn that is to be retried that its chat has gone on since.
+    """
+
+    task: str
+    conversation: str | None
+    state: str
+    reason: str | None
+    continued: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BulkAction:
+    """One of `DONE`, with its options. Use it on the engine thread."""
+
+    queries: Queries
+    commands: Commands
+    action: str
+    dry_run: bool
+    skip_continued: bool
+    accept_differences: bool
+
+    def apply(self, ref: Ref) -> BulkRow:
+        """Check the task and write its command in one step. The caller waits until that is stored.
+
+        A repeat changes nothing and gives the same state, even if the task has failed again meanwhile.
+        """
+        state = self.queries.task_state(ref.task)
+        row = BulkRow(
+            task=ref.task,
+            conversation=state.turn.conversation if state.turn is not None else None,
+            state=DONE[self.action],
+            reason=None,
+            continued=False,
+        )
+        if self._is_applied(ref, state):
+            return row
+        if (reason := self._reason_to_skip(ref, state)) is not None:
+            return row | {"state": "skipped", "reason": reason}
+        if self.action == "retry" and self.queries.is_continued(ref.task):
+            row["continued"] = True
+            if self.skip_continued:
+                return row | {"state": "skipped", "reason": "continued"}
+        try:
+            self._write(ref.task)
+        except (NoSuchTask, WrongState) as error:
+            return row | {"state": "refused", "reason": str(error)}
+        return row
+
+    def _is_applied(self, ref: Ref, state: TaskState) -> bool:
+        if self.action == "retry":
+            return state.reopen is not None and state.reopen.stamp > ref.stamp
+        return state.done is not None and state.done.how == DONE[self.action] and state.done.stamp > ref.stamp
+
+    def _reason_to_skip(self, ref: Ref, state: TaskState) -> str | None:
+        if self.action == "retry" and self.queries.is_replaced(ref.task):
+            return "replaced"
+        if state.task is None or (state.done or state.task).stamp != ref.stamp:
+            return "changed"
+        ended = outcome_state(state.done) if state.done is not None else None
+        if ended not in ((None,) if self.action == "cancel" else DEAD):
+            return "changed"
+        if self.action == "cancel" and (state.task.kind in (ERRAND, RECLAIM) or state.task.kind.startswith(POLLER)):
+            return "internal"
+        if self.action == "retry" and ended in NAMED_ONLY:
+            return ended
+        return None
+
+    def _write(self, task: str) -> None:
+        if self.dry_run:
+            if self.action == "retry":
+                self.commands.check_retry(task)
+        elif self.action == "cancel":
+            self.commands.cancel(task, nothing)
+        elif self.action == "drop":
+            self.commands.drop(task, nothing)
+        elif self.accept_differences:
+            self.commands.rewind(task, RewindRequest(accept_differences=True), nothing)
+        else:
+            self.commands.retry(task, nothing)

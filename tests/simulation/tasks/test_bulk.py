@@ -1,0 +1,387 @@
+"""Filters and bulk actions, through a client's network in virtual time: what they select, and what survives a fault."""
+
+import asyncio
+import json
+from collections import Counter
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from tests.runtime.harness import run
+from tests.simulation.cells.deployment import AGENT, SECRET, Deployment
+from tests.simulation.cells.network import SimNetwork
+
+from actonce import Agent, NonRetryable
+from actonce.client.http_backend import HttpBackend
+from actonce.client.network import Fault, NoAnswer
+from actonce.client.operations import Operations, TaskOperations
+from actonce.client.session import RouteCall, Session
+from actonce.core.errors import NeedsUpgrade, NoSuchTarget, NotSettled, PayloadInvalid
+from actonce.core.filters import error_group
+from actonce.core.settings import LAN
+from actonce.engine.bulk import BulkAction
+from actonce.server.http.route import RouteTable
+
+SETTINGS = replace(LAN, compact_after_entries=16, archive_after_s=0.1)
+
+
+class Shop(Deployment):
+    """A `job` fails with its payload as the error, until `is_down` is cleared."""
+
+    def __init__(self, guard="available"):
+        super().__init__(self._agent, settings=SETTINGS)
+        self.guard = guard
+        self.is_down = True
+        self.runs = Counter()
+
+    def _agent(self, world, feed):
+        agent = Agent(AGENT, guard=self.guard)
+        agent.chat("reply", history="client")
+
+        async def job(ctx, payload):
+            self.runs[ctx.task] += 1
+            if self.is_down:
+                raise NonRetryable(payload)
+
+        @agent.task("reply", retries=0)
+        async def reply(ctx, message):
+            await job(ctx, message["text"])
+
+        @agent.task("parent", retries=0)
+        async def parent(ctx, payload):
+            await ctx.gather(await ctx.spawn("job", "down"))
+
+        @agent.task("patient", retries=1000)
+        async def patient(ctx, payload):
+            raise ConnectionError(payload)
+
+        agent.task("job")(job)
+        agent.task("other")(job)
+        return agent
+
+    def backend(self, names="a", *, network=SimNetwork, timeout_s=30):
+        addresses = [f"{name}:1" for name in names]
+        return HttpBackend.from_options(addresses, secret=SECRET, timeout_s=timeout_s, network=network(self, "me"))
+
+    def client(self, names="a", **options):
+        return Operations(Session(self.backend(names, **options)), TaskOperations)
+
+    async def fail(self, count, kind="job", error="down", **options):
+        tasks = [(await self.client().submit(kind, error, key=f"{error}{n}", **options)).id for n in range(count)]
+        await asyncio.sleep(3)
+        return tasks
+
+    async def send(self, token, line, body=None):
+        method, path = line.split()
+        headers = {"authorization": f"Bearer {token}", "content-type": "application/json"}
+        data = b"" if body is None else json.dumps(body).encode()
+        request = RouteCall(method=method, path=path, body=data, headers=headers, is_forwarded=True)
+        return await self.backend().router.send(request)
+
+    async def say(self, user, chat, text, trigger="submit-message"):
+        """Send a message as a page does, which also sends the history: here, only this message."""
+        message = {"id": text, "role": "user", "parts": [{"type": "text", "text": text}]}
+        body = {"id": chat, "messages": [message], "trigger": trigger}
+        answer = await self.send(await self.client().user_token("reply", user), "POST /ai-sdk/reply", body)
+        while await answer.stream.read() is not None:
+            pass
+        await asyncio.sleep(1)
+
+
+async def start(names="a", *, two="", **options):
+    shop = Shop(**options)
+    await shop.add("home", names)
+    if two:
+        await shop.add("two", two)
+        await shop.split()
+    return shop
+
+
+def ids(rows):
+    return [row["task"] for row in rows]
+
+
+def states(rows):
+    return Counter((row["state"], row["reason"]) for row in rows)
+
+
+@pytest.fixture(autouse=True)
+def small_pages(monkeypatch):
+    monkeypatch.setattr("actonce.client.bulk.PAGE_ROWS", 3)
+    monkeypatch.setattr("actonce.client.bulk.BATCH_MAX", 4)
+
+
+@pytest.mark.parametrize("two", ["", "d"])
+def test_each_filter_selects_the_same_tasks_for_listing_and_for_each_action(two):
+    async def scenario():
+        shop = await start(two=two)
+        client = shop.client()
+        old = await shop.fail(7, error="request 17 timed out")
+        await asyncio.sleep(8)
+        middle = datetime.fromtimestamp(shop.engine("a").world.wall(), UTC)
+        others = await shop.fail(5, "other", error="the request req_9f3 timed out")
+        await shop.say("ada", "lunch", "soup")
+        await shop.say("adam", "lunch", "salad")
+        adam, ada = await client.dead_letters(kind="reply")
+        turns = [ada["task"], adam["task"]]
+        for filters, expected in [
+            ({"kind": "job"}, old),
+            ({"kind": "jbo"}, []),
+            ({"until": middle}, old),
+            ({"until": "10s"}, old),
+            ({"since": timedelta(seconds=10)}, others + turns),
+            ({"error": "timed out"}, old + others),
+            ({"error": "timed out", "kind": "other"}, others),
+            ({"error_group": "NonRetryable: request * timed out"}, old),
+            ({"user": "ada"}, turns[:1]),
+            ({"user": "eve"}, []),
+            ({"conversation": adam["conversation"]}, turns[1:]),
+        ]:
+            assert ids(await client.dead_letters(**filters)) == ids(await client.tasks(**filters)) == expected[::-1]
+            for action in (client.retry_tasks, client.drop_tasks):
+                assert sorted(ids(await action(dry_run=True, **filters))) == sorted(expected)
+        first = await client.dead_letters(limit=4)
+        assert ids(first + await client.dead_letters(after=first[-1]["cursor"])) == (old + others + turns)[::-1]
+        assert len({row.get("cell") for row in await client.tasks()}) == 1 + bool(two)
+        groups = (await shop.backend().call(RouteCall(path="/dead/groups")))["groups"]
+        assert [(group["count"], group["kinds"]) for group in groups[:2]] == [(7, ["job"]), (5, ["other"])]
+        for group in groups:
+            assert len(await client.dead_letters(error_group=group["error_group"])) == group["count"]
+
+        assert states(await client.drop_tasks(kind="other")) == {("dropped", None): 5}
+        shop.is_down = False
+        assert states(await client.retry_tasks(all=True)) == {("retried", None): 9}
+        await asyncio.sleep(3)
+        assert shop.runs == dict.fromkeys(others, 1) | dict.fromkeys(old + turns, 2)
+        assert await client.dead_letters() == []
+
+    run(scenario)
+
+
+def test_no_empty_or_mistyped_filter_selects_everything():
+    async def scenario():
+        shop = await start()
+        client, http = shop.client(), shop.backend()
+        await shop.fail(1)
+        await client.submit("job", "later", delay="1h")
+        before = await client.tasks()
+        names = ("kind", "state", "since", "until", "error", "error_group", "user", "conversation")
+        wrong = [{name: value} for name in names for value in ("", " \t", None, False, [], b"job")]
+        wrong += [{}, {"knid": "job"}, {"all": "no"}, {"all": 1}, {"since": 0}, {"until": float("inf")}]
+        wrong += [{"since": 3600}, {"since": float("nan")}, {"since": -1}, {"since": "1h", "until": "2h"}]
+        wrong += [{"conversation": "ada"}, {"state": "done"}, {"kind": "job", "user": None}, {"all": True, "kind": ""}]
+        for action in (client.retry_tasks, client.drop_tasks, client.cancel_tasks):
+            for filters in wrong:
+                with pytest.raises(PayloadInvalid):
+                    await action(**filters)
+        for query in ({"all": "false"}, {"limit": "5"}, {"all": "true", "usr": "ada"}, {"all": "true", "search": "j"}):
+            with pytest.raises(PayloadInvalid):
+                await http.call(RouteCall(path="/select/drop", query=query))
+        with pytest.raises(NoSuchTarget):
+            await http.call(RouteCall(path="/select/drop", query={"all": "true", "cell": "tow"}))
+        for query in ({"usr": "ada"}, {"Kind": "job"}, {"user": ""}, {"error": " "}):
+            with pytest.raises(PayloadInvalid):
+                await http.call(RouteCall(path="/dead", query=query))
+        assert len(await http.call(RouteCall(path="/dead", query={"_": "17"}))) == 1
+        refs = [row["ref"] for row in before]
+        bodies = [({}, {}), ({"refs": ids(before)}, {}), ({"refs": refs, "dryrun": True}, {})]
+        for fields, query in [*bodies, ({"refs": refs}, {"dry_run": "true"})]:
+            with pytest.raises(PayloadInvalid):
+                await http.call(RouteCall(method="POST", path="/bulk/drop", fields=fields, query=query))
+        assert ids(await client.tasks(state="failed")) + ids(await client.tasks(state="held")) == ids(before)[::-1]
+
+    run(scenario)
+
+
+def test_a_cell_of_an_earlier_release_makes_the_action_fail_before_it_changes_anything():
+    async def scenario():
+        shop = await start(two="d")
+        await shop.fail(6)
+        api = shop.apis[shop.engine("d")]
+        api._table = RouteTable(route for route in api._table.routes if route.subject != "Bulk")
+        for name in "ad":
+            with pytest.raises(NeedsUpgrade):
+                await shop.client(name).retry_tasks(error="down")
+        assert set(shop.runs.values()) == {1}
+
+    run(scenario)
+
+
+def test_only_an_admin_acts_and_only_a_reader_selects():
+    async def scenario():
+        shop = await start()
+        await shop.say("ada", "lunch", "soup")
+        refs = [row["ref"] for row in await shop.client().dead_letters()]
+        tokens = {"user": await shop.client().user_token("reply", "ada")}
+        for scope in ("read", "submit", "chat"):
+            made = await shop.backend().call(RouteCall(method="POST", path="/tokens", fields={"scopes": [scope]}))
+            tokens[scope] = made["token"]
+        for scope, token in tokens.items():
+            for action in ("retry", "drop", "cancel"):
+                assert (await shop.send(token, f"POST /bulk/{action}", {"refs": refs})).status == 403
+            for path in ("/select/dead", "/dead/groups"):
+                assert (await shop.send(token, f"GET {path}")).status == (200 if scope == "read" else 403)
+
+    run(scenario)
+
+
+def test_a_child_is_retried_before_its_parent_and_a_cancelled_task_is_not():
+    async def scenario():
+        shop = await start()
+        client = shop.client()
+        parent = await client.submit("parent", None)
+        await (await client.submit("job", "unwanted", delay="1h")).cancel()
+        await asyncio.sleep(5)
+        shop.is_down = False
+        rows = await client.retry_tasks(all=True)
+        assert [row["task"].partition("/")[0] for row in rows if row["state"] == "retried"] == ["job", "parent"]
+        assert states(rows) == {("retried", None): 2, ("skipped", "cancelled"): 1}
+        await parent.result(10)
+
+    run(scenario)
+
+
+class LosesAnswers(SimNetwork):
+    """The first answer to each batch is lost, after its tasks have had time to fail again."""
+
+    def __init__(self, deployment, name):
+        super().__init__(deployment, name)
+        self.seen = set()
+
+    async def send(self, message):
+        response = await super().send(message)
+        if message.target.startswith("/bulk/") and message.body not in self.seen:
+            self.seen.add(message.body)
+            await asyncio.sleep(3)
+            raise NoAnswer(message.address, Fault.CLOSED)
+        return response
+
+
+async def runs_after_lost_answers():
+    shop = await start("ab")
+    await shop.fail(6)
+    client = shop.client("ab", network=LosesAnswers)
+    assert states(await client.retry_tasks(kind="job")) == {("retried", None): 6}
+    await asyncio.sleep(3)
+    assert states(await client.drop_tasks(kind="job")) == {("dropped", None): 6}
+    return set(shop.runs.values())
+
+
+def test_a_batch_whose_answer_is_lost_does_not_retry_what_has_failed_again():
+    assert run(runs_after_lost_answers) == {2}
+
+
+def test_a_batch_that_ignores_which_failure_was_selected_is_caught(monkeypatch):
+    monkeypatch.setattr(BulkAction, "_is_applied", lambda self, ref, state: False)
+    monkeypatch.setattr(BulkAction, "_reason_to_skip", lambda self, ref, state: None)
+    assert run(runs_after_lost_answers) == {3}
+
+
+def test_a_retry_goes_on_at_another_replica_when_its_own_dies_halfway():
+    async def scenario():
+        shop = await start("abc")
+        tasks = await shop.fail(12)
+        shop.is_down = False
+        seen = []
+
+        def progress(rows, total):
+            seen.append((len(rows), total))
+            if len(seen) == 1:
+                asked = next(name for _, name, line in reversed(shop.requests) if "/bulk/" in line)
+                asyncio.get_running_loop().call_later(0.0015, shop.cells["home"].kill, asked)
+
+        assert states(await shop.client("abc").retry_tasks(all=True, progress=progress)) == {("retried", None): 12}
+        assert seen == [(4, 12)] * 3
+        for task in tasks:
+            await shop.client("abc").result(task, 60)
+
+    run(scenario)
+
+
+def test_a_retry_follows_its_tasks_into_a_new_cell():
+    async def scenario():
+        shop = await start()
+        tasks = await shop.fail(12)
+        refs = sorted(row["ref"] for row in await shop.client().dead_letters())
+        await shop.add("two", "d")
+        await shop.split()
+        shop.is_down = False
+        rows = await shop.backend().call(RouteCall(method="POST", path="/bulk/retry", fields={"refs": refs}))
+        assert states(rows) == {("retried", None): 12}
+        await asyncio.sleep(3)
+        assert shop.runs == dict.fromkeys(tasks, 2)
+
+    run(scenario)
+
+
+def test_a_bulk_cancel_spares_what_arrives_meanwhile():
+    async def scenario():
+        shop = await start()
+        client = shop.client()
+        waiting = await shop.fail(6, "patient", error="provider down")
+        await shop.fail(1, "patient", error="bank down")
+        arrivals = []
+
+        def progress(rows, total):
+            arrivals.append(asyncio.create_task(client.submit("patient", "provider down")))
+
+        assert ids(await client.cancel_tasks(error="provider", progress=progress)) == waiting
+        await asyncio.gather(*arrivals, asyncio.sleep(3))
+        assert Counter(row["state"] for row in await client.tasks()) == {"cancelled": 6, "waiting": 3}
+
+    run(scenario)
+
+
+def test_a_guarded_minority_confirms_no_bulk_action():
+    async def scenario():
+        shop = await start("abc", guard="majority")
+        await shop.fail(2)
+        await shop.fail(2, error="later", delay="1h")
+        shop.cells["home"].isolate("a")
+        await asyncio.sleep(10)
+        alone = shop.client("a", timeout_s=1)
+        for action in (alone.retry_tasks, alone.drop_tasks, alone.cancel_tasks):
+            with pytest.raises(NotSettled, match="cut off"):
+                await action(kind="job")
+        assert states(await shop.client("ab").cancel_tasks(kind="job")) == {("cancelled", None): 2}
+
+    run(scenario)
+
+
+def test_a_turn_that_is_replaced_or_overtaken_after_the_selection_is_skipped():
+    async def scenario():
+        shop = await start()
+        for chat in ("replaced", "continued", "untouched"):
+            await shop.say("ada", chat, "soup")
+        refs = sorted(row["ref"] for row in await shop.client().dead_letters())
+        shop.is_down = False
+        await shop.say("ada", "replaced", "soup", "regenerate-message")
+        token = await shop.client().user_token("reply", "ada")
+        await shop.send(token, "POST /chat/reply/continued", {"text": "salad"})
+        await asyncio.sleep(2)
+
+        async def retry(**options):
+            rows = await shop.backend().call(
+                RouteCall(method="POST", path="/bulk/retry", fields={"refs": refs, **options})
+            )
+            return [(row["reason"], row["continued"]) for row in rows]
+
+        assert await retry(dry_run=True) == [("replaced", False), (None, True), (None, False)]
+        assert await retry(skip_continued=True) == [("replaced", False), ("continued", True), (None, False)]
+        await asyncio.sleep(2)
+        assert sorted(shop.runs.values()) == [1, 1, 1, 1, 2]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("error", "group"),
+    [
+        ("APIError: req_Ab3x failed after 1.5 s", "APIError: * failed after * s"),
+        ("APIError: req_AbCd failed\nafter 12 s", "APIError: * failed after * s"),
+        ("S3Error: 550e8400-e29b-41d4-a716-446655440000 at 10.0.0.1:443", "S3Error: * at *"),
+        ("", "(no message)"),
+    ],
+)
+def test_errors_that_differ_in_numbers_and_ids_are_one_group(error, group):
+    assert error_group(error) == group
