@@ -7,6 +7,7 @@ calls depends on the shape of a history of messages, and not on its length. Text
 from __future__ import annotations
 
 import math
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 from itertools import accumulate, chain, compress, count, filterfalse, pairwise, repeat, starmap
@@ -108,11 +109,12 @@ class Layers:
         values = list(roots.values())
         depth = 0
         while values:
-            classes = list(map(type, values))
+            by_class: defaultdict[type, list[Any]] = defaultdict(list)
+            deque(map(list.append, map(by_class.__getitem__, map(type, values)), values), maxlen=0)  # one pass, in C
             inner: list[Any] = []
-            for cls in filterfalse(ATOMS.__contains__, dict.fromkeys(classes)):
+            for cls in filterfalse(ATOMS.__contains__, by_class):
                 if (kind := kind_of_class(cls)) is not Kind.VALUE:
-                    inner += self._add(list(compress(values, map(is_, classes, repeat(cls)))), kind, depth, admit)
+                    inner += self._add(by_class[cls], kind, depth, admit)
             values = inner
             depth += 1
 
