@@ -2,6 +2,7 @@
 
 - Tests marked `slow` run only when `-m` selects them or their file is named on the command line.
 - Tests marked `soak` run only when `-m` names that mark.
+- `-m sample` selects a part of the quick tests: see `sample.py`.
 - `--seeds` selects the seeded tests of every tier, and no others: see `seeds.py`.
 - A simulated engine that raises fails the test: a real one would have stopped, whatever the test saw afterwards.
 - The garbage collector runs less often. A simulation makes many objects and few cycles, so a collection every 700
@@ -16,7 +17,7 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import costs, seeds
+from tests import costs, sample, seeds
 
 from actonce.lab.sim.cluster import Cluster
 
@@ -34,6 +35,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # in the background job o
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(costs)
+    pluginmanager.register(sample)
     pluginmanager.register(seeds)
 
 
