@@ -19,10 +19,10 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - run readme static
+          - run readme static quick
           - run simulations
           - run processes
-          - run frameworks manual promise
+          - run frameworks system manual promise
           - run seeds newest matrix lab
     runs-on: ubuntu-latest
     timeout-minutes: 30
