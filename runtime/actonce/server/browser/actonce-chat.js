@@ -238,6 +238,7 @@ class Answers {
         for await (const batch of events) {
           const ready = [];
           for (const chunk of batch) {
+            if (chunk === DONE && !failure) break; // what is still held has nothing to show, as after a delayed attempt
             if (chunk.type === "start") {
               if (hasStarted) held = [restart];
               else if (!request.body) held = []; // a resumed answer replaces what the page has of it
