@@ -75,7 +75,7 @@ class Replacements:
             if state.task is None or self._unsuccessful_turn(member) is None or state.conversation != turn.conversation:
                 continue
             if state.done is not None:
-                self._drop(state.done)
+                self._drop(member)
             elif state.reopen is not None and state.cancel is None:
                 self._commands.cancel(member, nothing)
             family += children_of(self._ledger.view_of(member), member)
@@ -85,7 +85,7 @@ class Replacements:
     def task_ended(self, done: Done, how: Finished) -> None:
         """Drop a task that fails after its turn was replaced."""
         if not done.ok and (turn := self._unsuccessful_turn(done.key)) is not None and self._is_marked(turn):
-            self._drop(done)
+            self._drop(done.key)
 
     def tick(self) -> None:
         """Go on with the one search of each start for turns that were replaced without a mark, as by release 0.5.0."""
@@ -107,11 +107,12 @@ class Replacements:
                 if kind in self._agent.chats and label in (FAILED, *_FAILURES):
                     yield from (subject(row.key) for row in self._ledger.archive.by_state(kind, label))
 
-    def _drop(self, done: Done) -> None:
-        """A cancelled turn is no dead letter, and must go on showing as stopped."""
-        is_turn = done.key.partition("/")[0] in self._agent.chats
-        if _has_failed(done) or (done.how == "cancelled" and not is_turn):
-            self._commands.drop(done.key, nothing)
+    def _drop(self, task: str) -> None:
+        """Drop a task if it is a dead letter. A cancelled turn is none, and must go on showing as stopped."""
+        done = self._ledger.task(task).done
+        is_cancelled = done is not None and done.how == "cancelled"
+        if _has_failed(done) or (is_cancelled and task.partition("/")[0] not in self._agent.chats):
+            self._commands.drop(task, nothing)
 
     def _unsuccessful_turn(self, task: str) -> TaskState | None:
         """The chat's message from which a task descends, or which it is, unless that has been answered.

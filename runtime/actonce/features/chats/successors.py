@@ -15,7 +15,7 @@ from actonce.features.chats.questions import Reply, Sent, read_notes
 from actonce.storage.archive_rows import conversation_link, subject, task_key
 from actonce.storage.ledger import Ledger
 from actonce.tasks.turn_queues import TurnQueues, was_said
-from actonce_crdt import Task, TaskState, parse_ref, same_value, unpack_value
+from actonce_crdt import Task, TaskState, is_erased, parse_ref, same_value, unpack_value
 
 CHAT_KEY = re.compile(r"(?P<message>[0-9a-f]{24})(-\d+)?|(?P<fingerprint>[0-9a-f]{16})-.+")
 """The keys that the routes for stock clients make. The reruns of a message have the same named group."""
@@ -63,8 +63,8 @@ def _has_later_equal_request(ledger: Ledger, queues: TurnQueues, turn: Task) -> 
 
 def _replaces(ledger: Ledger, message: Task, turn: Task, *, ended: int) -> bool:
     key, turn_key = _chat_key(message), _chat_key(turn)
-    if key is None:
-        return False  # the app has submitted it
+    if key is None or is_erased(ledger.task(message.key)):  # the app has submitted it, or the chat is being deleted
+        return False
     if turn_key is not None and key.groupdict() == turn_key.groupdict():
         return True
     if message.stamp > ended and same_value(message.payload, turn.payload):

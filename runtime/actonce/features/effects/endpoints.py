@@ -271,7 +271,7 @@ class EndpointPools:
         """A health warning for each endpoint that rejects everything, as with a revoked token. Safe on any thread."""
         return [
             f"sink {name} ({endpoint.label}) permanently refuses every post of this replica: {reasons[-1]}. "
-            "Tasks that post there fail. Fix the cause, then run `actonce dead retry --all`."
+            "Tasks that post there fail. Fix the cause, then `actonce dead retry` them."
             for name, pool in sorted(self._pools.copy().items())
             for endpoint in pool.endpoints
             if len(reasons := [*endpoint.rejected.copy().values()]) >= FAILURES_MAX
