@@ -15,7 +15,7 @@ from tests.simulation.cells.deployment import AGENT, SECRET, Deployment
 from tests.simulation.cells.network import SimNetwork
 from tests.simulation.chats.keeping import holders
 
-from actonce import Agent, StreamReset
+from actonce import Agent, NonRetryable, StreamReset
 from actonce.client.cells import CellSession
 from actonce.client.http_backend import HttpBackend
 from actonce.client.network import Message
@@ -46,6 +46,7 @@ class Site(Deployment):
         super().__init__(self._agent, **options)
         self.network = SimNetwork(self, "user")
         self.tasks = set()
+        self.failing = set()
 
     def _agent(self, world, feed):
         agent = Agent(AGENT)
@@ -58,6 +59,8 @@ class Site(Deployment):
             await anyio.sleep(20 if text.startswith("slow") else 0.3)
             if text == "wait":
                 text = await ctx.wait_for("go")
+            if text in self.failing:
+                raise NonRetryable("the provider is down")
             await ctx.post("room", {"text": text})
             ctx.emit(text)
             return f"re: {text}"
@@ -417,6 +420,23 @@ def test_an_erasure_is_pending_while_its_slot_moves():
         assert (await client.erase_conversation("chat", ADA, wait=20))["pending"] == ["cell home"]
         await site.split()
         assert (await client.erasure("chat", ADA))["pending"] == []
+
+    run(scenario, split=False)
+
+
+def test_turns_that_failed_before_a_split_are_replaced_in_their_new_cell():
+    async def scenario(site):
+        site.failing = {ADA, BOB, EVE, "unnamed"}
+        for person in (ADA, BOB, EVE):
+            assert (await site.complete("a", person, user=person)).status == 500
+        await site.split()
+        assert (await site.complete("a", "unnamed", model="open")).status == 500
+        site.failing = set()
+        for entry, person in (("a", ADA), ("d", EVE)):
+            assert (await site.complete(entry, person, user=person)).status == 200
+        assert (await site.complete("d", "unnamed", model="open")).status == 200
+        rows = (await site.http("a", "GET /select/retry?all=true")).json["rows"]
+        assert [row["conversation"] for row in rows] == [f"chat/{BOB}"]
 
     run(scenario, split=False)
 

@@ -62,6 +62,15 @@ async def retry_all(user):
     await asyncio.sleep(10)
 
 
+async def select_for_retry(user):
+    return sorted(row["ref"] for row in (await user.ask("GET /select/retry?all=true"))["rows"])
+
+
+async def retry_in_bulk(user, refs, **options):
+    """Returns why each task was skipped, or None."""
+    return [row["reason"] for row in await user.ask("POST /bulk/retry", {"refs": refs, **options})]
+
+
 class AiSdk(Page):
     async def edit_message(self, number, text):
         await self.edit(2 * number, text)

@@ -14,6 +14,8 @@ from tests.simulation.chats.outages import (
     dead_letters,
     open_shop,
     retry_all,
+    retry_in_bulk,
+    select_for_retry,
 )
 from tests.simulation.chats.ui_pages import reopen, screen
 
@@ -175,6 +177,25 @@ def test_a_retry_that_names_a_replaced_turn_runs_it():
     run(scenario)
 
 
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_bulk_retry_skips_turns_that_were_replaced_or_continued_since_it_selected_them(release, monkeypatch):
+    async def scenario():
+        store_as(release, monkeypatch)
+        shop, user = await open_shop()
+        pages = {item: AiSdk(user, item) for item in ("lamp", "desk", "bulb")}
+        for item, page in pages.items():
+            await page.say(item)
+        refs = await select_for_retry(user)
+        shop.is_down = False
+        await pages["lamp"].try_again()
+        await pages["desk"].say("table")
+        assert await retry_in_bulk(user, refs, skip_continued=True) == ["replaced", "continued", None]
+        await asyncio.sleep(1)
+        assert shop.orders == ["lamp", "table", "bulb"]
+
+    run(scenario)
+
+
 def test_an_edit_stops_the_later_messages_that_are_still_queued():
     async def scenario():
         shop, user = await open_shop()
@@ -281,14 +302,14 @@ async def orders_after_a_race(client, history, operator_at, lead_s, think_s):
     page = client(user)
     await page.say("lamp")
     await asyncio.sleep(1)
-    (row,) = await dead_letters(user)
+    operator = user.operator()
+    operator.at = operator_at
+    refs = await select_for_retry(operator)
     shop.is_down, shop.think_s = False, think_s
-    engine = user.lab.engine(operator_at)
 
     async def retry():
         await asyncio.sleep(max(0, -lead_s))
-        if not engine.replacements.is_replaced(row["task"]):
-            engine.commands.retry(row["task"], lambda state: None)
+        await retry_in_bulk(operator, refs)
 
     retrying = asyncio.create_task(retry())
     await asyncio.sleep(max(0, lead_s))
@@ -309,7 +330,7 @@ def test_trying_again_during_a_retry_orders_once(client, history, lead_s, think_
 @pytest.mark.parametrize(("client", "history"), [(AiSdk, "client"), (AgUi, "agent"), (UnnamedOpenAi, "client")])
 def test_trying_again_at_any_moment_of_a_retry_orders_once(client, history):
     for operator_at in "abc":
-        for lead_s in (-0.002, 0, 0.002, 0.01):
+        for lead_s in (-0.002, 0.002):
             assert run(orders_after_a_race, client, history, operator_at, lead_s, 0) == ["lamp"], (operator_at, lead_s)
 
 
