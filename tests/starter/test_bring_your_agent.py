@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.docs.pages import DOCS, blocks
 from tests.integrations.anthropic_server import anthropic_server
-from tests.integrations.model_server import NO_TELEMETRY, ModelServer, call_tools, say
+from tests.integrations.model_server import NO_TELEMETRY, ModelServer, call_tools, refuse, say
 from tests.marks import require
 from tests.starter.chatting import events_of
 
@@ -131,9 +131,14 @@ class Model:
         self.requests = []
         self.stop_reasons = []
         """Those of Anthropic's next responses, in place of the right ones."""
+        self.refusals = 0
+        """How often OpenAI's answer gets 503 first."""
 
     def as_openai(self, request):
         call, text = self._next(request)
+        if not call and self.refusals:
+            self.refusals -= 1
+            return refuse(503)
         return call_tools(call) if call else say(text)
 
     def as_anthropic(self, request):
@@ -222,6 +227,19 @@ def test_the_daily_limit_of_the_project_holds(port, model, library, monkeypatch)
         assert bot.now.date() == today
         bot.submit("reply", {"chat": "ada", "text": "Thanks."})
         assert len(model.requests) == 3 or bot.now.date() > today
+
+
+@pytest.mark.parametrize("library", ["langgraph", "agents", "pydantic_ai"])
+def test_an_outage_after_the_refund_is_waited_out_and_spares_the_daily_limit(port, model, library, monkeypatch):
+    monkeypatch.setenv("DAILY_MODEL_CALLS", "3")
+    model.refusals = 7
+    harness, refunds = port(library)
+    with harness as bot:
+        today = bot.now.date()
+        turn = ask_for_refund(bot)
+        bot.skip("10m")
+        assert turn.result() == "Answer 2."
+        assert (refunds, model.refusals, bot.now.date()) == ([40], 0, today)
 
 
 def test_a_message_that_a_guardrail_refuses_stays_out_of_later_turns(load, monkeypatch):

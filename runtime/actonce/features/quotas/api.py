@@ -39,7 +39,12 @@ class Spend:
         scope: str,
         wall: Callable[[], float],
         tell: Callable[[LimitNotice, str], None],
+        *,
+        waits_outages_out: bool = False,
     ) -> None:
+        self._waits_outages_out = waits_outages_out
+        self._is_free = False
+        """It has met an outage that its task waits out. So many attempts must not use up a budget."""
         self._pool = pool
         self._amounts = amounts
         self._price = price
@@ -94,6 +99,7 @@ class Spend:
         """
         notice = read_complaint(status, headers, self._wall())
         self._refused = status in UNBILLED and self._refused is not False
+        self._is_free = self._waits_outages_out and (status in (408, 429) or status >= 500)
         if notice is not None:
             self._report_limit(notice, everything)
 
@@ -101,6 +107,9 @@ class Spend:
         self._tell(notice, "" if everything else self._scope)
 
     def _spent(self) -> tuple[int, ...]:
+        if self._is_free:
+            rows = zip(self._pool.spec.resources, self._used, strict=True)
+            return tuple(0 if one.calendar else count for one, count in rows)
         if not self._refused or self._used is not self._amounts:
             return self._used
         rows = zip(self._pool.spec.resources, self._amounts, strict=True)
@@ -174,7 +183,8 @@ class Spending:
         if self._run.revoked:  # a thread outlives its attempt: whoever has the task now makes this call
             self._pool.give_back(amounts)
             raise GateClosed(f"task {self._run.task!r} was taken over, or its handler has ended")
-        self._spend = Spend(self._pool, amounts, price, self._scope, self._services.world.wall, self._tell)
+        wall, waits = self._services.world.wall, self._run.spec.retry_for_s is not None
+        self._spend = Spend(self._pool, amounts, price, self._scope, wall, self._tell, waits_outages_out=waits)
         return self._spend
 
     async def __aexit__(
