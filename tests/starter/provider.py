@@ -32,16 +32,18 @@ def call(name, fields=None, /, **arguments):
 
 
 class Provider(ThreadingHTTPServer):
-    """Gives the `replies` in order, and then what `script` returns for a request's messages."""
+    """Gives the `replies` in order, and then what `script` returns. Until it is entered, it refuses connections."""
 
     def __init__(self):
-        super().__init__(("127.0.0.1", 0), _Handler)
+        super().__init__(("127.0.0.1", 0), _Handler, bind_and_activate=False)
+        self.server_bind()
         self.url = f"http://127.0.0.1:{self.server_port}/v1"
         self.requests = []
         self.replies = []
         self.script = lambda messages: text("Done.")
 
     def __enter__(self):
+        self.server_activate()
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
         return self
 

@@ -182,6 +182,31 @@ def test_a_retry_waits_as_long_as_the_provider_asks(chat, provider):
     assert chat.bot.now - began >= timedelta(seconds=20)
 
 
+def test_an_order_before_an_outage_is_placed_once_and_a_reminder_comes_meanwhile(chat, provider):
+    provider.replies = [call("buy", item="tea"), call("remind", **REMINDER)]
+    provider.script = lambda messages: Refusal(503)
+    turn = chat.send("A tea, and remind me of it")
+    turn.signal("approval", True)
+    chat.bot.skip("601s")
+    assert [task.result() for task in chat.bot.tasks("reminder")] == ["Reminder: tea"]
+    provider.script = lambda messages: text("Done.")
+    chat.bot.skip("2m")
+    assert turn.result() == "Done."
+    assert (len(chat.bot.posts("orders")), len(chat.bot.tasks("reminder"))) == (1, 1)
+    assert "One tea is ordered" in str(provider.messages)
+
+
+def test_a_turn_gives_up_after_two_hours_without_its_model(chat, provider):
+    provider.script = lambda messages: Refusal(429, headers={"Retry-After": "600"})
+    turn = chat.send("Hello")
+    chat.bot.skip("109m")
+    assert turn.state not in ("done", "failed")
+    chat.bot.skip("13m")
+    with pytest.raises(TaskFailed, match="retry_for"):
+        turn.result()
+    assert len(provider.requests) <= 13
+
+
 @pytest.mark.parametrize("refusal", TOO_LONG.values(), ids=TOO_LONG)
 def test_a_paste_that_is_too_long_costs_only_its_own_answer(chat, provider, refusal):
     provider.script = limit_to(5000, refusal)

@@ -7,7 +7,7 @@ import { useConversation } from "./useConversation.js";
 const SUGGESTIONS = ["What can you do?", "Buy a coffee", "Remind me in 10 seconds to stretch"];
 
 export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
-  const { chat, messages, actions, isBusy, failure, refusal } = useConversation(id);
+  const { chat, messages, actions, current, isDelayed, isBusy, failure, refusal } = useConversation(id);
   const isAvailable = useSyncExternalStore(bot.onAvailabilityChange, bot.isAvailable);
   const { scroller, content, onScroll, onUse, scrollToEnd } = useScrollAtEnd();
   useEffect(onChange, [onChange, isBusy, messages.length]);
@@ -15,6 +15,7 @@ export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
 
   const startsEmpty = useStartsEmpty(id, isNew);
   const isLoading = messages.length === 0 && !startsEmpty;
+  const isWorking = isBusy && !isDelayed;
   const latestOfUser = messages.findLast((message) => message.role === "user");
 
   const { send, edit, regenerate, decide } = useMemo(() => {
@@ -44,7 +45,7 @@ export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
         key={message.id}
         message={message}
         isLast={isLast}
-        isRunning={isLast && isBusy}
+        isRunning={message === current && isBusy}
         onDecide={decide}
         onRegenerate={regenerate}
       />
@@ -54,7 +55,7 @@ export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
   return (
     <>
       <div className="scroller" ref={scroller} onScroll={onScroll} onClick={onUse} onFocus={onUse}>
-        <div className="messages" ref={content} role="log" aria-label="Messages" aria-busy={isBusy}>
+        <div className="messages" ref={content} role="log" aria-label="Messages" aria-busy={isWorking}>
           {chat.hasEarlier && (
             <button className="quiet" onClick={() => chat.loadEarlier()}>
               Earlier messages
@@ -63,7 +64,7 @@ export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
           {messages.length === 0 && notice && <p className="notice">{notice}</p>}
           {messages.length === 0 && startsEmpty && !failure && <Welcome onChoose={(text) => send({ text })} />}
           {messages.map(show)}
-          {(isBusy || isLoading) && !failure && <span className="working" role="img" aria-label="Working" />}
+          {(isWorking || isLoading) && !failure && <span className="working" role="img" aria-label="Working" />}
           {failure && (
             <div className="failure" role="alert">
               <p>{failure}</p>
@@ -77,6 +78,12 @@ export function Conversation({ id, isNew, notice, onChange, onDeleted }) {
         {!isAvailable && (
           <p>
             <strong>The assistant is unavailable.</strong> Keep this page open, and the chat goes on when it is back.
+          </p>
+        )}
+        {isAvailable && isDelayed && (
+          <p>
+            <strong>The model is unavailable.</strong> The answer will follow when it is back, even if you close this
+            page. To send another message, press Stop first.
           </p>
         )}
       </div>

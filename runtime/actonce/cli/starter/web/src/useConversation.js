@@ -16,13 +16,17 @@ export function useConversation(id) {
   const actions = useMemo(() => actionsOf(chat, setRefusal), [chat]);
 
   const last = messages.at(-1);
-  const isBusy = status === "submitted" || status === "streaming";
+  const isStreaming = status === "submitted" || status === "streaming";
+  const current = messages.findLast((message) => !message.metadata?.reminder);
+  const isDelayed = Boolean(current?.metadata?.delayed);
   return {
     chat,
     messages,
     actions,
-    isBusy,
-    failure: isBusy ? undefined : (error?.message ?? last?.metadata?.error),
+    current,
+    isDelayed,
+    isBusy: isStreaming || isDelayed, // a message sent now would reach the model without the answer before it
+    failure: isStreaming ? undefined : (error?.message ?? last?.metadata?.error),
     refusal: refusal?.after === last?.id ? refusal?.text : undefined,
   };
 }
