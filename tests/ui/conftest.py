@@ -4,6 +4,8 @@ import os
 import shutil
 
 import pytest
+from tests.integrations.node_pages import find_node
+from tests.lab.project.hosting import write_project
 from tests.marks import require
 from tests.ui.processes import WAIT_S, DashboardReplicas
 
@@ -47,6 +49,20 @@ def page(context_options):
         yield page
         print(*page.problems, sep="\n")  # pytest shows them if the test failed
         browser.close()
+
+
+@pytest.fixture(scope="session")
+def project(tmp_path_factory):
+    """The project of `actonce init --web`, with its page built."""
+    require("fastapi")
+    require("playwright")
+    find_node()
+    if shutil.which("caddy") is None:
+        assert not os.environ.get("CI") or os.environ.get("ACTONCE_WITHOUT_CADDY"), "CI has no caddy"
+        pytest.skip("caddy is not installed: see tests/README.md")
+    folder = tmp_path_factory.mktemp("starter") / "project"
+    write_project(folder)
+    return folder
 
 
 @pytest.fixture

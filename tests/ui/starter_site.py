@@ -1,4 +1,4 @@
-"""The built page of `actonce init --web`, served as in production, with one replica of `starter_bot.py`."""
+"""The built page of `actonce init --web`, served as in production, with `starter_bot.py` or its own bot."""
 
 import contextlib
 import secrets
@@ -29,10 +29,23 @@ class Site(Replicas):
         self.calls = self.enter_context(ModelServer(script=None))
         self._variables |= self.calls.environment()
         self.start("a")
-        replica, port = self.addresses["a"], free_port()
-        self._serve(sys.executable, "-m", "uvicorn", "app.backend:app", f"--port={port}", ACTONCE_AT=replica)
+        self._serve_page()
+
+    def open_own_bot(self, model_url):
+        """Run the project's own bot on three replicas."""
+        shutil.copytree(self.project / "app", self.folder / "app")
+        (self.folder / "bot.py").write_text("from app.bot import agent\n")
+        self._variables |= {"OPENAI_BASE_URL": model_url, "OPENAI_API_KEY": "unused", "no_proxy": "127.0.0.1"}
+        self._variables["ORDERS_FILE"] = "orders.jsonl"
+        for name in "abc":
+            self.start(name, "--roster=a,b,c")
+        self._serve_page()
+
+    def _serve_page(self):
+        replicas, port = self.addresses.values(), free_port()
+        self._serve(sys.executable, "-m", "uvicorn", "app.backend:app", f"--port={port}", ACTONCE_AT=",".join(replicas))
         homes = dict.fromkeys(("XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(self.folder))
-        places = {"SITE": self.url, "REPLICAS": replica, "BACKEND": f"127.0.0.1:{port}"}
+        places = {"SITE": self.url, "REPLICAS": " ".join(replicas), "BACKEND": f"127.0.0.1:{port}"}
         caddy = self._serve(shutil.which("caddy"), "run", "--config", "Caddyfile", **homes, **places)
         caddy.until("the page", self._is_up, WAIT_S)
 

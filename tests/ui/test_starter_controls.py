@@ -1,13 +1,8 @@
 """The controls and the rendering of the starter's built page, in Chromium, under the headers of production."""
 
-import os
 import re
-import shutil
 
 import pytest
-from tests.integrations.node_pages import find_node
-from tests.lab.project.hosting import write_project
-from tests.marks import require
 from tests.ui.starter_bot import APPROVALS, CODE, LESSON, MARKUP
 from tests.ui.starter_site import Site
 
@@ -36,19 +31,6 @@ NO_FORMULAS = {
     "    $a$": "$a$",
     "https://shop.example/?a=$b$&c": "https://shop.example/?a=$b$&c",
 }
-
-
-@pytest.fixture(scope="module")
-def project(tmp_path_factory):
-    require("fastapi")
-    require("playwright")
-    find_node()
-    if shutil.which("caddy") is None:
-        assert not os.environ.get("CI") or os.environ.get("ACTONCE_WITHOUT_CADDY"), "CI has no caddy"
-        pytest.skip("caddy is not installed: see tests/README.md")
-    folder = tmp_path_factory.mktemp("starter") / "project"
-    write_project(folder)
-    return folder
 
 
 @pytest.fixture(scope="module")
