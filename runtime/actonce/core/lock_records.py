@@ -10,7 +10,6 @@ import hashlib
 import json
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, fields, replace
-from functools import cache
 from typing import Any, Literal, TypeVar, get_type_hints
 
 from actonce.core.lock_service import LockRefused
@@ -96,6 +95,9 @@ def encode(record: SessionRecord | TaskRecord | ConversationRecord) -> bytes:
     return json.dumps(asdict(record), sort_keys=True, separators=(",", ":")).encode()
 
 
+_FIELD_TYPES = {kind: get_type_hints(kind) for kind in (SessionRecord, TaskRecord, ConversationRecord)}
+
+
 def decode(kind: type[R], key: str, value: bytes) -> R | None:
     """None of an empty value: NATS leaves one where somebody has deleted the register.
 
@@ -110,7 +112,7 @@ def decode(kind: type[R], key: str, value: bytes) -> R | None:
         if isinstance(found, dict) and set(found) == names:
             if "readers" in found:
                 found["readers"] = tuple(found["readers"])
-            hints = _field_types(kind)
+            hints = _FIELD_TYPES[kind]
             wanted = {name: {int: int, str: str, bool: bool}.get(hints[name], (str, tuple)) for name in names}
             readers = found.get("readers", ())
             numbers = (found[name] for name in names if wanted[name] is int)
@@ -120,11 +122,6 @@ def decode(kind: type[R], key: str, value: bytes) -> R | None:
     except (ValueError, TypeError, RecursionError):
         pass
     raise LockRefused(f"{key} holds something that Actonce did not write: give the agent a bucket of its own")
-
-
-@cache
-def _field_types(kind: type) -> dict[str, Any]:
-    return get_type_hints(kind)
 
 
 def _is_number(value: object) -> bool:
