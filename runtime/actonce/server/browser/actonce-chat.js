@@ -83,7 +83,6 @@ class Bot {
       onData: (part) => part.type === RESTART || options.onData?.(part),
     });
     discardLostRuns(chat);
-    replaceEarlierAnswers(chat);
     const rewrite = trackRewrites(chat);
     const mirror = new Mirror(this, chat, answers);
     Object.defineProperty(chat, "hasEarlier", { get: () => mirror.earlier !== null });
@@ -337,15 +336,6 @@ function discardLostRuns({ state }) {
   const replace = state.replaceMessage.bind(state);
   state.pushMessage = (message) => push(discard(message));
   state.replaceMessage = (index, message) => replace(index, discard(message));
-}
-
-/** A reminder may have come after the answer that is resumed. Older SDKs look only at the last message. */
-function replaceEarlierAnswers({ state }) {
-  const push = state.pushMessage.bind(state);
-  state.pushMessage = (message) => {
-    const index = state.messages.findLastIndex(({ id }) => id === message.id);
-    return index === -1 ? push(message) : state.replaceMessage(index, message);
-  };
 }
 
 /** In any message: a reminder may have come after the question. A failed turn leaves an answer that was `sent`. */
