@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import costs, sample, seeds
+from tests import costs, forks, sample, seeds
 
 from actonce.lab.sim.cluster import Cluster
 
@@ -35,6 +35,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # in the background job o
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(costs)
+    pluginmanager.register(forks)
     pluginmanager.register(sample)
     pluginmanager.register(seeds)
 

@@ -22,6 +22,7 @@ def libraries():
     [(PAYABLES, "folder"), (CONCIERGE, "wheel"), (REFUND_DESK, "zip")],
     ids=lambda value: getattr(value, "name", value),
 )
+@pytest.mark.cold_starts
 def test_an_app_acts_alike_however_it_is_installed(app, way, tmp_path):
     runs = trials.restart(app, way, "default", tmp_path)
     assert [(run.outcome, run.reason) for run in runs] == [(UNHARMED, "")] * len(app.requests)

@@ -123,6 +123,7 @@ async def test_a_forked_child_obeys_sigterm_and_does_not_pass_it_on(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.cold_starts
 def test_a_forked_child_of_the_command_obeys_sigterm(tmp_path):
     shutil.copy(hosted_agent.__file__, tmp_path / "bot.py")
     command = (sys.executable, "-m", "actonce")

@@ -179,6 +179,7 @@ async def test_a_timeout_a_cancellation_and_a_halt_kill_the_worker_and_its_child
 
 
 @pytest.mark.slow
+@pytest.mark.cold_starts
 def test_a_worker_ends_with_a_lost_claim_and_with_its_killed_replica(tmp_path):
     (tmp_path / "source").mkdir()
     (tmp_path / "source" / "agent.py").write_text(Path(process_agent.__file__).read_text())
