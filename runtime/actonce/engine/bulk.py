@@ -106,6 +106,8 @@ class BulkAction:
         return row
 
     def _is_applied(self, ref: Ref, state: TaskState) -> bool:
+        if state.done is not None and state.done.stamp == ref.stamp:  # whatever the clock of an earlier retry showed
+            return False
         if self.action == "retry":
             return state.reopen is not None and state.reopen.stamp > ref.stamp
         return state.done is not None and state.done.how == DONE[self.action] and state.done.stamp > ref.stamp

@@ -180,8 +180,9 @@ def test_no_empty_or_mistyped_filter_selects_everything():
         with pytest.raises(NoSuchTarget):
             await http.call(RouteCall(path="/select/drop", query={"all": "true", "cell": "tow"}))
         for query in ({"usr": "ada"}, {"Kind": "job"}, {"user": ""}, {"error": " "}):
-            with pytest.raises(PayloadInvalid):
-                await http.call(RouteCall(path="/dead", query=query))
+            for path in ("/dead", "/tasks"):
+                with pytest.raises(PayloadInvalid):
+                    await http.call(RouteCall(path=path, query={"state": "failed", **query}))
         assert len(await http.call(RouteCall(path="/dead", query={"_": "17"}))) == 1
         refs = [row["ref"] for row in before]
         bodies = [({}, {}), ({"refs": ids(before)}, {}), ({"refs": refs, "dryrun": True}, {})]
@@ -294,6 +295,19 @@ def test_a_retry_goes_on_at_another_replica_when_its_own_dies_halfway():
         assert seen == [(4, 12)] * 3
         for task in tasks:
             await shop.client("abc").result(task, 60)
+
+    run(scenario)
+
+
+def test_a_task_that_a_replica_with_a_fast_clock_has_retried_can_be_retried_again():
+    async def scenario():
+        shop = await start("ab")
+        shop.cells["home"].force_skew("b", 3600)
+        await shop.fail(6)
+        for name in "ba":
+            await shop.client(name).retry_tasks(all=True)
+            await asyncio.sleep(3)
+        assert set(shop.runs.values()) == {3}
 
     run(scenario)
 

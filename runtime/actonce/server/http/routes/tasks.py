@@ -333,7 +333,8 @@ async def stream(call: Call, task: TaskPath) -> HttpResponse:
 )
 async def list_tasks(call: Call) -> HttpResponse:
     """List live and archived tasks."""
-    if call.query.keys() & {*FILTERS, "cursor"} == {"state"}:  # as in release 0.1.0, an unknown state matches nothing
+    is_by_state = call.query.keys() & {*FILTERS, "cursor"} == {"state"}
+    if is_by_state and call.query["state"] not in TASK_STATES:  # as in release 0.1.0, it matches nothing
         selection = Selection(limit=read_limit(call), state=call.query["state"])
     else:
         selection = read_selection(call, TASK_STATES)
