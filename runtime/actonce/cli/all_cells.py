@@ -25,7 +25,7 @@ def layout_of(client: Client) -> Layout:
 def all_rows(client: Client, path: str, query: dict[str, str], *, limit: int) -> list[Row]:
     """As `Client.rows`. If there are several cells, each row names its own, and one that is down fails the command."""
     if query.keys() & {"user", "error", "error_group"} or (path == "/dead" and "conversation" in query):
-        with naming_cells():  # release 0.5.0 would ignore these filters at `path`
+        with explaining_refusals():  # release 0.5.0 would ignore these filters at `path`
             rows = client.run(select(client.session, path.removeprefix("/"), query, limit=limit))
         client.note_damage(bool(client.answer["damaged"]))
         return rows
@@ -35,7 +35,7 @@ def all_rows(client: Client, path: str, query: dict[str, str], *, limit: int) ->
     layout = layout_of(client)
     pages = {}
     for cell in sorted(set(layout.owners)):
-        with naming_cells():
+        with explaining_refusals():
             rows = client.rows(path, {**query, "cell": cell}, limit=limit, with_moved="state" in query)
         pages[cell] = [{"cell": cell, **row} for row in rows]
     if client.router.layout_version[0] > layout.epoch:
@@ -48,11 +48,15 @@ def all_rows(client: Client, path: str, query: dict[str, str], *, limit: int) ->
 
 
 @contextmanager
-def naming_cells() -> Iterator[None]:
-    """If the block fails because a cell is down, say how to reach the others."""
+def explaining_refusals() -> Iterator[None]:
+    """Name the cure if a selection fails because a cell is down, or a replica is of an earlier release."""
     try:
         yield
     except Refused as refused:
+        if str(refused).startswith("no such page"):
+            raise Failure(
+                "the replica runs an older release that cannot do this: upgrade it, or use that release's command"
+            ) from None
         if refused.status != 503 or not str(refused).startswith("cell "):
             raise
         raise Failure(f"{refused}. Use --cell NAME for each of the other cells") from None

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import click
 
-from actonce.cli.all_cells import naming_cells
+from actonce.cli.all_cells import explaining_refusals
 from actonce.cli.client import Client
 from actonce.cli.failure import Failure
 from actonce.cli.show import cell, print_json
@@ -54,7 +54,7 @@ def apply_to_selected(
         if total > BATCH_MAX:
             click.echo(f"{len(rows):,} of {total:,}", err=True)
 
-    with naming_cells():
+    with explaining_refusals():
         refs = client.run(bulk.select_refs(client.session, action, query, all=everything))
     client.note_damage(bool(client.answer["damaged"]))
     try:

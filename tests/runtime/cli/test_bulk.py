@@ -6,6 +6,7 @@ import shlex
 import pytest
 from click.testing import CliRunner
 from tests.real_cells import SECRET, RealCells
+from tests.runtime.client.scripted import Scripted, reply
 
 from actonce import Agent, NonRetryable, SyncClient, TaskFailed
 from actonce.cli.main import commands
@@ -35,6 +36,16 @@ def actonce(line, status=0):
 )
 def test_a_command_that_does_not_clearly_name_or_select_its_tasks_is_refused(command, arguments):
     actonce(f"{command} {arguments}", status=2)
+
+
+@pytest.mark.parametrize("command", [*COMMANDS, "dead list", "tasks"])
+def test_a_replica_that_would_ignore_a_filter_is_not_asked_to_apply_it(command, monkeypatch):
+    def answer(message):
+        assert message.target.startswith("/select/")
+        return reply(404, {"error": "no such page; there are POST /submit"})
+
+    monkeypatch.setattr("actonce.cli.client.BlockingNetwork", lambda tls: Scripted(a=answer))
+    assert "older release" in actonce(f"{command} --user ada --at a:1", status=1).stderr
 
 
 @pytest.mark.slow
