@@ -477,7 +477,10 @@ class Mirror {
     if (kept === 0) this.earlier = page.earlier;
     chat.messages = isUnsent ? [...messages, last] : messages;
     if (isUnsent) return;
-    if (chat.error?.status === 0) chat.clearError();
+    // The error of a turn has no status. An operator or another tab may have retried that turn.
+    const latest = messages.findLast((message) => !message.metadata?.reminder);
+    const isRetried = chat.error && chat.error.status === undefined && !latest?.metadata?.error;
+    if (chat.error?.status === 0 || isRetried) chat.clearError();
     if (page.running && !this.#mustResume) chat.resumeStream();
   }
 

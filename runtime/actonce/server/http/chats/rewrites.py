@@ -169,6 +169,7 @@ async def _withdraw(chat: Conversation, turns: Sequence[ChatTurn]) -> None:
     await call.command(partial(call.commands.replace_turns, tasks))
     with call.until_cut_off(chat.guard):
         await call.command(call.commands.when_all_known, cancellable=True)
+    await call.command(partial(call.commands.replace_turns, tasks))  # a retry that has failed again outranks the drop
     await stop_turns(chat, tasks)
 
 
