@@ -8,6 +8,10 @@ BUDGETS = {
     "turn: bytes of journal rows": 34_000,
     "turn: bytes of archive rows": 21_000,
     "turn: bytes of messages": 22_500,
+    # A turn of the generated app with its page open, summed over three replicas, beyond what they do when idle.
+    "generated app: calls in Actonce": 42_000,
+    "generated app: bytes of journal rows": 17_000,
+    "generated app: bytes of messages": 15_500,
     # The cost at ten times the size, over that at the size. Linear growth gives 10, and quadratic growth up to 100.
     "client history: stored bytes": 12,
     "client history: gossiped bytes": 12,

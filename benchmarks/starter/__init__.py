@@ -1,0 +1,1 @@
+"""The benchmarks of the project that `actonce init --web` writes."""
