@@ -10,13 +10,13 @@ WAIT_S = 90
 
 
 class DashboardReplicas(Replicas):
-    """Replicas of `agent.py`. `dashboards` holds the address that each one printed."""
+    """Replicas of an agent in this folder. `dashboards` holds the address that each one printed."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, agent="agent.py"):
         super().__init__(folder, TMPDIR=str(folder), UI_TEST_FOLDER=str(folder))
         self._headers = {}
         self.dashboards = {}
-        shutil.copy(Path(__file__).with_name("agent.py"), folder / "bot.py")
+        shutil.copy(Path(__file__).with_name(agent), folder / "bot.py")
 
     def until_started(self, name):
         self.dashboards[name] = self.processes[name].event("dashboard")["url"]

@@ -21,6 +21,7 @@ FITS = (
 SECTIONS = (
     "Chat",
     "Needs you",
+    "Dead letters",
     "Tasks",
     "Conversations",
     "Memory",

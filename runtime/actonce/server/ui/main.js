@@ -38,7 +38,7 @@ async function refresh({ isRequested = false } = {}) {
     if (isFirst) await loadingCells; // only then, or a silent cell would slow every page down
     if (isFirst) await loadOverall(mine); // pages may read it while they load
     const keeps = !isRequested && shown?.hash === hash && !shown.error && pageOf(shown.route).isStatic;
-    const [page] = await Promise.all([keeps ? shown : loadPage(hash), isFirst || loadOverall(mine)]);
+    const [page] = await Promise.all([keeps ? shown : loadPage(hash, { isRequested }), isFirst || loadOverall(mine)]);
     if (latestRefresh !== mine) return false;
     app.outage = null;
     if (isRequested || shown?.hash !== hash || performance.now() - aimedAt > AIMING_MS) show(page);
@@ -77,10 +77,10 @@ async function loadCells() {
 }
 
 /** A refusal that concerns only this page becomes its content. */
-async function loadPage(hash) {
+async function loadPage(hash, options) {
   const route = currentRoute();
   try {
-    return { hash, route, data: await pageOf(route).load(route) };
+    return { hash, route, data: await pageOf(route).load(route, options) };
   } catch (error) {
     if (!(error instanceof ApiError) || [0, 401, 403].includes(error.status)) throw error;
     return { hash, route, error };
@@ -153,7 +153,7 @@ app.redraw = draw;
 app.reload = () => poll({ isRequested: true });
 addEventListener("keydown", onKeyDown);
 addEventListener("pointermove", (event) => {
-  if (event.target.closest?.(".request .actions")) aimedAt = performance.now();
+  if (event.target.closest?.(":is(.request, tr) .actions")) aimedAt = performance.now();
 });
 addEventListener("hashchange", () => {
   document.querySelector("main")?.setAttribute("aria-busy", "true");

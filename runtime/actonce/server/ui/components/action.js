@@ -9,8 +9,8 @@ import { toast } from "./toast.js";
 const busy = new Set();
 
 /**
- * Buttons with the same `subject` are disabled together. `dialog()` resolves to the options of a dialog to show first.
- * `run(fields)` makes the request, and resolves to the message for its success, if it needs one.
+ * Buttons with the same `subject` are disabled together. `dialog()` resolves to the options of a dialog to show first,
+ * or to null to give up. `run(fields)` makes the request, and resolves to the message for its success, if it needs one.
  */
 export function action({ label, subject, scope = "admin", tone, iconName, dialog, run }) {
   async function onclick(event) {
@@ -37,7 +37,8 @@ export function action({ label, subject, scope = "admin", tone, iconName, dialog
 
 async function confirm(label, dialog) {
   try {
-    return await ask({ confirm: label, ...(await dialog()) });
+    const options = await dialog();
+    return options && (await ask({ confirm: label, ...options }));
   } catch (error) {
     toast("bad", error.message);
     return null;

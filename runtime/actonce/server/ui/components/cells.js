@@ -39,7 +39,7 @@ export function otherCells() {
 /** It loads the dashboard anew, so nothing of the last cell stays on the screen. */
 function hrefOf(row) {
   const { page, id, params } = currentRoute();
-  const filters = page === "tasks" ? { ...params, cursor: null } : {};
+  const filters = page === "tasks" || page === "dead" ? { ...params, cursor: null } : {};
   return `?cell=${encodeURIComponent(row.name)}${href(page, id, filters)}`;
 }
 

@@ -1,9 +1,12 @@
 // Modal dialogs. The browser traps the focus, closes them on Escape, and gives the focus back.
 
-import { h } from "../lib/dom.js";
+import { h, render } from "../lib/dom.js";
 
-/** Resolves to the fields of the form once it is confirmed, or to null. Without `confirm`, it only informs. */
-export function ask({ title, body, confirm, tone = "primary" }) {
+/**
+ * Resolves to the fields of the form once it is confirmed, or to null. Without `confirm`, it only informs.
+ * It closes when `signal` is aborted.
+ */
+export function ask({ title, body, confirm, dismiss = confirm ? "Back" : "Close", tone = "primary", signal }) {
   return new Promise((resolve) => {
     let fields = null;
     function onsubmit(event) {
@@ -26,14 +29,33 @@ export function ask({ title, body, confirm, tone = "primary" }) {
         h(
           "div",
           { class: "actions" },
-          h("button", { type: "button", onclick: () => dialog.close() }, confirm ? "Back" : "Close"),
+          h("button", { type: "button", onclick: () => dialog.close() }, dismiss),
           confirm && h("button", { class: tone }, confirm),
         ),
       ),
     );
+    signal?.addEventListener("abort", () => dialog.close());
     document.body.append(dialog);
     dialog.showModal();
   });
+}
+
+/** Shows each {text, share} that `steps` yields. Resolves to false if the user has stopped it, at the next step. */
+export async function withProgress(title, steps) {
+  const body = h("div", { class: "field", role: "status" });
+  const ended = new AbortController();
+  let isStopped = false;
+  const closed = ask({ title, body, dismiss: "Stop", signal: ended.signal }).then(() => (isStopped = true));
+  try {
+    for await (const { text, share } of steps) {
+      if (isStopped) break;
+      render(body, h("p", null, text), h("progress", { value: share, "aria-label": title }));
+    }
+    return !isStopped;
+  } finally {
+    ended.abort();
+    await closed;
+  }
 }
 
 export function field(label, input) {

@@ -5,34 +5,46 @@ import { currentRoute, withParams } from "../lib/router.js";
 import { icon } from "./icons.js";
 
 const TYPING_PAUSE_MS = 250;
-let typingTimer;
+const NOT_BLANK = ".*\\S.*";
+const typingTimers = new Map();
 
 export function filterLink(changes) {
   return withParams({ ...changes, cursor: null, after: null });
 }
 
-export function searchBox(route, name, label) {
-  function oninput(event) {
-    const text = event.target.value;
-    clearTimeout(typingTimer);
-    typingTimer = setTimeout(() => {
+/** An input whose valid text goes into the parameter `name` once the typing pauses. */
+function textBox(route, name, props) {
+  function oninput({ target }) {
+    clearTimeout(typingTimers.get(name));
+    if (!target.validity.valid) return;
+    const text = target.value.trim();
+    function apply() {
       const { page, id } = currentRoute();
-      if (page === route.page && id === route.id) location.replace(filterLink({ [name]: text.trim() }));
-    }, TYPING_PAUSE_MS);
+      if (page === route.page && id === route.id) location.replace(filterLink({ [name]: text }));
+    }
+    typingTimers.set(name, setTimeout(apply, TYPING_PAUSE_MS));
   }
   const value = route.params[name] ?? "";
-  const props = { type: "search", value, placeholder: label, "aria-label": label, spellcheck: "false", oninput };
-  return h("label", { class: "search" }, icon("search"), h("input", props), h("kbd", { "aria-hidden": "true" }, "/"));
+  return h("input", { name, value, spellcheck: "false", autocomplete: "off", oninput, ...props });
 }
 
-/** `options` are [value, title] pairs. A value from the URL that is not among them is added. */
-export function selectBox(route, name, label, options) {
+export function labelledBox(route, name, label, props = {}) {
+  return h("label", { class: "inline text", key: name }, label, textBox(route, name, { pattern: NOT_BLANK, ...props }));
+}
+
+export function searchBox(route, name, label) {
+  const input = textBox(route, name, { type: "search", placeholder: label, "aria-label": label });
+  return h("label", { class: "search" }, icon("search"), input, h("kbd", { "aria-hidden": "true" }, "/"));
+}
+
+/** `options` are [value, title] pairs. A value from the URL that is not among them is added. `also` changes with it. */
+export function selectBox(route, name, label, options, also = {}) {
   const chosen = route.params[name] ?? "";
   const all = options.some(([value]) => value === chosen) ? options : [...options, [chosen, chosen]];
-  const onchange = (event) => location.assign(filterLink({ [name]: event.target.value }));
+  const onchange = (event) => location.assign(filterLink({ ...also, [name]: event.target.value }));
   return h(
     "select",
-    { "aria-label": label, onchange },
+    { key: name, "aria-label": label, onchange },
     all.map(([value, title]) => h("option", { value, selected: value === chosen }, title)),
   );
 }
@@ -42,14 +54,18 @@ export function kindBox(route, kinds) {
 }
 
 /** The URL holds the time in UTC, so that a link means the same in every zone. */
-export function timeBox(route, name, label) {
-  const chosen = new Date(route.params[name]);
+export function timeBox(route, name, label, also = {}) {
+  const given = route.params[name];
+  const isOtherForm = given && !(/^\d{4}-.*T/.test(given) && Date.parse(given)); // such as the age "2h"
+  if (isOtherForm) return labelledBox(route, name, label);
+  const chosen = new Date(given);
   const local = new Date(chosen - chosen.getTimezoneOffset() * 60_000);
   const value = Number.isNaN(local.getTime()) ? "" : local.toISOString().slice(0, 16);
   const onchange = ({ target }) => {
     if (!target.validity.valid) return;
-    location.replace(filterLink({ [name]: target.value && new Date(target.value).toISOString() }));
+    location.replace(filterLink({ ...also, [name]: target.value && new Date(target.value).toISOString() }));
   };
   const limits = { min: "1971-01-01T00:00", max: "9998-12-31T00:00" };
-  return h("label", { class: "inline" }, label, h("input", { type: "datetime-local", value, onchange, ...limits }));
+  const input = h("input", { type: "datetime-local", name, value, onchange, ...limits });
+  return h("label", { class: "inline", key: name }, label, input);
 }

@@ -7,6 +7,7 @@ const PATHS = {
   overview: "M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z",
   chat: "M21 3L3 10l7 4 4 7zM21 3L10 14",
   attention: "M4 13l2.5-8h11l2.5 8v6H4zM4 13h5l1 2.5h4l1-2.5h5",
+  dead: "M12 18H3V5h18v7M3 6l9 6 9-6M16 16l5 5M21 16l-5 5",
   tasks: "M10 6h10M10 12h10M10 18h10M4 6h2M4 12h2M4 18h2",
   conversations: "M4 5h16v11h-9l-4 4v-4H4z",
   memory: "M5 6a7 2.5 0 1 0 14 0a7 2.5 0 1 0-14 0v12a7 2.5 0 0 0 14 0V6M5 12a7 2.5 0 0 0 14 0",

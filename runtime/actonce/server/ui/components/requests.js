@@ -87,12 +87,16 @@ export function doubtRequest(row) {
 
 export function deadLetterRequest(row) {
   const unposted = Object.keys(row.not_posted).length;
-  const details = [...setbacks(row), unposted > 0 && `${count(unposted, "effect")} not posted`];
+  const details = [
+    ...setbacks(row),
+    unposted > 0 && `${count(unposted, "effect")} not posted`,
+    row.cell && `cell ${row.cell}`,
+  ];
   return block({
-    key: row.task,
-    title: [taskName(row), badge(row.state)],
+    key: `${row.task} ${row.cell}`,
+    title: [taskName(row), badge(row.state), row.continued && badge("chat has gone on", "warn")],
     details: ["Ended ", time(row.ended), details.filter(Boolean).map((text) => ` · ${text}`)],
     values: row.error === null ? [] : [["Error", valueView(row.error)]],
-    actions: deadLetterButtons(row.task),
+    actions: deadLetterButtons(row.task, row.cell),
   });
 }

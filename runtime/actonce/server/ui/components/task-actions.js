@@ -6,9 +6,9 @@ import { parseJson } from "../lib/json.js";
 import { action } from "./action.js";
 import { field } from "./dialog.js";
 
-function command(route, task, message) {
+function command(route, task, message, cell) {
   return async () => {
-    await post(pathOf(route, task));
+    await post(pathOf(route, task), {}, { cell });
     return `${message} ${task}.`;
   };
 }
@@ -23,11 +23,11 @@ export function cancelButton(task) {
   return action({ label: "Cancel task", subject: task, dialog, run: command("cancel", task, "Cancelled") });
 }
 
-export function deadLetterButtons(task) {
+export function deadLetterButtons(task, cell) {
   const dialog = confirmation("Drop this task?", task, "It leaves the dead letters without running.");
   return [
-    action({ label: "Retry", subject: task, tone: "primary", run: command("retry", task, "Retrying") }),
-    action({ label: "Drop", subject: task, dialog, run: command("drop", task, "Dropped") }),
+    action({ label: "Retry", subject: task, tone: "primary", run: command("retry", task, "Retrying", cell) }),
+    action({ label: "Drop", subject: task, dialog, run: command("drop", task, "Dropped", cell) }),
   ];
 }
 

@@ -2,7 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import { duration, seconds } from "../lib/format.js";
-import { setbacks } from "../lib/states.js";
+import { setbacks, stateOf } from "../lib/states.js";
 import { taskName, turnLink } from "./turn.js";
 import { preview } from "./value.js";
 import { badge, none, replica, table, time } from "./widgets.js";
@@ -19,7 +19,7 @@ function detail(row) {
 
 const COLUMNS = [
   { title: "Task", class: "lead", cell: taskName },
-  { title: "State", cell: (row) => badge(row.state) },
+  { title: "State", cell: (row) => badge(stateOf(row)) },
   { title: "Replica", cell: (row) => replica(row.claimed_by) },
   { title: "Submitted", cell: (row) => time(row.submitted) },
   {
@@ -31,7 +31,7 @@ const COLUMNS = [
 ];
 
 export function taskTable(rows) {
-  return table(COLUMNS, rows, (row) => row.task);
+  return table(COLUMNS, rows, (row) => `${row.task} ${row.cell}`);
 }
 
 /** `texts` has what the user wrote in each turn, where that is known. */

@@ -32,6 +32,7 @@ function answerBubble(turn, live) {
     { class: "other", key: `answer ${turn.task}`, "data-state": state, "aria-busy": String(state === "running") },
     parts.map((one) => (one.type === "delta" ? paragraph(one.text, turn.approvals[0]?.question) : toolCall(one))),
     turn.error && h("p", { class: "error", key: "error" }, turn.error),
+    turn.delay && h("p", { class: "muted", key: "delay" }, turn.delay),
     turn.approvals.map((one) => approval(turn.task, one)),
     h(
       "footer",

@@ -11,8 +11,9 @@ export const token = stored("sessionStorage", `actonce-token ${BASE.pathname}`);
 
 /** The cell on the screen, and whether an answer has shown that there are several. */
 export const cell = { name: new URLSearchParams(location.search).get("cell"), hasOthers: false };
-/** The routes that go to that cell. The others, such as a pause, concern the whole agent. */
-const OF_CELL = /^(status|activity|tasks|dead|doubts|quota|report|explain|timeline|retry|rewind|drop|cancel|signal)\b/;
+/** The routes that go to that cell, unless the query names one. The others, such as a pause, concern the whole agent. */
+const OF_CELL =
+  /^(status|activity|tasks|dead$|doubts|quota|report|explain|timeline|retry|rewind|drop|cancel|signal)\b/;
 
 /** A refusal by the replica. Status 0 means that it did not answer. */
 export class ApiError extends Error {
@@ -45,8 +46,8 @@ export async function getPage(path, query) {
   return { rows: body, next: link ? new URLSearchParams(link[1]).get("cursor") : null };
 }
 
-export async function post(path, body = {}) {
-  return (await request("POST", path, { body })).body;
+export async function post(path, body = {}, query = {}) {
+  return (await request("POST", path, { body, query })).body;
 }
 
 /** Yields the values of server-sent events. `EventSource` would not do, since it cannot send the token's header. */
@@ -71,7 +72,7 @@ async function request(method, path, { query = {}, body }) {
   for (const [name, value] of Object.entries(query)) {
     if (value !== null && value !== undefined && value !== "") url.searchParams.set(name, value);
   }
-  if (cell.name && OF_CELL.test(path)) url.searchParams.set("cell", cell.name);
+  if (cell.name && !query.cell && OF_CELL.test(path)) url.searchParams.set("cell", cell.name);
   const headers = authorization();
   if (body !== undefined) headers["content-type"] = "application/json";
   const signal = AbortSignal.timeout(method === "GET" ? READ_TIMEOUT_MS : WRITE_TIMEOUT_MS);

@@ -16,10 +16,14 @@ export const app = {
   async reload() {},
 };
 
+export function hasScope(scope) {
+  const { secured, scopes } = app.identity;
+  return !secured || scopes.includes(scope) || scopes.includes("admin");
+}
+
 /** Why an action that needs this scope is unavailable, or null. */
 export function refusal(scope) {
-  const { secured, scopes } = app.identity;
-  if (secured && !scopes.includes(scope) && !scopes.includes("admin")) return `Your token lacks the ${scope} scope.`;
+  if (!hasScope(scope)) return `Your token lacks the ${scope} scope.`;
   if (app.status.overlay.follows) return "This replica only follows. Open the dashboard of a member.";
   return app.outage ? "The replica does not answer." : null;
 }

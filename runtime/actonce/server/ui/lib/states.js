@@ -21,6 +21,11 @@ export function toneOf(state) {
   return TONES[state] ?? "plain";
 }
 
+/** The state of a row of `/tasks`. A turn that its user has replaced was dropped by no operator. */
+export function stateOf(row) {
+  return row.replaced ? "replaced" : row.state;
+}
+
 /** What went wrong with a row of `/tasks` or `/dead`. Its `retries` lacks the attempt whose error is the outcome. */
 export function setbacks({ state, retries, deaths }) {
   const attempts = count(state === "failed" ? retries + 1 : retries, "failed attempt");

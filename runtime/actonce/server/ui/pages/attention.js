@@ -1,33 +1,40 @@
 // "Needs you": approvals, in-doubt effects, held tasks and dead letters.
 
+import { groupTable, loadGroups } from "../components/error-groups.js";
 import { deadLetterRequest, doubtRequest, heldRequests, signalRequests } from "../components/requests.js";
 import { card, empty, heading, pager } from "../components/widgets.js";
-import { get, getPage, pathOf } from "../lib/api.js";
+import { cell, get, getPage, pathOf } from "../lib/api.js";
 import { app } from "../lib/app.js";
+import { h } from "../lib/dom.js";
 import { number } from "../lib/format.js";
+import { href } from "../lib/router.js";
 import { attentionCounts } from "../lib/states.js";
 
 const PAGE_ROWS = 20;
+/** More dead letters than these are grouped by error. */
+const DEAD_ROWS = 5;
 const PREFETCHED_BYTES_MAX = 65_536;
 const NO_ROWS = { rows: [], next: null };
 /** What explains each listed approval. It is fetched once for a wait. */
 let contexts = new Map();
 
-export async function load({ params }) {
+export async function load({ params }, options) {
   const hasSkipped = app.activity.attention.skipped > 0; // finding none would scan every disputed task
   const [signals, doubts, skipped, held, dead] = await Promise.all([
     getPage("tasks", { waiting_for: "signal", limit: PAGE_ROWS, cursor: params.signals }),
     get("doubts", { limit: PAGE_ROWS }),
     hasSkipped ? getPage("doubts", { skipped: 1, limit: PAGE_ROWS, cursor: params.skipped }) : NO_ROWS,
     getPage("tasks", { waiting_for: "deploy", limit: PAGE_ROWS, cursor: params.held }),
-    getPage("dead", { limit: PAGE_ROWS, cursor: params.dead }),
+    getPage("dead", { limit: DEAD_ROWS }),
   ]);
+  const filter = cell.name ? { cell: cell.name } : {};
+  const grouped = dead.next && (await loadGroups(filter, options).catch(() => null)); // approvals do not depend on it
   const pairs = signals.rows.map(async (row) => [
     waitKey(row),
     contexts.get(waitKey(row)) ?? (await context(row.task)),
   ]);
   contexts = new Map(await Promise.all(pairs));
-  return { signals, doubts, skipped, held, dead, contexts };
+  return { signals, doubts, skipped, held, dead, grouped, contexts };
 }
 
 function waitKey(row) {
@@ -55,18 +62,20 @@ async function withValue(path, event) {
 }
 
 export function view(data, route) {
-  const { signals, doubts, skipped, held, dead } = data;
+  const { signals, doubts, skipped, held, dead, grouped } = data;
   const totals = attentionCounts(app);
   const section = (title, total, blocks, pages) =>
     (blocks.length > 0 || pages) && card(title, { flush: true, aside: number(total) }, blocks, pages);
   // Oldest first, so that a new request does not push the buttons of the others down.
   const approvals = signals.rows.toReversed().flatMap((row) => signalRequests(row, data.contexts.get(waitKey(row))));
   const effects = [...doubts, ...skipped.rows].map(doubtRequest);
+  const letters = grouped?.total > 0 ? groupTable(grouped) : dead.rows.map(deadLetterRequest);
+  const allDead = h("a", { class: "button", href: href("dead") }, "All dead letters");
   const sections = [
     section("Approvals", totals.signals, approvals, pager(route, "signals", signals.next)),
     section("In-doubt effects", totals.doubts, effects, pager(route, "skipped", skipped.next)),
     section("Held for a deploy", totals.held, held.rows.flatMap(heldRequests), pager(route, "held", held.next)),
-    section("Dead letters", totals.dead, dead.rows.map(deadLetterRequest), pager(route, "dead", dead.next)),
+    section("Dead letters", totals.dead, letters, dead.next && h("div", { class: "pager" }, allDead)),
   ];
   const nothing = app.cells.length > 0 ? "Nothing needs you in this cell" : "Nothing needs you";
   const hint = "Tasks that wait for a signal, effects that may or may not have happened, and failed tasks appear here.";

@@ -4,7 +4,7 @@ import { action } from "../components/action.js";
 import { toast } from "../components/toast.js";
 import { transcript } from "../components/transcript.js";
 import { card, empty, heading, link } from "../components/widgets.js";
-import { chatPath, get, pathOf, post } from "../lib/api.js";
+import { chatPath, get, getPage, pathOf, post } from "../lib/api.js";
 import { app, refusal } from "../lib/app.js";
 import { h } from "../lib/dom.js";
 import { capitalize } from "../lib/format.js";
@@ -25,6 +25,7 @@ export async function load({ id, params }) {
   if (id.includes("/")) {
     const page = await get(chatPath(id), { limit: PAGE_TURNS, cursor: params.cursor });
     await Promise.all(page.turns.filter((turn) => turn.state === "failed" && turn.error).map(explainFailure));
+    if (currentTask(page.turns)) await explainDelays(id, page.turns);
     lastOpened.set(id);
     return { kinds, ...page };
   }
@@ -39,6 +40,15 @@ export async function load({ id, params }) {
 async function explainFailure(turn) {
   const outcome = await get(pathOf("result", turn.task)).catch(() => null);
   if (outcome?.ok === false && typeof outcome.result === "string") turn.error = outcome.result;
+}
+
+/** The chat routes call a turn running while it waits an outage out, which may take hours. */
+async function explainDelays(conversation, turns) {
+  const { rows } = await getPage("tasks", { conversation, state: "held" }).catch(() => ({ rows: [] }));
+  for (const row of rows.filter((one) => one.waiting_for.some((wait) => wait.type === "outage"))) {
+    const turn = turns.find((one) => one.task === row.task && OPEN.includes(one.state));
+    if (turn) Object.assign(turn, { state: "waiting", delay: `It ${row.waits}.` });
+  }
 }
 
 /** `crypto.randomUUID` exists only with HTTPS or on localhost. */

@@ -1,6 +1,6 @@
 // Which module draws a route.
 //
-// A page exports `load(route)`, which fetches its data, and `view(data, route)`. It may export
+// A page exports `load(route, {isRequested})`, which fetches its data, and `view(data, route)`. It may export
 // `frame(route, content, data)`, which is drawn even if loading failed, and `isStatic`, which stops its polling.
 
 import { empty } from "../components/widgets.js";
@@ -8,6 +8,7 @@ import * as attention from "./attention.js";
 import * as chat from "./chat.js";
 import * as conversation from "./conversation.js";
 import * as conversations from "./conversations.js";
+import * as dead from "./dead.js";
 import * as memoryName from "./memory-name.js";
 import * as memory from "./memory.js";
 import * as overview from "./overview.js";
@@ -18,7 +19,7 @@ import * as task from "./task.js";
 import * as tasks from "./tasks.js";
 
 const LISTS = new Map(
-  Object.entries({ overview, chat, attention, tasks, conversations, memory, schedules, quotas, report }),
+  Object.entries({ overview, chat, attention, dead, tasks, conversations, memory, schedules, quotas, report }),
 );
 const DETAILS = new Map(Object.entries({ chat, tasks: task, conversations: conversation, memory: memoryName }));
 const UNKNOWN = { load: () => null, view: () => empty("search", "No such page", "Choose one from the navigation.") };

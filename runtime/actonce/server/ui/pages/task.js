@@ -11,9 +11,10 @@ import { get, pathOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { capitalize, count, duration, now, sum } from "../lib/format.js";
 import { href, withParams } from "../lib/router.js";
-import { DEAD, UNFINISHED } from "../lib/states.js";
+import { DEAD, stateOf, UNFINISHED } from "../lib/states.js";
 
 const DOUBTS_MAX = 1_000;
+const REPLACED = "Its user has regenerated or edited the turn. It needs no operator, and a bulk retry skips it.";
 
 export async function load({ id }) {
   const [explained, timeline] = await Promise.all([get(pathOf("explain", id)), get(pathOf("timeline", id))]);
@@ -29,13 +30,14 @@ export function view({ explained, timeline, doubts }, route) {
     ? timeline.events.findLast((one) => one.type === "outcome" && one.name === timeline.state)
     : null;
   const requests = [...signalRequests(explained, timeline), ...heldRequests(explained), ...doubts.map(doubtRequest)];
-  const reason = explained.held ?? explained.waits;
+  const reason = explained.replaced ? REPLACED : (explained.held ?? explained.waits);
   const notes = [...explained.guard, ...explained.notes];
   const withInternals = Boolean(route.params.notes);
   const actions = DEAD.includes(state) ? deadLetterButtons(task) : UNFINISHED.includes(state) && cancelButton(task);
+  const status = badge(stateOf(explained));
   const valueOf = (value, event) => (isPlaceholder(value) && event ? eventValue(task, event) : valueView(value));
   return [
-    heading(h("span", { class: "id" }, task), { parent: ["Tasks", href("tasks")], status: badge(state), actions }),
+    heading(h("span", { class: "id" }, task), { parent: ["Tasks", href("tasks")], status, actions }),
     reason && requests.length === 0 && h("div", { key: "reason" }, callout("info", prose(reason))),
     requests.length > 0 && card("Needs you", { flush: true }, requests),
     card(null, {}, summary(timeline, outcome)),

@@ -1,48 +1,46 @@
-// Search and filters over all tasks, resident and archived.
+// Search and filters over the tasks of all cells, resident and archived.
 
-import { filterLink, kindBox, searchBox, selectBox, timeBox } from "../components/filters.js";
+import { bulkButtons } from "../components/bulk-actions.js";
+import { filterLink, searchBox } from "../components/filters.js";
+import { taskFilters } from "../components/task-filters.js";
 import { taskTable } from "../components/task-table.js";
 import { card, empty, heading, pager } from "../components/widgets.js";
-import { getPage } from "../lib/api.js";
+import { cell, get, getPage } from "../lib/api.js";
 import { app } from "../lib/app.js";
 import { h } from "../lib/dom.js";
-import { now, number, sum } from "../lib/format.js";
-import { href } from "../lib/router.js";
-import { TASK_STATES, toneOf } from "../lib/states.js";
+import { number, sum } from "../lib/format.js";
+import { queryOf, readFilter } from "../lib/selection.js";
+import { DEAD, TASK_STATES, toneOf, UNFINISHED } from "../lib/states.js";
 
 const PAGE_ROWS = 50;
 const ALWAYS_OFFERED = ["running", "held", "done", "failed"];
-const PERIODS = [
-  ["", "Any time"],
-  ["900", "Last 15 minutes"],
-  ["3600", "Last hour"],
-  ["86400", "Last 24 hours"],
-  ["604800", "Last 7 days"],
-];
 
-export function load({ params }) {
-  const { search, kind, state, until, cursor } = params;
-  const since = params.within && (now() - Number(params.within)).toFixed(3);
-  return getPage("tasks", { search, kind, state, since, until, cursor, limit: PAGE_ROWS });
+export async function load({ params }) {
+  const filter = readFilter(params);
+  const query = { ...queryOf(filter), cursor: params.cursor, limit: PAGE_ROWS };
+  if (!filter.search) return { filter, ...(await get("select/tasks", query)) };
+  const { rows, next } = await getPage("tasks", query);
+  return { filter, next, rows: rows.map((row) => ({ ...row, cell: filter.cell })) };
 }
 
 /** The filters stay when the replica refuses them, so that they can be corrected. */
-export function frame(route, content) {
+export function frame(route, content, data) {
+  const { search, state = "", cell: searched = cell.name } = route.params;
+  const matches = app.cells.length > 0 ? `Matches in cell ${searched}` : "Matches";
   return [
     heading("Tasks", {
-      note: route.params.search ? "Matches are ordered by id." : "Newest first, including the archive.",
+      note: search ? `${matches} are ordered by id.` : "Newest first, including the archive.",
+      actions: data?.rows.length > 0 && !search && bulkButtons(verbsFor(state), data.filter, " matching"),
     }),
-    h(
-      "div",
-      { class: "filters", key: "filters" },
-      searchBox(route, "search", "Search by the start of a key or id"),
-      kindBox(route, app.activity.kinds),
-      selectBox(route, "within", "Submitted", PERIODS),
-      timeBox(route, "until", "Before"),
-    ),
-    stateTabs(route.params.state ?? ""),
+    taskFilters(route, searchBox(route, "search", "Search by the start of a key or id")),
+    stateTabs(route.params),
     content,
   ];
+}
+
+function verbsFor(state) {
+  if (DEAD.includes(state)) return ["retry", "drop"];
+  return !state || UNFINISHED.includes(state) ? ["cancel"] : [];
 }
 
 export function view({ rows, next }, route) {
@@ -54,10 +52,13 @@ export function view({ rows, next }, route) {
   );
 }
 
-function stateTabs(chosen) {
+/** The counts are those of one cell without a filter, so they are shown only then. */
+function stateTabs({ state: chosen = "", cursor, ...filter }) {
   const counts = app.status.tasks;
+  const hasCells = app.cells.length > 0;
+  const isCounted = !hasCells && Object.keys(filter).length === 0;
   const offered = TASK_STATES.filter(
-    (state) => counts[state] > 0 || state === chosen || ALWAYS_OFFERED.includes(state),
+    (state) => hasCells || counts[state] > 0 || state === chosen || ALWAYS_OFFERED.includes(state),
   );
   const tab = (state, total) =>
     h(
@@ -65,7 +66,7 @@ function stateTabs(chosen) {
       { key: state, class: toneOf(state), href: filterLink({ state }), "aria-current": state === chosen && "true" },
       state && h("span", { class: "dot" }),
       state || "all",
-      h("small", null, number(total)),
+      isCounted && h("small", null, number(total)),
     );
   // States that come and go stand last, so that the others keep their places.
   const ordered = [...ALWAYS_OFFERED, ...offered.filter((state) => !ALWAYS_OFFERED.includes(state))];
@@ -83,5 +84,5 @@ function nothing(route, next) {
     return empty("tasks", "No tasks yet", "Submit one with `actonce submit KIND PAYLOAD`, and it appears here.");
   }
   const hint = "A search matches the start of a key such as `order-7`, or of an id such as `refund/order-7`.";
-  return empty("search", "No task matches", hint, h("a", { class: "button", href: href("tasks") }, "Clear filters"));
+  return empty("search", "No task matches", hint);
 }

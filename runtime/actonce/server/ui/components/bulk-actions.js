@@ -1,0 +1,160 @@
+// Retries, drops or cancels all tasks that a filter selects: a dry run, a confirmation, and then the progress.
+//
+// The API names each selected task by a `ref`, which stands for one failure of it. Sending it again changes nothing.
+
+import { get, post } from "../lib/api.js";
+import { hasScope } from "../lib/app.js";
+import { h, render } from "../lib/dom.js";
+import { capitalize, count, number } from "../lib/format.js";
+import { isNarrowed, queryOf } from "../lib/selection.js";
+import { action } from "./action.js";
+import { ask, withProgress } from "./dialog.js";
+import { checkFields, describeFilter } from "./task-filters.js";
+import { callout } from "./widgets.js";
+
+const PAGE_ROWS = 500;
+const BATCH_REFS = 200;
+const REASONS_MAX = 8;
+const VERBS = {
+  retry: {
+    done: "retried",
+    tone: "primary",
+    consequence: "Each gets all its attempts back. Effects that were posted are not posted again.",
+  },
+  drop: { done: "dropped", tone: "danger", consequence: "They leave the dead letters without running." },
+  cancel: {
+    done: "cancelled",
+    tone: "danger",
+    consequence: "Their handlers are stopped. Effects that were posted stay posted.",
+  },
+};
+const REASONS = {
+  cancelled: "cancelled, so no longer wanted",
+  late: "came late, and may have run already",
+  replaced: "replaced by the user, who regenerated or edited the turn",
+  continued: "the chat has gone on since",
+  changed: "changed in the meantime",
+  internal: "internal to Actonce",
+};
+
+/** A button for each of `verbs`. There is none without a filter, or for a token that may not use them. */
+export function bulkButtons(verbs, filter, suffix = "") {
+  if (!hasScope("admin") || !isNarrowed(filter)) return null;
+  return verbs.map((verb) =>
+    action({ label: `${capitalize(verb)}${suffix}…`, subject: "bulk", ...bulkAction(verb, filter) }),
+  );
+}
+
+function bulkAction(verb, filter) {
+  const plan = { verb, refs: [], rows: [], dry_run: true };
+  async function dialog() {
+    checkFields();
+    Object.assign(plan, { refs: [], rows: [] });
+    const isComplete = await withProgress("Dry run", dryRun(plan, filter));
+    return isComplete ? confirmation(plan, filter) : null;
+  }
+  function run(fields) {
+    const skip = !fields.asked || Boolean(fields.skip); // unasked, also a chat that goes on from now is left alone
+    const refs = plan.refs.filter((_, index) => willChange(plan.rows[index], skip));
+    return apply({ verb, refs, rows: [], skip_continued: skip });
+  }
+  return { dialog, run };
+}
+
+async function* dryRun(plan, filter) {
+  let cursor = null;
+  do {
+    yield { text: `Found ${count(plan.refs.length, "task")} so far.` };
+    const page = await get(`select/${plan.verb}`, { ...queryOf(filter), limit: PAGE_ROWS, cursor });
+    plan.refs.push(...page.rows.map((row) => row.ref));
+    plan.damaged = page.damaged;
+    cursor = page.next;
+  } while (cursor);
+  plan.refs.sort(); // oldest first, or a task that failed because of another would fail again
+  yield* send(plan, "Checked");
+}
+
+/** Sends the refs that have no answer in `rows` yet, so that it can go on after an error. */
+async function* send({ verb, refs, rows, dry_run, skip_continued }, word) {
+  while (rows.length < refs.length) {
+    yield { text: `${word} ${number(rows.length)} of ${number(refs.length)}.`, share: rows.length / refs.length };
+    const batch = refs.slice(rows.length, rows.length + BATCH_REFS);
+    rows.push(...(await post(`bulk/${verb}`, { refs: batch, dry_run, skip_continued })));
+  }
+}
+
+function willChange(row, skipContinued = false) {
+  return !row.reason && !(skipContinued && row.continued);
+}
+
+function confirmation({ verb, rows, damaged }, filter) {
+  const { done, tone, consequence } = VERBS[verb];
+  const changing = rows.filter((row) => willChange(row));
+  const continued = changing.filter((row) => row.continued);
+  const labelFor = (skip) => `${capitalize(verb)} ${count(changing.length - (skip ? continued.length : 0), "task")}`;
+  const label = h("span", null, labelFor(true));
+  const onchange = ({ target }) => render(label, labelFor(target.checked));
+  const chats = count(new Set(continued.map((row) => row.conversation)).size, "chat has", "chats have");
+  const body = [
+    describeFilter(filter),
+    h("p", null, h("strong", null, `${count(rows.length, "task matches", "tasks match")}.`), " Nothing has changed yet."),
+    skipped(rows),
+    damaged > 0 && callout("warn", `${count(damaged, "damaged archive row")} could not be searched.`),
+    continued.length > 0 && [
+      callout("warn", `${chats} gone on since the failure. If the user has asked again, a retry acts twice.`),
+      h("input", { type: "hidden", name: "asked", value: "yes" }),
+      h(
+        "label",
+        { class: "check" },
+        h("input", { type: "checkbox", name: "skip", checked: true, onchange }),
+        `Skip these (${count(continued.length, "task")})`,
+      ),
+    ],
+    changing.length > 0 && h("p", { class: "muted" }, consequence),
+  ];
+  if (changing.length === 0) return { title: `Nothing can be ${done}`, body, confirm: null };
+  return { title: `${capitalize(verb)} these tasks?`, body, tone, confirm: label };
+}
+
+/** How many rows are left as they are, for each reason. */
+function skipped(rows) {
+  const left = rows.filter((row) => row.reason);
+  const reasons = [...Map.groupBy(left, (row) => row.reason)].sort(([, one], [, other]) => other.length - one.length);
+  const item = ([reason, { length }]) => h("li", null, `${number(length)} × ${REASONS[reason] ?? reason}`);
+  const rest = reasons.length - REASONS_MAX;
+  return (
+    left.length > 0 &&
+    h(
+      "div",
+      null,
+      h("h3", null, `${number(left.length)} skipped`),
+      h("ul", null, reasons.slice(0, REASONS_MAX).map(item), rest > 0 && h("li", null, count(rest, "more reason"))),
+    )
+  );
+}
+
+async function apply(job) {
+  const { verb, refs, rows } = job;
+  const done = capitalize(VERBS[verb].done);
+  let goesOn = true;
+  while (goesOn) {
+    let problem = null;
+    try {
+      await withProgress(`${capitalize(verb)} ${count(refs.length, "task")}`, send(job, "Sent"));
+    } catch (error) {
+      problem = capitalize(error.message);
+    }
+    const changed = rows.filter((row) => willChange(row)).length;
+    const isComplete = rows.length === refs.length;
+    const advice = "Continue here, or start again with this filter on any replica. Both are safe.";
+    const body = [
+      h("p", null, h("strong", null, `${done} ${number(changed)} of ${count(refs.length, "task")}.`)),
+      skipped(rows),
+      problem && callout("bad", problem),
+      !isComplete && h("p", { class: "muted" }, advice),
+    ];
+    const title = isComplete ? "Finished" : problem ? "Interrupted" : "Stopped";
+    goesOn = (await ask({ title, body, confirm: !isComplete && "Continue", dismiss: "Close" })) !== null;
+  }
+  document.querySelector("main")?.focus({ preventScroll: true }); // the button is disabled, and may soon be gone
+}
