@@ -316,7 +316,7 @@ def task_row(engine: Engine, submission: Task, state: TaskState) -> TaskRow:
         "result": show_value(state.done.result) if state.done else None,
         "waits": why or elections.waits(engine, state),
         "waiting_for": wait_report.rows(engine, state),
-        "replaced": state.done is not None and state.done.how == "dropped" and engine.replacements.is_replaced(task),
+        "replaced": _is_replaced(engine, task, state),
         **turn_preview(engine.ledger, state),
     }
 
@@ -386,11 +386,16 @@ def explain(engine: Engine, task: str) -> Explanation | None:
         "held": (held := _held(engine, state)),
         "waits": wait_reasons.waits(engine, task, state, first) if held is None else None,
         "waiting_for": wait_report.rows(engine, state),
+        "replaced": _is_replaced(engine, task, state),
         "views": wait_reasons.views(engine) if state.done is None and not engine.follow else [],
         "story": [_story_line(record) for record in without_diagnostics(records) if not is_bookkeeping(record)],
         "traceback": traceback_at(records, state.done or (state.tries if state.attempts else None)),
         "notes": [f"{moment(at)} {text}" for at, text in sorted([*notes, *quota_report.waits(engine, task)])],
     }
+
+
+def _is_replaced(engine: Engine, task: str, state: TaskState) -> bool:
+    return state.done is not None and state.done.how == "dropped" and engine.replacements.is_replaced(task)
 
 
 def _wait(engine: Engine, state: TaskState) -> Wait | None:

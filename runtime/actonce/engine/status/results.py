@@ -329,6 +329,7 @@ class Explanation(TypedDict):
     held: str | None
     waits: str | None
     waiting_for: list[WaitRow]
+    replaced: bool
     views: list[str]
     story: list[str]
     traceback: str | None
