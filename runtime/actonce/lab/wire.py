@@ -29,8 +29,10 @@ class Wire:
         self._http = h11.Connection(h11.CLIENT)
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
-    async def ask(self, method: str, target: str, body: object = None, *, limit_s: float) -> tuple[int, Any]:
-        """Status and JSON of the answer.
+    async def ask(
+        self, method: str, target: str, body: object = None, *, limit_s: float, headers: Sequence[tuple[str, str]] = ()
+    ) -> tuple[int, Any]:
+        """Status and JSON of the answer. `headers` go with this request alone.
 
         A request that fails is not sent again: the caller knows whether that is safe.
 
@@ -39,7 +41,7 @@ class Wire:
         """
         try:
             async with asyncio.timeout(limit_s):
-                return await self._ask(method, target, b"" if body is None else json.dumps(body).encode())
+                return await self._ask(method, target, b"" if body is None else json.dumps(body).encode(), headers)
         except TimeoutError:
             self.close()
             raise Unreached(f"no answer from {self.host}:{self.port} within {limit_s:g} s") from None
@@ -56,12 +58,12 @@ class Wire:
             self._streams[1].transport.abort()
             self._streams = None
 
-    async def _ask(self, method: str, target: str, content: bytes) -> tuple[int, Any]:
+    async def _ask(self, method: str, target: str, content: bytes, extra: Sequence[tuple[str, str]]) -> tuple[int, Any]:
         if self._streams is None:
             self._streams = await asyncio.open_connection(self.host, self.port)
             self._http = h11.Connection(h11.CLIENT)
         reader, writer = self._streams
-        headers = [*self._headers, ("Content-Length", str(len(content)))]
+        headers = [*self._headers, *extra, ("Content-Length", str(len(content)))]
         head = h11.Request(method=method, target=target, headers=[*headers, ("Content-Type", "application/json")])
         parts = [self._http.send(head), self._http.send(h11.Data(data=content)), self._http.send(h11.EndOfMessage())]
         writer.write(b"".join(part for part in parts if part))
