@@ -19,6 +19,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 
 from actonce import Agent, Context, Replica
 from actonce.integrations.langgraph import durable
+from benchmarks.loopback import isolate
 from benchmarks.tables import table
 from benchmarks.turns.compare import compare
 from benchmarks.turns.systems import SYSTEMS
@@ -75,4 +76,5 @@ def main(runs: int, turns: int, length: int) -> None:
 
 
 if __name__ == "__main__":
+    isolate()
     main()

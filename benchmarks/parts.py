@@ -6,8 +6,10 @@ import asyncio
 import json
 import subprocess
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +17,7 @@ import anyio
 
 from actonce.lab.bench import growth_report
 from actonce.lab.bench.figures import machine
+from actonce.lab.bench.speed import spreads
 from benchmarks import archive_healing, document, document_size
 from benchmarks import incarnations as often
 from benchmarks.chats import compare as chat_comparison
@@ -23,12 +26,20 @@ from benchmarks.rivals.catalog import OURS, RIVALS, Rival
 from benchmarks.rivals.measure import measure_speed, measure_takeover
 from benchmarks.rivals.servers import Missing, Nats
 from benchmarks.rivals.stage import TROUBLE, versions
-from benchmarks.tables import conditions, seconds, spread, table
+from benchmarks.tables import commit, conditions, ratios, seconds, spread, table
 from benchmarks.turns import compare, counts
 from benchmarks.turns.cells import Size, by_cells
-from benchmarks.turns.systems import SYSTEMS
+from benchmarks.turns.cluster import faults
+from benchmarks.turns.cluster import systems as clusters
+from benchmarks.turns.systems import SYSTEMS, System
 
 FLOOD_S, TRICKLE_TASKS, TRICKLE_RATE = 2.0, 100, 50.0
+SPEED_FIGURES = {
+    "tasks/s": "tasks_per_s",
+    "CPU a task": "cpu_s_per_1000",
+    "submit to start, p50": "start_p50_ms",
+    "p99": "start_p99_ms",
+}
 TAKEOVER_LIMIT_S = 65.0
 AT_ONCE = 6
 """Takeovers that are waited for at once: they take seconds, and hardly any CPU."""
@@ -50,6 +61,12 @@ class Options:
     growth: Sequence[str] = ()
     """Further options of `actonce bench growth`."""
     people: Sequence[int] = chat_comparison.PEOPLE
+    systems: Collection[str] | None = None
+    """The keys of the systems that run chats and turns; None for all."""
+
+    def choose(self, systems: Sequence[System]) -> list[System]:
+        """The systems that were asked for."""
+        return [system for system in systems if self.systems is None or system.key in self.systems]
 
 
 class NotMeasured(Exception):
@@ -59,15 +76,31 @@ class NotMeasured(Exception):
 def chats(options: Options) -> list[str]:
     """Many people who chat at once, on Actonce, DBOS and a bare server."""
     where = conditions(options.runs)
-    lines = chat_comparison.compare(chat_comparison.SYSTEMS, people=options.people, runs=options.runs, say=options.say)
+    systems = options.choose(chat_comparison.SYSTEMS)
+    lines = chat_comparison.compare(systems, people=options.people, runs=options.runs, say=options.say)
     return [_repeat("python -m benchmarks --only chats", where), "", *lines]
 
 
 def turns(options: Options) -> list[str]:
     """Agent turns, on Actonce and on durable execution engines."""
     where = conditions(options.runs)
-    lines = compare.compare(SYSTEMS, runs=options.runs, turns=compare.TURNS, say=options.say)
+    lines = compare.compare(options.choose(SYSTEMS), runs=options.runs, turns=compare.TURNS, say=options.say)
     return [_repeat("python -m benchmarks --only turns", where), "", *lines]
+
+
+def cluster(options: Options) -> list[str]:
+    """Agent turns over HTTP, on guarded replicas and on Restate's cluster."""
+    where = conditions(options.runs)
+    systems = options.choose(clusters.SYSTEMS)
+    lines = compare.compare(systems, runs=options.runs, turns=compare.TURNS, say=options.say, deploy=clusters.deployed)
+    return [_repeat("python -m benchmarks --only cluster", where), "", *lines]
+
+
+def cluster_faults(options: Options) -> list[str]:
+    """The pause, and the doubled and missing posts, when one of three nodes is killed or cut off."""
+    where = conditions(options.runs)
+    lines = faults.compare(options.choose(clusters.SYSTEMS), runs=options.runs, say=options.say)
+    return [_repeat("python -m benchmarks --only cluster-faults", where), "", *lines]
 
 
 def turns_without_pgo(options: Options) -> list[str]:
@@ -75,7 +108,7 @@ def turns_without_pgo(options: Options) -> list[str]:
     if machine()["python_pgo"]:
         raise NotMeasured("this Python is built with PGO")
     where = conditions(options.runs)
-    systems = [system for system in SYSTEMS if system.key in ("actonce", "release", "restate")]
+    systems = [system for system in options.choose(SYSTEMS) if system.key in ("actonce", "release", "restate")]
     lines = compare.compare(systems, runs=options.runs, turns=compare.TURNS, say=options.say)
     return [_repeat("python -m benchmarks --only without-pgo", where), "", *lines]
 
@@ -92,7 +125,7 @@ def long_loop(options: Options) -> list[str]:
 
 def _long(options: Options, name: str, shape: long_comparison.Shape) -> list[str]:
     where = conditions(options.runs)
-    systems, sizes = long_comparison.SYSTEMS, long_comparison.SIZES
+    systems, sizes = options.choose(long_comparison.SYSTEMS), long_comparison.SIZES
     lines = long_comparison.compare(shape, systems, sizes=sizes, runs=options.runs, say=options.say)
     return [_repeat(f"python -m benchmarks --only {name}", where), "", *lines]
 
@@ -103,7 +136,7 @@ def resume(options: Options) -> list[str]:
     return [
         _repeat("python -m benchmarks --only resume", where),
         "",
-        *compare.compare_resuming(SYSTEMS, runs=options.runs, say=options.say),
+        *compare.compare_resuming(options.choose(SYSTEMS), runs=options.runs, say=options.say),
     ]
 
 
@@ -129,7 +162,7 @@ def turn_counts(options: Options) -> list[str]:
     """The entries, commits, messages and calls of one turn."""
     options.say("counts")
     return [
-        _repeat("python -m benchmarks --only counts", "Simulated, so the same on any machine."),
+        _repeat("python -m benchmarks --only counts", f"Simulated, so the same on any machine. {commit()}"),
         "",
         *counts.counted(),
     ]
@@ -157,20 +190,29 @@ def document_sizes(options: Options) -> list[str]:
 
 
 def speed(options: Options) -> list[str]:
-    """Throughput, CPU and latency, ours and all rivals."""
-    where, rows = conditions(options.runs), list[Sequence[str]]()
+    """Throughput, CPU and latency, ours and all rivals. They alternate, and every other run reverses their order."""
+    where = conditions(options.runs)
+    found: dict[str, list[dict[str, float]]] = {rival.name: [] for rival in options.rivals}
+    failures = {}
+    for run in range(options.runs):
+        for rival in reversed(options.rivals) if run % 2 else options.rivals:
+            if rival.name in failures:
+                continue
+            options.say(f"speed, run {run + 1}: {rival.name}")
+            try:
+                found[rival.name].append(anyio.run(_speed_of, rival))
+            except TROUBLE as error:
+                options.say(str(error))
+                failures[rival.name] = str(error) if isinstance(error, Missing) else "did not get there in time"
+                del found[rival.name]
+    rows: list[Sequence[str]] = []
     for rival in options.rivals:
-        options.say(f"speed: {rival.name}")
-        try:
-            found = anyio.run(_speed_of, rival, options.runs)
-        except TROUBLE as error:
-            options.say(str(error))
-            why = str(error) if isinstance(error, Missing) else "did not get there in time"
-            rows.append((rival.name, f"not measured: {why}", "", "", "", rival.settings))
+        if rival.name in failures:
+            rows.append((rival.name, f"not measured: {failures[rival.name]}", "", "", "", rival.settings))
             continue
-        figures = [spread(found, *which) for which in (("tasks_per_s", 0), ("cpu_s_per_1000", 2))]
-        waits = [spread(found, f"start_{part}_ms", 2) for part in ("p50", "p99")]
-        rows.append((_versioned(rival), *figures, *waits, rival.settings))
+        medians = spreads(found[rival.name])
+        figures = [spread(medians, name, 0 if name == "tasks_per_s" else 2) for name in SPEED_FIGURES.values()]
+        rows.append((_versioned(rival), *figures, rival.settings))
     heads = (
         "",
         "tasks/s, enqueue while draining",
@@ -179,47 +221,61 @@ def speed(options: Options) -> list[str]:
         "p99 ms",
         "settings",
     )
-    return [_repeat("python -m benchmarks --only speed", where), "", *table(heads, rows)]
+    lines = [*table(heads, rows), *ratios(found, SPEED_FIGURES)]
+    return [_repeat("python -m benchmarks --only speed", where), "", *lines]
 
 
-async def _speed_of(rival: Rival, runs: int) -> dict[str, Any]:
-    return await measure_speed(rival, runs=runs, seconds=FLOOD_S, tasks=TRICKLE_TASKS, rate=TRICKLE_RATE)
+async def _speed_of(rival: Rival) -> dict[str, float]:
+    found = await measure_speed(rival, runs=1, seconds=FLOOD_S, tasks=TRICKLE_TASKS, rate=TRICKLE_RATE)
+    return {name: found[name] for name in SPEED_FIGURES.values()}
 
 
 def takeover(options: Options) -> list[str]:
     """From the loss of a worker at work until another begins its task, ours and all rivals."""
     where = conditions(options.runs)
-    heads = ("", "as documented", "at the fastest setting that makes sense")
-    return [_repeat("python -m benchmarks --only takeover", where), "", *table(heads, anyio.run(_takeovers, options))]
+    return [_repeat("python -m benchmarks --only takeover", where), "", *anyio.run(_takeovers, options)]
 
 
-async def _takeovers(options: Options) -> list[Sequence[str]]:
+async def _takeovers(options: Options) -> list[str]:
     free = asyncio.Semaphore(AT_ONCE)
+    silent, killed = f"{OURS.name}, worker silent", f"{OURS.name}, worker killed on the same host"
+    others = [rival for rival in options.rivals if rival.takeover and rival is not OURS]
+    samples: defaultdict[tuple[str, bool], list[float | None]] = defaultdict(list)
+    failed = set()
 
-    async def cell(rival: Rival, *, fast: bool = False, silent: bool = False) -> str:
-        """A system whose first run reaches the limit gets no further one."""
-        samples: list[float | None] = []
+    async def measure(rival: Rival, name: str, *, fast: bool = False) -> None:
+        """A case whose first run reaches the limit gets no further one."""
+        if samples[name, fast] == [None] or (name, fast) in failed:
+            return
         async with free:
-            options.say(f"takeover: {rival.name}{', fastest' if fast else ''}")
+            options.say(f"takeover: {name}{', fastest' if fast else ''}")
             try:
-                while len(samples) < options.runs and samples != [None]:
-                    found = await measure_takeover(rival, fast=fast, limit_s=TAKEOVER_LIMIT_S, silent=silent)
-                    samples.append(found["takeover_s"])
+                found = await measure_takeover(rival, fast=fast, limit_s=TAKEOVER_LIMIT_S, silent=name == silent)
             except TROUBLE as error:
                 options.say(str(error))
-                return "not measured"
-        return seconds(samples, TAKEOVER_LIMIT_S)
+                failed.add((name, fast))
+            else:
+                samples[name, fast].append(found["takeover_s"])
 
-    async def row(rival: Rival) -> Sequence[str]:
-        documented, fastest = await asyncio.gather(cell(rival), cell(rival, fast=True))
-        return rival.name, f"{documented}: {rival.documented}", f"{fastest}: {rival.fastest}"
+    def cell(name: str, *, fast: bool = False) -> str:
+        return "not measured" if (name, fast) in failed else seconds(samples[name, fast], TAKEOVER_LIMIT_S)
 
-    rows: list[Sequence[str]] = []
-    if OURS in options.rivals:  # milliseconds: nothing else may run beside them
-        rows.append((f"{OURS.name}, worker silent", f"{await cell(OURS, silent=True)}: defaults", "-"))
-        rows.append((f"{OURS.name}, worker killed on the same host", f"{await cell(OURS)}: defaults", "-"))
-    others = [rival for rival in options.rivals if rival.takeover and rival is not OURS]
-    return [*rows, *await asyncio.gather(*map(row, others))]
+    def by_round(name: str, *, has_fast: bool = True) -> list[dict[str, float]]:
+        pairs = zip_longest(samples[name, False], samples[name, has_fast])
+        return [{head: s for head, s in zip(heads, pair, strict=True) if s is not None} for pair in pairs]
+
+    heads = ("as documented", "at the fastest setting that makes sense")
+    ours = (silent, killed) if OURS in options.rivals else ()
+    for _ in range(options.runs):
+        for name in ours:  # milliseconds: nothing else may run beside them
+            await measure(OURS, name)
+        await asyncio.gather(*(measure(rival, rival.name, fast=fast) for rival in others for fast in (False, True)))
+    rows = [(name, f"{cell(name)}: defaults", "-") for name in ours]
+    for rival in others:
+        documented, fastest = cell(rival.name), cell(rival.name, fast=True)
+        rows.append((rival.name, f"{documented}: {rival.documented}", f"{fastest}: {rival.fastest}"))
+    rounds = {silent: by_round(silent, has_fast=False)} | {rival.name: by_round(rival.name) for rival in others}
+    return [*table(("", *heads), rows), *(ratios(rounds, {head: head for head in heads}) if ours else ())]
 
 
 def own_speed(options: Options) -> list[str]:
@@ -388,6 +444,8 @@ def _repeat(command: str, where: str) -> str:
 PARTS: dict[str, Callable[[Options], list[str]]] = {
     "chats": chats,
     "turns": turns,
+    "cluster": cluster,
+    "cluster-faults": cluster_faults,
     "without-pgo": turns_without_pgo,
     "long-chat": long_chat,
     "long-loop": long_loop,

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import platform
 import re
+import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from importlib.metadata import version
+from pathlib import Path
 from typing import Any
 
 from actonce.lab.bench.figures import machine
@@ -36,13 +38,59 @@ def seconds(samples: Sequence[float | None], limit_s: float) -> str:
     return f"{spread(spreads(times_s), 's', 2)} s{note}"
 
 
+def ratios(
+    found: Mapping[str, Sequence[Mapping[str, float]]], figures: Mapping[str, str], title: str = ""
+) -> list[str]:
+    """A table of the first system's figures over those of each other system, divided within each round.
+
+    Args:
+        found: the figures of each system, round by round. A system may have stopped early, or lack a figure.
+        figures: the head of each column, and the name of its figure.
+        title: what the systems have in common, if the page has several such tables.
+    """
+    if len(found) < 2:
+        return []
+    first, *others = found
+
+    def cell(other: str, name: str) -> str:
+        pairs = zip(found[first], found[other], strict=False)
+        rounds = [{name: ours[name] / theirs[name]} for ours, theirs in pairs if name in ours and theirs.get(name)]
+        if not rounds:
+            return "-"
+        note = "" if len(rounds) == len(found[first]) else f" in {len(rounds)} of {len(found[first])} rounds"
+        return spread(spreads(rounds), name, _digits(min(ratio[name] for ratio in rounds))) + note
+
+    corner = f"{title}{': ' if title else ''}{first} divided by, in the same round"
+    rows = [(other, *(cell(other, name) for name in figures.values())) for other in others]
+    return ["", *table((corner, *figures), rows)]
+
+
+def _digits(ratio: float) -> int:
+    return 2 if ratio >= 0.1 else 4
+
+
+def commit() -> str:
+    """The measured commit of this checkout. Edits of documents and pictures do not count as changes."""
+
+    def git(*arguments: str) -> str:
+        folder = Path(__file__).parents[1]
+        return subprocess.run(["git", *arguments], cwd=folder, capture_output=True, text=True, check=True).stdout
+
+    try:
+        is_changed = git("status", "--porcelain", "--", ".", ":!*.md", ":!*.png")
+        name = git("rev-parse", "--short=8", "HEAD").strip()
+    except (OSError, subprocess.CalledProcessError):
+        return "Commit unknown."
+    return f"Commit {name}, with uncommitted changes." if is_changed else f"Commit {name}."
+
+
 def conditions(runs: int) -> str:
     """Where and how it was measured: a sentence. Call it before measuring: it looks how busy the machine is."""
     found, system = machine(), f"{platform.system()} {platform.release().partition('-')[0]}"
     how = "One run." if runs == 1 else f"{runs} runs: medians (least to largest)."
     where = f"{found['cpus']} cores, load {found['load']} before it, {system}"
     build = "with PGO" if found["python_pgo"] else "without PGO"
-    return f"{how} {where}, Python {found['python']} {build}, pycrdt {version('pycrdt')}."
+    return f"{how} {where}, Python {found['python']} {build}, pycrdt {version('pycrdt')}. {commit()}"
 
 
 def insert(text: str, key: str, lines: Sequence[str]) -> str:

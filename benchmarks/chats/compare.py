@@ -19,7 +19,7 @@ from actonce.lab.bench.speed import spreads
 from actonce.lab.bench.turns.deployment import Deployment
 from benchmarks.chats import lines
 from benchmarks.rivals.servers import Postgres
-from benchmarks.tables import spread, table
+from benchmarks.tables import ratios, spread, table
 from benchmarks.turns.compare import Say, find_installed
 from benchmarks.turns.systems import WORKERS, System, deployed
 
@@ -40,6 +40,11 @@ HEADS = (
     "turns",
     "errors in all runs",
 )
+RATIOS = {
+    "added to the first token, p50": "first_token_added_p50_s",
+    "p99": "first_token_added_p99_s",
+    "CPU a turn": "cpu_ms_per_turn",
+}
 
 
 @dataclass
@@ -88,6 +93,7 @@ def compare(
     allow_connections(max(people))
     remaining, notes = find_installed(systems)
     cells: list[Sequence[str]] = []
+    compared: list[str] = []
     for count in sorted(people):
         rows = [Row(system, count) for system in remaining]
         for run in range(runs):
@@ -96,8 +102,9 @@ def compare(
                     say(f"chats, run {run + 1}: {row.system.name}, {count:,} people")
                     asyncio.run(row.run(duration_s))
         cells += [(f"{count:,}", row.system.name, *row.cells()) for row in rows]
+        compared += ratios({row.system.name: row.runs for row in rows}, RATIOS, f"{count:,} people")
         remaining = [row.system for row in rows if not row.is_saturated]
-    return [*table(("people", "", *HEADS), cells), "", *notes]
+    return [*table(("people", "", *HEADS), cells), *compared, "", *notes]
 
 
 @asynccontextmanager

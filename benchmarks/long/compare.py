@@ -14,7 +14,7 @@ from actonce.lab.bench.pool import WorkerFailed
 from actonce.lab.bench.speed import spreads
 from benchmarks.long.clients import ActonceClient, Client, DbosClient, RestateClient
 from benchmarks.long.workload import message, model, tool
-from benchmarks.tables import spread, table
+from benchmarks.tables import ratios, spread, table
 from benchmarks.turns import systems as of_turns
 from benchmarks.turns.compare import Say, find_installed
 from benchmarks.turns.systems import System, deployed
@@ -83,7 +83,11 @@ def compare(shape: Shape, systems: Sequence[System], *, sizes: Sequence[int], ru
             say(f"{size} {shape.unit}s, run {run + 1}: {system.name}: {found[size, system][-1]['ms']:.1f} ms each")
     rows = [(str(size), system.name, *_cells(figures)) for (size, system), figures in found.items()]
     heads = (f"{shape.unit}s", "", f"a {shape.unit}, ms", f"CPU a {shape.unit}, ms", "memory, MB", "added disk, MB")
-    return [*table(heads, rows), "", *notes]
+    lines = table(heads, rows)
+    figures = {f"time a {shape.unit}": "ms", f"CPU a {shape.unit}": "cpu_ms"}
+    for size in sizes:
+        lines += ratios({system.name: found[size, system] for system in installed}, figures, f"{size} {shape.unit}s")
+    return [*lines, "", *notes]
 
 
 async def _measure(shape: Shape, system: System, size: int) -> dict[str, float]:

@@ -14,14 +14,28 @@ from contextlib import suppress
 from pathlib import Path
 
 from actonce.lab.processes import Child, free_port
+from benchmarks.loopback import is_isolated
 
 
 class Missing(Exception):
-    """A program or package that a rival needs is not installed; the message says which and how to get it."""
+    """A program or package that a rival needs is not installed, or may not run here. The message names the cure."""
 
 
 class Failed(Exception):
     """A rival did not do what was asked of it in time; the message says what, and where its logs are."""
+
+
+def require_loopback(program: str) -> None:
+    """Refuse to start a rival's program where it could contact its makers.
+
+    Raises:
+        Missing: this process has a network interface besides loopback.
+    """
+    if not is_isolated():
+        raise Missing(
+            f"{program} may run only in a network namespace that has only loopback, and none could be made: "
+            "run `python -m benchmarks` on Linux as root, or in a container with `--network none`"
+        )
 
 
 class Server:

@@ -19,7 +19,7 @@ from actonce.lab.bench.pool import Workers
 from actonce.lab.processes import Child, free_port
 from benchmarks.rivals.catalog import Rival
 from benchmarks.rivals.record import BEGAN, ENDED, Reader, Record
-from benchmarks.rivals.servers import Failed, Missing, Server, cpu_s, kill_tree
+from benchmarks.rivals.servers import Failed, Missing, Server, cpu_s, kill_tree, require_loopback
 
 WORKERS = 3
 WARM_LIMIT_S = 30.0
@@ -163,7 +163,7 @@ class Stage(Workers):
 def check_packages(rival: Rival) -> None:
     """
     Raises:
-        Missing: a package or the server is not installed.
+        Missing: a package or the server is not installed, or the rival could reach the network.
     """
     for package in rival.packages if rival.server is not None else ():
         try:
@@ -172,6 +172,7 @@ def check_packages(rival: Rival) -> None:
             raise Missing(f"{package} is not installed: pip install '.[rivals]'") from None
     if rival.server is not None:
         rival.server.find()
+        require_loopback(rival.name)
 
 
 def versions(rival: Rival) -> dict[str, str]:

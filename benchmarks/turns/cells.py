@@ -23,7 +23,7 @@ from actonce.lab.bench.turns.worker import KIND, RESULT_LIMIT_S
 from actonce.lab.bench.turns.workload import POSTS, Payload, drive, make_payload
 from actonce.lab.processes import Rig
 from benchmarks.rivals.servers import Nats, cpu_s
-from benchmarks.tables import spread, table
+from benchmarks.tables import ratios, spread, table
 from benchmarks.turns.compare import Say
 from benchmarks.turns.systems import WORKERS, worker_environment
 
@@ -193,7 +193,9 @@ def by_cells(*, runs: int, say: Say, size: Size) -> list[str]:
     for run in range(runs):
         say(f"cells, run {run + 1}")
         found.append(asyncio.run(measure(size, say)))
-    return [*_table("", COSTS, found), "", *_table(f"split at {2 * size.rate:g} turns/s", SPLIT, found)]
+    rounds = {label: [run[label] for run in found] for label in reversed(found[0]) if "cpu_ms" in found[0][label]}
+    compared = ratios(rounds, {"CPU a turn": "cpu_ms", "bytes a turn": "stored_bytes"})
+    return [*_table("", COSTS, found), *compared, "", *_table(f"split at {2 * size.rate:g} turns/s", SPLIT, found)]
 
 
 def _table(title: str, columns: Sequence[tuple[str, str, int]], runs: list[dict[str, Figures]]) -> list[str]:

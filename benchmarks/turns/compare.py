@@ -6,7 +6,8 @@ import asyncio
 import math
 import os
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ from actonce.lab.bench.turns.deployment import Deployment
 from actonce.lab.bench.turns.floor import measure_floor
 from actonce.lab.bench.turns.measure import measure, time_to_resume
 from benchmarks.rivals.servers import Missing
-from benchmarks.tables import seconds, spread, table
+from benchmarks.tables import ratios, seconds, spread, table
 from benchmarks.turns.systems import System, deployed
 
 TURNS = 800
@@ -31,48 +32,56 @@ HEADS = (
     "memory, MB",
     "disk, MB",
 )
+RATIOS = {
+    "turns/s": "turns_per_s",
+    "CPU a turn": "cpu_ms_per_turn",
+    "step, p50": "step_p50_ms",
+    "step, p99": "step_p99_ms",
+    "turn, p50": "turn_p50_ms",
+    "turn, p99": "turn_p99_ms",
+}
 
 Say = Callable[[str], None]
+Deploy = Callable[[System], AbstractAsyncContextManager[Deployment]]
 
 
-def compare(systems: Sequence[System], *, runs: int, turns: int, say: Say) -> list[str]:
+def compare(systems: Sequence[System], *, runs: int, turns: int, say: Say, deploy: Deploy = deployed) -> list[str]:
     """The systems alternate, and every other run reverses their order, so that no slow minute falls on one alone."""
     installed, notes = find_installed(systems)
-    found: dict[System, list[dict[str, float]]] = {system: [] for system in installed}
+    found: dict[str, list[dict[str, float]]] = {system.name: [] for system in installed}
     floors = []
     for run in range(runs):
         with tempfile.TemporaryDirectory() as folder:
             floors.append(measure_floor(Path(folder)))
         for system in reversed(installed) if run % 2 else installed:
-            found[system].append(asyncio.run(_measure(system, math.ceil(turns * system.share))))
-            say(f"turns, run {run + 1}: {system.name}: {found[system][-1]['turns_per_s']:.0f} a second")
-    rows = [(system.name, *_cells(spreads(figures))) for system, figures in found.items()]
+            found[system.name].append(asyncio.run(_measure(deploy(system), math.ceil(turns * system.share))))
+            say(f"turns, run {run + 1}: {system.name}: {found[system.name][-1]['turns_per_s']:.0f} a second")
+    rows = [(name, *_cells(spreads(figures))) for name, figures in found.items()]
     floor = spreads(floors)
     parts = f"{floor['fsync_ms']:.2f} ms for an fsync and {floor['round_trip_ms']:.2f} ms for a round trip"
-    facts = [*_ratios(found), f"- Floor: {spread(floor, 'floor_ms', 2)} ms, with {parts}.", *notes]
-    return [*table(("", *HEADS), rows), "", *facts]
-
-
-def _ratios(found: Mapping[System, Sequence[Mapping[str, float]]]) -> list[str]:
-    """The first system's turns a second over those of each other one, taken within each run."""
-    if len(found) < 2:
-        return []
-    first, *others = found
-    lines = [f"- Turns a second of {first.name}, relative to these in the same run:"]
-    for other in others:
-        pairs = zip(found[first], found[other], strict=True)
-        ratios = spreads([{"ratio": ours["turns_per_s"] / theirs["turns_per_s"]} for ours, theirs in pairs])
-        lines.append(f"  - {other.name}: {spread(ratios, 'ratio', 2)}")
-    return lines
+    facts = [f"- Floor: {spread(floor, 'floor_ms', 2)} ms, with {parts}.", *notes]
+    return [*table(("", *HEADS), rows), *ratios(found, RATIOS), "", *facts]
 
 
 def compare_resuming(systems: Sequence[System], *, runs: int, say: Say) -> list[str]:
-    """The time to resume a turn after each kind of fault."""
-    rows = []
-    for system in find_installed([one for one in systems if one.resumes])[0]:
-        say(f"resume: {system.name}")
-        rows.append((system.name, *(asyncio.run(_resume(system, runs, silent=silent)) for silent in (False, True))))
-    return table(("", "process killed and restarted", "process silent"), rows)
+    """The time to resume a turn after each kind of fault. A case whose first run reaches the limit gets no other."""
+    installed, notes = find_installed([system for system in systems if system.resumes])
+    faults = ("process killed and restarted", "process silent")
+    samples: dict[tuple[System, str], list[float | None]] = {
+        (system, fault): [] for system in installed for fault in faults
+    }
+    rounds: dict[str, list[dict[str, float]]] = {system.name: [{} for _ in range(runs)] for system in installed}
+    for run in range(runs):
+        for (system, fault), times_s in samples.items():
+            if times_s != [None]:
+                say(f"resume, run {run + 1}: {system.name}, {fault}")
+                times_s.append(took_s := asyncio.run(_resume(system, silent=fault == faults[1])))
+                if took_s is not None:
+                    rounds[system.name][run][fault] = took_s
+    rows = [
+        (system.name, *(seconds(samples[system, fault], RESUME_LIMIT_S) for fault in faults)) for system in installed
+    ]
+    return [*table(("", *faults), rows), *ratios(rounds, {fault: fault for fault in faults}), "", *notes]
 
 
 def by_replicas(*, runs: int, turns: int, say: Say) -> list[str]:
@@ -86,7 +95,8 @@ def by_replicas(*, runs: int, turns: int, say: Say) -> list[str]:
 
     found = [{replicas: asyncio.run(one_run(replicas)) for replicas in REPLICAS} for _ in range(runs)]
     rows = [(str(replicas), *_cells(spreads([run[replicas] for run in found]))) for replicas in REPLICAS]
-    return table(("replicas", *HEADS), rows)
+    rounds = {f"{replicas} replicas": [run[replicas] for run in found] for replicas in REPLICAS}
+    return [*table(("replicas", *HEADS), rows), *ratios(rounds, RATIOS)]
 
 
 def find_installed(systems: Sequence[System]) -> tuple[list[System], list[str]]:
@@ -106,19 +116,15 @@ def find_installed(systems: Sequence[System]) -> tuple[list[System], list[str]]:
     return installed, notes
 
 
-async def _measure(system: System, turns: int) -> dict[str, float]:
+async def _measure(deploying: AbstractAsyncContextManager[Deployment], turns: int) -> dict[str, float]:
     os.sync()  # the writes that the previous system left behind
-    async with deployed(system) as deployment:
+    async with deploying as deployment:
         return await measure(deployment, turns=turns)
 
 
-async def _resume(system: System, runs: int, *, silent: bool) -> str:
-    """A system whose first run reaches the limit gets no further one."""
-    samples: list[float | None] = []
-    while len(samples) < runs and samples != [None]:
-        async with deployed(system) as deployment:
-            samples.append(await time_to_resume(deployment, silent=silent, limit_s=RESUME_LIMIT_S))
-    return seconds(samples, RESUME_LIMIT_S)
+async def _resume(system: System, *, silent: bool) -> float | None:
+    async with deployed(system) as deployment:
+        return await time_to_resume(deployment, silent=silent, limit_s=RESUME_LIMIT_S)
 
 
 def _cells(found: dict[str, Any]) -> list[str]:

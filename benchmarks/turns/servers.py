@@ -10,17 +10,21 @@ from contextlib import suppress
 from pathlib import Path
 
 from actonce.lab.processes import free_port
-from benchmarks.rivals.servers import Missing, Server
+from benchmarks.rivals.servers import Missing, Server, require_loopback
 
 
 class Installed(Server):
-    """A server that Debian does not package. `package` is the command that installs it."""
+    """A server that Debian does not package. `package` is the command that installs it.
+
+    It never runs where it could reach the network, not even to tell its version.
+    """
 
     @classmethod
     def find(cls) -> str:
         found = shutil.which(cls.program)
         if found is None:
             raise Missing(f"{cls.program} is not installed: {cls.package}")
+        require_loopback(cls.program)
         return found
 
 
@@ -48,11 +52,21 @@ class Restate(Installed):
     """A single node as it is shipped, which syncs its log before it acknowledges."""
 
     program = "restate-server"
-    package = "npm install --global @restatedev/restate-server"
+    package = "npm install --global --ignore-scripts @restatedev/restate-server"
 
     def __init__(self, folder: Path, *, durable: bool) -> None:
         super().__init__(folder, durable=durable)
         self._admin = f"127.0.0.1:{free_port()}"
+        self.node_port = free_port()
+        """Where other nodes reach it."""
+        self.settings: dict[str, object] = {}
+        """Further settings, by their names in the configuration file."""
+
+    @classmethod
+    def find(cls) -> str:
+        """The native program, because npm's launcher would add the memory of Node.js, and take a kill in its place."""
+        found = Path(super().find()).resolve()
+        return str(next(found.parents[1].glob("node_modules/@restatedev/*/bin/restate-server"), found))
 
     @property
     def url(self) -> str:
@@ -60,7 +74,7 @@ class Restate(Installed):
         return f"http://127.0.0.1:{self.port},http://{self._admin}"
 
     def command(self) -> list[str]:
-        node = f"127.0.0.1:{free_port()}"
+        node = f"127.0.0.1:{self.node_port}"
         settings = {
             "base-dir": str(self.folder),
             "disable-telemetry": True,
@@ -69,6 +83,7 @@ class Restate(Installed):
             "advertised-address": f"http://{node}",
             "admin.bind-address": self._admin,
             "ingress.bind-address": f"127.0.0.1:{self.port}",
+            **self.settings,
         }
         config = self.folder / "restate.toml"
         config.write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items()))

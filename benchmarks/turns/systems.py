@@ -13,7 +13,7 @@ from pathlib import Path
 
 from actonce.lab.bench.turns.deployment import Deployment
 from actonce.lab.bench.turns.over_http import HttpDeployment
-from benchmarks.rivals.servers import Missing, Postgres, Server, cpu_s, tree
+from benchmarks.rivals.servers import Missing, Postgres, Server, cpu_s, require_loopback, tree
 from benchmarks.turns.servers import Restate, Temporal
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -42,13 +42,14 @@ class System:
         """Of its packages and its server.
 
         Raises:
-            Missing: one of them is not installed.
+            Missing: one of them is not installed, or could reach the network.
         """
         try:
             found = [f"{package} {version(package)}" for package in self.packages]
         except PackageNotFoundError as error:
             raise Missing(f"{error.name} is not installed: pip install '.[rivals]'") from None
         if self.server is not None:
+            require_loopback(self.name)
             found.append(f"{self.server.program} {self.server.version()}")
         if self.is_release:
             _release_paths()
@@ -111,7 +112,7 @@ class ServerDeployment(Deployment):
         usage = await super().usage()
         return {
             "cpu_s": usage["cpu_s"] + cpu_s(self.server.child.pid),
-            "memory_bytes": usage["memory_bytes"] + _proportional_bytes(self.server.child.pid),
+            "memory_bytes": usage["memory_bytes"] + proportional_bytes(self.server.child.pid),
         }
 
 
@@ -157,7 +158,7 @@ def _release_paths() -> list[str]:
     return [str(source / folder) for folder in ("crdt", "transports", "runtime")]
 
 
-def _proportional_bytes(pid: int) -> int:
+def proportional_bytes(pid: int) -> int:
     """The resident memory of a process and its descendants, with shared pages counted once."""
     total = 0
     for one in tree(pid):

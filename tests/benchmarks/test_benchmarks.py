@@ -1,5 +1,6 @@
 """`python -m benchmarks`: what it measured goes between the markers of the README, and nowhere else."""
 
+import re
 import sysconfig
 from collections.abc import Sequence
 from dataclasses import asdict, fields
@@ -10,7 +11,7 @@ import click.testing
 import pytest
 from benchmarks.parts import PARTS, NotMeasured, Options
 from benchmarks.rivals.catalog import RIVALS
-from benchmarks.tables import conditions, insert, seconds, spread, table
+from benchmarks.tables import conditions, insert, ratios, seconds, spread, table
 
 from actonce.lab.bench.growth import Footprint, summarize
 from actonce.lab.bench.healing import Healed, summary
@@ -51,6 +52,27 @@ def test_tables_are_markdown_with_medians_and_their_spread() -> None:
 def test_a_table_says_whether_its_python_is_optimised(flags, build, monkeypatch):
     monkeypatch.setitem(sysconfig.get_config_vars(), "CONFIG_ARGS", flags)
     assert f" {build} PGO, " in conditions(1)
+
+
+def test_ratios_are_taken_within_each_round():
+    found = {
+        "ours": [{"rate": rate} for rate in (100, 50, 90)],
+        "steady": [{"rate": rate} for rate in (50, 50, 30)],
+        "stopped": [{"rate": 25}],
+        "without": [{}, {}, {}],
+    }
+    assert ratios(found, {"turns/s": "rate"})[3:] == [
+        "| steady | 2.00 (1.00 to 3.00) |",
+        "| stopped | 4.00 in 1 of 3 rounds |",
+        "| without | - |",
+    ]
+
+
+def test_every_generated_table_names_its_commit():
+    headers = re.findall(r"<!-- results:\S+ -->\n(`.*)", README.read_text(encoding="utf-8"))
+    assert headers
+    assert [header for header in headers if not re.search(r"Commit [0-9a-f]{8}", header)] == []
+    assert re.search(r"Commit ([0-9a-f]{8}|unknown)", conditions(1))
 
 
 def test_a_run_that_reaches_the_limit_is_not_hidden_in_a_median() -> None:

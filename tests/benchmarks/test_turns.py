@@ -38,12 +38,6 @@ async def test_a_duplicate_post_fails_the_run(tmp_path):
             await measure(deployment, turns=2)
 
 
-def test_ratios_are_taken_within_each_run():
-    ours = [{"turns_per_s": rate} for rate in (100, 50, 90)]
-    theirs = [{"turns_per_s": rate} for rate in (50, 50, 30)]
-    assert compare._ratios({BY_KEY["actonce"]: ours, BY_KEY["dbos"]: theirs})[1:] == ["  - DBOS: 2.00 (1.00 to 3.00)"]
-
-
 def test_the_release_gets_a_row_and_a_missing_system_a_note(monkeypatch):
     monkeypatch.setenv(RELEASE_VARIABLE, str(old_release().source))
     missing = replace(BY_KEY["dbos"], packages=("no-such-engine",))

@@ -1,0 +1,65 @@
+"""A replica that runs checked turns. `GUARD` names the guard of its tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+from pathlib import Path
+from typing import cast
+
+from actonce import Agent, CallableSink, Context, Replica
+from actonce.lab.bench.turns.worker import KIND
+from actonce.lab.bench.turns.workload import STEPS, Payload, Start
+from actonce.model.agent import GuardName
+from benchmarks.turns.cluster.workload import DEDUPLICATING, PLAIN, SEED_LENGTH, LoggedWorkload
+
+PUBLISH_TIMEOUT_S = 2.0
+"""A post in doubt is sent again only after this time. The default, 60 s, is for a service of unknown speed."""
+
+
+def make_agent(workload: LoggedWorkload, guard: GuardName) -> Agent:
+    agent = Agent("bench", guard=guard)
+    agent.sink(PLAIN, CallableSink(workload.post_plainly))
+    agent.sink(
+        DEDUPLICATING, CallableSink(workload.post_with_key, dedupe_window_s="24h", publish_timeout_s=PUBLISH_TIMEOUT_S)
+    )
+
+    @agent.task(KIND)
+    async def turn(ctx: Context, payload: Payload) -> str:
+        text = payload["text"]
+        for step in STEPS:
+            with workload.timed("step"):
+                text = await ctx.step(step, workload.run_step, payload["key"], step, text[:SEED_LENGTH])
+        with workload.timed("post"):
+            await ctx.post(payload["sink"], {"key": payload["key"], "text": text})
+        return text[:SEED_LENGTH]
+
+    return agent
+
+
+async def main() -> None:
+    start = Start.from_arguments()
+    workload = LoggedWorkload(start)
+    guard = cast(GuardName, os.environ["GUARD"])
+    names = [f"r{number}" for number in range(len(start.ports))]
+    addresses = [f"127.0.0.1:{port}" for port in start.ports]
+    replica = Replica(
+        make_agent(workload, guard),
+        name=names[start.number],
+        data=Path(start.folder, "data", names[start.number]),
+        listen=addresses.pop(start.number),
+        join=addresses,
+        new=start.number == 0,
+        roster=names if guard == "majority" else (),
+    )
+    async with replica:
+        gc.freeze()  # as `actonce run` does
+        await replica.settled()
+        while len((await replica.status())["view"]["members"]) < len(names):  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+        await workload.report()
+
+
+if __name__ == "__main__":
+    asyncio.run(main())
