@@ -94,10 +94,11 @@ function confirmation({ verb, rows, damaged }, filter) {
   const labelFor = (skip) => `${capitalize(verb)} ${count(changing.length - (skip ? continued.length : 0), "task")}`;
   const label = h("span", null, labelFor(true));
   const onchange = ({ target }) => render(label, labelFor(target.checked));
+  const matches = count(rows.length, "task matches", "tasks match");
   const chats = count(new Set(continued.map((row) => row.conversation)).size, "chat has", "chats have");
   const body = [
     describeFilter(filter),
-    h("p", null, h("strong", null, `${count(rows.length, "task matches", "tasks match")}.`), " Nothing has changed yet."),
+    h("p", null, h("strong", null, `${matches}.`), " Nothing has changed yet."),
     skipped(rows),
     damaged > 0 && callout("warn", `${count(damaged, "damaged archive row")} could not be searched.`),
     continued.length > 0 && [

@@ -15,7 +15,7 @@ const KEPT_MS = 60_000;
 let kept = null;
 
 /** Grouping reads every dead letter, so a poll repeats it only if their number has changed, or after a minute. */
-export async function loadGroups(filter, { isRequested }) {
+export async function loadGroups(filter, { isRequested } = {}) {
   const key = JSON.stringify([filter, app.activity.dead_letters, app.cells.map((row) => row.dead)]);
   if (!isRequested && kept?.key === key && performance.now() - kept.at < KEPT_MS) return kept;
   const parts = [];

@@ -11,7 +11,7 @@ export const token = stored("sessionStorage", `actonce-token ${BASE.pathname}`);
 
 /** The cell on the screen, and whether an answer has shown that there are several. */
 export const cell = { name: new URLSearchParams(location.search).get("cell"), hasOthers: false };
-/** The routes that go to that cell, unless the query names one. The others, such as a pause, concern the whole agent. */
+/** The routes that go to that cell, unless the query names one. The others, such as a pause, concern all cells. */
 const OF_CELL =
   /^(status|activity|tasks|dead$|doubts|quota|report|explain|timeline|retry|rewind|drop|cancel|signal)\b/;
 

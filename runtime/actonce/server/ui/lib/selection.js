@@ -22,7 +22,8 @@ export const FILTERS = {
 export function readFilter({ cursor, ...filter }) {
   for (const [name, value] of Object.entries(filter)) {
     if (!Object.hasOwn(FILTERS, name)) {
-      throw new ApiError(400, `the address has the unknown filter “${name}”: use ${Object.keys(FILTERS).join(", ")}`);
+      const known = Object.keys(FILTERS).join(", ");
+      throw new ApiError(400, `the address has the unknown filter “${name}”: use ${known}`);
     }
     if (!value.trim()) throw new ApiError(400, `the filter “${name}” is empty: give it a value, or remove it`);
   }

@@ -18,7 +18,7 @@ const NO_ROWS = { rows: [], next: null };
 /** What explains each listed approval. It is fetched once for a wait. */
 let contexts = new Map();
 
-export async function load({ params }, options) {
+export async function load({ params }) {
   const hasSkipped = app.activity.attention.skipped > 0; // finding none would scan every disputed task
   const [signals, doubts, skipped, held, dead] = await Promise.all([
     getPage("tasks", { waiting_for: "signal", limit: PAGE_ROWS, cursor: params.signals }),
@@ -28,7 +28,7 @@ export async function load({ params }, options) {
     getPage("dead", { limit: DEAD_ROWS }),
   ]);
   const filter = cell.name ? { cell: cell.name } : {};
-  const grouped = dead.next && (await loadGroups(filter, options).catch(() => null)); // approvals do not depend on it
+  const grouped = dead.next && (await loadGroups(filter).catch(() => null)); // approvals do not depend on it
   const pairs = signals.rows.map(async (row) => [
     waitKey(row),
     contexts.get(waitKey(row)) ?? (await context(row.task)),

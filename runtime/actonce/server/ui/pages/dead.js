@@ -13,6 +13,7 @@ import { isNarrowed, queryOf, readFilter } from "../lib/selection.js";
 import { DEAD } from "../lib/states.js";
 
 const PAGE_ROWS = 20;
+const NOTE = "To act on many, choose an error or set a filter. A dry run comes first.";
 const STATES = [["", "All states"], ...DEAD.map((state) => [state, state])];
 
 export async function load({ params }, options) {
@@ -28,7 +29,7 @@ export async function load({ params }, options) {
 export function frame(route, content, data) {
   const actions = data?.grouped.total > 0 && bulkButtons(["retry", "drop"], data.filter, " matching");
   return [
-    heading("Dead letters", { note: "To act on many, choose an error or set a filter. A dry run comes first.", actions }),
+    heading("Dead letters", { note: NOTE, actions }),
     taskFilters(route, selectBox(route, "state", "State", STATES)),
     content,
   ];
