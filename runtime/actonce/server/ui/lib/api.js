@@ -6,6 +6,8 @@ import { stored } from "./storage.js";
 const BASE = new URL("../../", import.meta.url);
 const READ_TIMEOUT_MS = 8_000;
 const WRITE_TIMEOUT_MS = 30_000;
+/** Reads that go through thousands of tasks get as long as a write. */
+const SLOW_READ = /^(dead\/groups|select\/(retry|drop|cancel))$/;
 
 export const token = stored("sessionStorage", `actonce-token ${BASE.pathname}`);
 
@@ -75,7 +77,7 @@ async function request(method, path, { query = {}, body }) {
   if (cell.name && !query.cell && OF_CELL.test(path)) url.searchParams.set("cell", cell.name);
   const headers = authorization();
   if (body !== undefined) headers["content-type"] = "application/json";
-  const signal = AbortSignal.timeout(method === "GET" ? READ_TIMEOUT_MS : WRITE_TIMEOUT_MS);
+  const signal = AbortSignal.timeout(method === "GET" && !SLOW_READ.test(path) ? READ_TIMEOUT_MS : WRITE_TIMEOUT_MS);
   let response;
   let text;
   try {
