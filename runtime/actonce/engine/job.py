@@ -212,7 +212,9 @@ def _raised(services: HandlerServices, run: Run, error: BaseException, *, final:
     if final or limit_s is None or (asked_s := outage_wait_s(error, wall_s)) is None:
         return _failed(error, _describe(run, error), final=final)
     since_s = wall_s if run.outage is None else run.outage.since_s
-    outage = Outage(since_s=since_s, until_s=since_s + limit_s, step=run.failed_step, wait_s=asked_s)
+    outage = Outage(
+        since_s=since_s, until_s=since_s + limit_s, step=run.failed_step, caught=run.caught_steps, wait_s=asked_s
+    )
     if outage.is_too_long(wall_s):
         return _failed(error, f"{_describe(run, error)} {GAVE_UP}", final=True)
     if run.outage is None:

@@ -21,6 +21,7 @@ QUICK_RETRIES_S = 45.0
 SLOW_WAIT_S = 60.0
 SPREAD_S = 30.0
 """The most that is added at random to `SLOW_WAIT_S`, or to the wait that a service asks for."""
+CAUGHT_STEPS_MAX = 5
 AWAITS_OUTAGE = "outage"
 """The type of the wait of a turn that is unloaded until its next attempt."""
 GAVE_UP = "(the outage outlasts retry_for)"
@@ -40,6 +41,8 @@ class Outage(msgspec.Struct, frozen=True, kw_only=True):
     """An attempt that fails after this is the last."""
     step: str
     """The label of the step or effect that failed, or "" if the error came from outside of one."""
+    caught: tuple[str, ...] = ()
+    """The labels of calls that had failed before it, such as that of a model for which `step` is the fallback."""
     wait_s: float = 0.0
     """The time between this attempt and the next: at first the least that the service asks for."""
 
@@ -48,7 +51,7 @@ class Outage(msgspec.Struct, frozen=True, kw_only=True):
 
         Not every result does, since a step may have the attempt in its key.
         """
-        if label.startswith(_WAITS):
+        if label.startswith(_WAITS) or label in self.caught:
             return True
         return label == self.step if self.step else ":" not in label or label.startswith(_CHECKPOINTS)
 

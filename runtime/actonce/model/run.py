@@ -57,6 +57,8 @@ class Run:
     """How many of the earlier attempts do not count against `retries`."""
     failed_step: str = field(default="", kw_only=True)
     """The label of the call whose error ends the attempt. Written by the handler loop."""
+    caught_steps: tuple[str, ...] = field(default=(), kw_only=True)
+    """The labels of the latest other calls that have failed in that attempt."""
     reopened_epoch: int = -1
     """An operator asked for a retry after the claims up to this epoch."""
     retried_stamp: int = field(default=0, kw_only=True)

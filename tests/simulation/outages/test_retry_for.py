@@ -164,6 +164,28 @@ def test_a_second_outage_gets_the_whole_time_again(is_in_step):
         assert task.result(within="2m") == "[hi]"
 
 
+def test_an_outage_of_a_model_and_its_fallback_is_over_when_the_first_answers():
+    first, fallback, later = Provider(), Provider(), Provider()
+    agent = Agent("falling-back")
+
+    @agent.task("ask", retry_for="3m")
+    async def ask(ctx, prompt):
+        try:
+            await ctx.step("first", first.ask, prompt)
+        except Exception:
+            await ctx.step("fallback", fallback.ask, prompt)
+        await ctx.step("work", asyncio.sleep, 180)
+        return await ctx.step("later", later.ask, prompt)
+
+    with Harness(agent) as bot:
+        task = bot.submit("ask", "hi")
+        first.is_down = False
+        bot.skip("5m")
+        assert (task.state, bool(fallback.calls), bool(later.calls)) == ("waiting", True, True)
+        later.is_down = False
+        assert task.result(within="2m") == "[hi]"
+
+
 def test_a_step_that_runs_in_each_attempt_does_not_prolong_the_time():
     provider = Provider()
     agent = Agent("fresh")

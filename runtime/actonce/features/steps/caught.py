@@ -16,6 +16,7 @@ from actonce.features.replay.timers import ResumedTimers
 from actonce.features.steps.attempt import Replay
 from actonce.features.steps.errors import is_control, pack_error, rebuild_error, related
 from actonce.features.steps.service import Steps
+from actonce.model.outages import CAUGHT_STEPS_MAX
 from actonce.model.run import Run
 from actonce.tasks.deadline import AttemptDeadline
 from actonce_crdt import Note, pack_value
@@ -127,6 +128,8 @@ class CaughtErrors:
         stated = {id(one) for one in related(error, implicit=False)}
         if labels := [label for key, label in self._labels.items() if key in stated]:
             self._run.failed_step = labels[0]
+        others = [label for label in self._labels.values() if label != self._run.failed_step]
+        self._run.caught_steps = tuple(others[-CAUGHT_STEPS_MAX:])
         latest = max((count for _, _, count in found), default=0)
         for known, action, count in found:
             if id(known) in stated or count == latest:  # else a fallback has acted on it, and then a call has failed
