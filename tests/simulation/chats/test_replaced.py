@@ -138,6 +138,22 @@ def test_a_message_that_is_typed_again_replaces_the_failed_one(client, history):
     run(scenario)
 
 
+@pytest.mark.parametrize(("client", "history"), [(AiSdk, "client"), (OpenAi, "agent"), (Plain, "agent")])
+def test_the_same_words_after_an_answer_replace_nothing_but_continue_the_chat(client, history):
+    async def scenario():
+        shop, user = await open_shop(history=history)
+        page = client(user)
+        await page.say("yes")
+        shop.is_down = False
+        await page.say("hello")
+        await page.say("yes")
+        assert [(row["continued"], is_replaced(user, row["task"])) for row in await dead_letters(user)] == [
+            (True, False)
+        ]
+
+    run(scenario)
+
+
 def test_a_tab_that_is_behind_replaces_nothing():
     async def scenario():
         _, user = await open_shop()

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from actonce.features.chats.questions import Reply, Sent, read_notes
+from actonce.model.failures import is_success_or_merged
 from actonce.storage.archive_rows import conversation_link, subject, task_key
 from actonce.storage.ledger import Ledger
 from actonce.tasks.turn_queues import TurnQueues, was_said
@@ -42,8 +43,12 @@ def has_replacement(ledger: Ledger, queues: TurnQueues, state: TaskState) -> boo
     turn = state.task
     if state.conversation.startswith(f"{turn.kind}/{UNNAMED}") and _has_later_equal_request(ledger, queues, turn):
         return True
-    later = islice(later_messages(ledger, queues, turn, state.conversation), LATER_MESSAGES_MAX)
-    return any(_replaces(ledger, message, turn, ended=state.done.stamp) for message in later)
+    is_recent = True  # no message has been answered since
+    for message in islice(later_messages(ledger, queues, turn, state.conversation), LATER_MESSAGES_MAX):
+        if _replaces(ledger, message, turn, may_repeat=is_recent and message.stamp > state.done.stamp):
+            return True
+        is_recent = is_recent and not is_success_or_merged(ledger.task(message.key).done)
+    return False
 
 
 def _chat_key(turn: Task) -> re.Match[str] | None:
@@ -61,13 +66,13 @@ def _has_later_equal_request(ledger: Ledger, queues: TurnQueues, turn: Task) -> 
     return any(prefix < other < turn.key for other in queues.resident)
 
 
-def _replaces(ledger: Ledger, message: Task, turn: Task, *, ended: int) -> bool:
+def _replaces(ledger: Ledger, message: Task, turn: Task, *, may_repeat: bool) -> bool:
     key, turn_key = _chat_key(message), _chat_key(turn)
     if key is None or is_erased(ledger.task(message.key)):  # the app has submitted it, or the chat is being deleted
         return False
     if turn_key is not None and key.groupdict() == turn_key.groupdict():
         return True
-    if message.stamp > ended and same_value(message.payload, turn.payload):
+    if may_repeat and same_value(message.payload, turn.payload):
         return True
     sent = dict(read_notes(ledger.view_of(message.key), message.key, Sent)).get("")
     if sent is not None:  # the AI SDK says what it replaces

@@ -116,13 +116,20 @@ def refusal_of_retry(notice: str) -> Refused:
 
 
 async def replaced_turns(chat: Conversation, said: Utterance) -> list[ChatTurn]:
-    """Find the unsuccessful turns that the client has removed from its chat, or whose message this one repeats."""
+    """Find the unsuccessful turns that the client has removed from its chat, or whose message this one repeats.
+
+    Once another message has been answered, equal words such as "yes" may mean something else, and repeat nothing.
+    """
     failed = [turn for turn in chat.call.queries.failed_chat_turns(chat.id) if turn.task != chat.task_of(said.key)]
     if said.replaces is None:
         removed = await _removed_from_history(chat, said, failed)
     else:
         removed = [turn for task in said.replaces if (turn := chat.turn(task)).state != "done"]
-    return [*removed, *[turn for turn in failed if await _is_repeated(chat, turn, said.message)]]
+    if not failed:
+        return removed
+    recent = {one.task for one in chat.call.queries.chat_failures(chat.id) if one.is_recent}
+    repeated = [turn for turn in failed if turn.task in recent and await _is_repeated(chat, turn, said.message)]
+    return [*removed, *repeated]
 
 
 async def replace_turns(chat: Conversation, said: Utterance, turns: Sequence[ChatTurn]) -> str | None:
