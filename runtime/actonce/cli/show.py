@@ -156,17 +156,19 @@ def print_facts(facts: dict[str, Any], rows: Sequence[tuple[str, str]], as_json:
 
 
 def print_tasks(rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: bool) -> None:
-    """As `print_rows`, with a column for the conversation if any of the tasks is a turn."""
+    """As `print_rows`, with a last column for the conversation if any of the tasks is a turn."""
     has_turns = not as_json and any(row.get("conversation") for row in rows)
-    print_rows(rows, (*columns, "conversation") if has_turns else columns, as_json)
+    print_rows(rows, columns, as_json, last=("conversation",) if has_turns else ())
 
 
-def print_rows(rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: bool) -> None:
-    """Print rows as JSON, as a table, or as tab-separated lines under a header."""
+def print_rows(
+    rows: Sequence[dict[str, Any]], columns: Sequence[str], as_json: bool, *, last: Sequence[str] = ()
+) -> None:
+    """Print rows as JSON, as a table, or as tab-separated lines under a header. `last` follows the cell's column."""
     if as_json:
         print_json(rows)
         return
-    columns = (*columns, "cell") if rows and "cell" in rows[0] else columns
+    columns = (*columns, "cell", *last) if rows and "cell" in rows[0] else (*columns, *last)
     if on_terminal():
         print_rendered(table(columns, [[row[name] for name in columns] for row in rows]))
     else:
