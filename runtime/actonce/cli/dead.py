@@ -17,14 +17,16 @@ from actonce.cli.options import cell_option, client_options
 from actonce.cli.show import print_json, print_tasks
 from actonce.engine.status.states import DEAD, OPEN_STATES
 
-dead_filters = filter_options(DEAD, "Only tasks that ended this way.")
+STATE_HELP = "Only tasks that ended this way."
+
+dead_filters = filter_options(DEAD, STATE_HELP, acts=True)
 tasks_argument = click.argument("tasks", nargs=-1, metavar="[TASK]...")
 
 
 @click.command(epilog="Example: actonce cancel reply/message-1")
 @click.argument("task", required=False)
 @all_option
-@filter_options(OPEN_STATES, "Only tasks in this state.")
+@filter_options(OPEN_STATES, "Only tasks in this state.", acts=True)
 @dry_run_option
 @cell_option
 @client_options
@@ -61,7 +63,7 @@ def dead() -> None:
 
 
 @dead.command("list", epilog="Example: actonce dead list --json")
-@dead_filters
+@filter_options(DEAD, STATE_HELP)
 @rows_option
 @cell_option
 @client_options

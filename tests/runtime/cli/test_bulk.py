@@ -32,7 +32,8 @@ def actonce(line, status=0):
 
 @pytest.mark.parametrize("command", COMMANDS)
 @pytest.mark.parametrize(
-    "arguments", ["", "--dry-run", "--since ''", "--knid a", "a/1 --all", "a/1 --kind ''", "a/1 --dry-run"]
+    "arguments",
+    ["", "--dry-run", "--since ''", "--until 7", "--knid a", "a/1 --all", "a/1 --kind ''", "a/1 --dry-run"],
 )
 def test_a_command_that_does_not_clearly_name_or_select_its_tasks_is_refused(command, arguments):
     actonce(f"{command} {arguments}", status=2)
@@ -65,8 +66,8 @@ def test_filters_list_retry_drop_and_cancel_in_all_cells(tmp_path, monkeypatch):
             assert actonce(f"{command} --kind shp").output == "no task passes the filters\n"
 
         header, *lines = actonce("dead list --error box").stdout.splitlines()
-        assert header.endswith("\tconversation\tcell")
-        assert {line.rpartition("\t")[2] for line in lines} == {"home", "two"}
+        assert header.endswith("\tnot_posted\tcell\tconversation")  # scripts count the earlier columns
+        assert {line.split("\t")[-2] for line in lines} == {"home", "two"}
         assert "\x1b" not in "".join(lines)
         assert [row["task"] for row in json.loads(actonce("dead list --conversation ship/c3 --json").stdout)] == [
             "ship/3"

@@ -169,6 +169,7 @@ def test_no_empty_or_mistyped_filter_selects_everything():
         wrong = [{name: value} for name in names for value in ("", " \t", None, False, [], b"job")]
         wrong += [{}, {"knid": "job"}, {"all": "no"}, {"all": 1}, {"since": 0}, {"until": float("inf")}]
         wrong += [{"since": 3600}, {"since": float("nan")}, {"since": -1}, {"since": "1h", "until": "2h"}]
+        wrong += [{"since": 0.5}, {"since": "+7200"}, {"since": "1e3"}]
         wrong += [{"conversation": "ada"}, {"state": "done"}, {"kind": "job", "user": None}, {"all": True, "kind": ""}]
         for action in (client.retry_tasks, client.drop_tasks, client.cancel_tasks):
             for filters in wrong:

@@ -5,7 +5,6 @@ that arrives or fails later is never included, and any batch can be repeated at 
 the listings because a replica of release 0.5.0 would ignore a filter there, while it refuses an unknown path.
 """
 
-import re
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -35,7 +34,8 @@ STATES = {"tasks": TASK_STATES, "dead": DEAD, "retry": DEAD, "drop": DEAD, "canc
 OTHER_PARAMETERS = ("waiting_for", "all", "limit", "cursor", "cell", "slot")
 GROUPED_MAX = 2_000
 """The dead letters in one page of groups."""
-_SMALL_NUMBER = re.compile(r"0*[1-9]\d{0,7}(\.\d*)?")
+AGE_S_MAX = 10**8
+"""A smaller number is no plausible unix time, but an age without its unit."""
 
 
 class Selected(TypedDict):
@@ -85,12 +85,19 @@ def _read_strictly(call: Call, states: Sequence[str]) -> Selection:
             raise PayloadInvalid(f"{name[:40]!r} is no filter: use {', '.join(Filters.__annotations__)}")
         if not value.strip():
             raise PayloadInvalid(f"{name} is empty: give a value, or leave it out")
-        if name in ("since", "until") and _SMALL_NUMBER.fullmatch(value.strip()):
+        if name in ("since", "until") and _lacks_unit(value):
             raise PayloadInvalid(f"{name}={value} is a time before 1974: write an age such as 2h, or an ISO 8601 time")
     if call.query.get("all", "true") != "true":
         raise PayloadInvalid("all must be true, or left out")
     _check_cell(call)
     return read_selection(call, states)
+
+
+def _lacks_unit(time: str) -> bool:
+    try:
+        return 0 < float(time) < AGE_S_MAX
+    except ValueError:
+        return False
 
 
 def _check_cell(call: Call) -> None:
