@@ -30,6 +30,8 @@ PACE_BYTES = 256 << 10
 """Each part of a body of this size must come, or be read by the client, within `http_idle_s`."""
 UNWANTED_BYTES_MAX = 1 << 30
 """How much of a refused body is read and forgotten."""
+SMALL_PART_BYTES = 1024
+"""A few parts of this size are written before the pacer starts its clock."""
 
 logger = logging.getLogger("actonce.transports")
 
@@ -362,9 +364,11 @@ class HttpConnection(asyncio.Protocol):
                 if self._method == b"HEAD":
                     is_whole = True
                 elif not self._closing:
-                    if self._h11.their_http_version == b"1.1" and b"content-length" not in dict(head.headers):
+                    length = dict(head.headers).get(b"content-length")
+                    is_chunked = length is None and self._h11.their_http_version == b"1.1"
+                    if is_chunked:
                         shortcut.write = self._write_chunk
-                    is_whole = await self._write_parts(parts, int(dict(head.headers).get(b"content-length", 0)))
+                    is_whole = await self._write_parts(parts, int(length or 0), is_chunked=is_chunked)
         finally:
             shortcut.write = None
             self._task = None
@@ -375,11 +379,14 @@ class HttpConnection(asyncio.Protocol):
         if is_whole:
             self._end_answer()
 
-    async def _write_parts(self, parts: AsyncGenerator[bytes, None], length: int) -> bool:
+    async def _write_parts(self, parts: AsyncGenerator[bytes, None], length: int, *, is_chunked: bool) -> bool:
         """False if the client stalled or left, or if the parts fall short of the announced length."""
         async for part in parts:
-            await self._pacers.parts.wait()
-            if part:
+            if len(part) > SMALL_PART_BYTES or not self._pacers.parts.try_pass():
+                await self._pacers.parts.wait()
+            if is_chunked:
+                self._send_chunk(part)
+            elif part:
                 self._write(h11.Data(data=part))
                 length -= len(part)
             if self._transport is None or self._transport.is_closing():
@@ -407,9 +414,13 @@ class HttpConnection(asyncio.Protocol):
         except Exception:
             self._fault()
             return False
-        if part:  # an empty chunk would end the body
-            transport.write(b"%x\r\n%s\r\n" % (len(part), part))  # h11 keeps no state between chunks
+        self._send_chunk(part)
         return True
+
+    def _send_chunk(self, part: bytes) -> None:
+        """Write past h11, which keeps no state between chunks. An empty chunk would end the body, and is left out."""
+        if part and self._transport is not None and not self._transport.is_closing():
+            self._transport.write(b"%x\r\n%s\r\n" % (len(part), part))
 
     async def _send_in_parts(self, head: h11.Response, response: HttpResponse) -> None:
         """Send a whole answer. The next request waits until the client has read most of it."""
