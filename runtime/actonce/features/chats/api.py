@@ -71,7 +71,7 @@ class Asking:
     def emitted(self, emitted: object, step: str) -> ChatEvent | None:
         """Read an event as the readers of the stream will, and return that."""
         try:
-            event = read_event(self._chat, unpack_value(pack_event(emitted)))
+            event = read_event(self._chat, emitted if type(emitted) is str else unpack_value(pack_event(emitted)))
         except PayloadInvalid:
             return None  # the readers report it
         if event is not None:

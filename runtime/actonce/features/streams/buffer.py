@@ -41,24 +41,23 @@ class EventQueue:
     def __init__(self, first: int = 0) -> None:
         self.first = first
         """The index of the oldest event that is kept."""
+        self.end = first
+        """The index of the next event."""
         self.events: deque[Emitted] = deque()
         self.size = 0
-
-    @property
-    def end(self) -> int:
-        """The index of the next event."""
-        return self.first + len(self.events)
 
     def append(self, event: Emitted) -> None:
         """Add an event, and drop the oldest ones if there is no room."""
         self.events.append(event)
+        self.end += 1
         self.size += event.size
         while self.size > STREAM_BYTES_MAX:
             self.size -= self.events.popleft().size
             self.first += 1
 
-    def clear(self) -> None:
-        """Drop all events. Later ones keep their indexes."""
+    def clear(self, *, skipped: int = 0) -> None:
+        """Drop all events, and the next `skipped` ones. Later ones keep their indexes."""
+        self.end += skipped
         self.first = self.end
         self.events.clear()
         self.size = 0
@@ -74,6 +73,11 @@ class EventQueue:
             if size >= PAGE_BYTES:
                 break
         return tuple(found)
+
+
+def is_full_page(events: tuple[bytes, ...]) -> bool:
+    """Whether a page may have ended before the newest event."""
+    return len(events) >= PAGE_EVENTS_MAX or sum(map(len, events)) >= PAGE_BYTES
 
 
 class TaskBuffer:
@@ -128,8 +132,7 @@ class TaskBuffer:
     def skip(self, count: int) -> None:
         """Account for events that overflowed before they got here."""
         self.end_replay()
-        self.queue.clear()
-        self.queue.first += count
+        self.queue.clear(skipped=count)
         self._position = self.queue.end
 
     def end_replay(self) -> None:

@@ -191,8 +191,9 @@ class Streams:
     # Memory
 
     def _count(self, task: str, stream: _Stream) -> None:
-        self.total_bytes += stream.buffer.size - stream.counted_bytes
-        stream.counted_bytes = stream.buffer.size
+        size = stream.buffer.size
+        self.total_bytes += size - stream.counted_bytes
+        stream.counted_bytes = size
         self._by_activity[task] = None
         self._by_activity.move_to_end(task)
         while self.total_bytes > TOTAL_BYTES_MAX:
