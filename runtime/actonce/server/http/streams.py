@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import json
 import re
@@ -20,6 +19,7 @@ from actonce.core.world import nothing
 from actonce.engine.commands import Commands
 from actonce.engine.status.blobs import show_value
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
+from actonce.server.http.waking import Pauses, Wakeup
 from actonce.server.large_values import LargeValues
 from actonce.tasks.minority import CutOff
 from actonce_transports import HttpRequest, HttpResponse
@@ -52,6 +52,7 @@ class EventStreams:
         self._commands = commands
         self._values = values
         self._pacer = Pacer()
+        self.pauses = Pauses()
         self._encoding = anyio.Lock(fast_acquire=True)
 
     async def respond(self, request: HttpRequest, task: str, guard: str) -> HttpResponse:
@@ -119,31 +120,26 @@ class EventStreams:
 
 
 class _Reads:
-    """One client's reads on the engine, one at a time. They share a timer, which is not moved for each event."""
+    """One client's reads on the engine, one at a time."""
 
     def __init__(self) -> None:
         self.stop: Callable[[], None] = nothing
         """Cancels the latest read, at the end of the `with` block."""
-        self._loop = asyncio.get_running_loop()
         self._reading: Reading | None = None
-        self._waiter: asyncio.Future[None] | None = None
-        self._timer: asyncio.TimerHandle | None = None
+        self._wakeup = Wakeup()
 
     def __enter__(self) -> _Reads:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.stop()
-        if self._timer is not None:
-            self._timer.cancel()
+        self._wakeup.close()
 
     async def next(self) -> Reading | None:
         """The reply, or None if there is none within `KEEP_ALIVE_S`."""
-        until = self._loop.time() + KEEP_ALIVE_S
-        while self._reading is None and self._loop.time() < until:
-            self._timer = self._timer or self._loop.call_at(until, self._time_out)
-            self._waiter = self._loop.create_future()
-            await self._waiter
+        until = self._wakeup.now() + KEEP_ALIVE_S
+        while self._reading is None and self._wakeup.now() < until:
+            await self._wakeup.wait(until)
         reading = self._reading
         self._reading = None
         return reading
@@ -151,20 +147,12 @@ class _Reads:
     def reply(self, reading: Reading) -> None:
         """Take the engine's answer."""
         self._reading = reading
-        self._wake()
+        self._wakeup.wake()
 
     def break_off(self) -> None:
         """End the read with an error, unless it has an answer."""
         if self._reading is None:
             self.reply(CutOff.refusal())
-
-    def _time_out(self) -> None:
-        self._timer = None
-        self._wake()
-
-    def _wake(self) -> None:
-        if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(None)
 
 
 def _parse_id(text: str) -> Position:

@@ -2,34 +2,41 @@
 
 Text and tool calls come from the turn's stream, which may be reset or lost. Questions and the outcome come from the
 replicated state. So the deltas since the last reset are from one run, and those of a success end with its answer.
+
+After it has shown text, a reader pauses, and then takes all the pieces that have come meanwhile as one delta.
 """
 
 from __future__ import annotations
 
 import json
 import math
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import groupby
+from operator import itemgetter
 
-import anyio
+import anyio.lowlevel
 
 from actonce.core.errors import ActonceError
 from actonce.core.streams import KEEP_ALIVE_S
+from actonce.core.world import nothing
 from actonce.engine.status.chats import ChatTurn
 from actonce.features.chats.events import ChatEvent, Draft, read_event, with_answer
 from actonce.features.chats.questions import digest
 from actonce.features.chats.usage import Usage
+from actonce.features.streams.buffer import is_full_page
 from actonce.features.streams.readers import Batch, Ended, Position, Reading
 from actonce.server.http.chats.conversation import UNDISCLOSED, Conversation, approval_row
 from actonce.server.http.responses import Refused
+from actonce.server.http.waking import Wakeup
 from actonce.tasks.minority import CutOff
 from actonce_crdt import unpack_value
 
 STREAM_LAG_S = 0.5
 """How long a question or an outcome waits for the events before it. Their replica may be dead."""
 KEEP_ALIVE = b": keep-alive\n\n"
+PIECES = ("delta", "reasoning")
 
 
 def data_line(value: object) -> bytes:
@@ -42,10 +49,10 @@ def tool_call_id(turn: ChatTurn, given: str) -> str:
     return f"{digest(turn.task, size=4)}-{given}"
 
 
-def _with_joined_reasoning(events: list[ChatEvent]) -> Iterator[ChatEvent]:
-    for kind, group in groupby(events, key=lambda event: event["type"]):
-        if kind == "reasoning":
-            yield {"type": kind, "text": "".join(event["text"] for event in group)}
+def _with_joined_pieces(events: list[ChatEvent]) -> Iterator[ChatEvent]:
+    for kind, group in groupby(events, key=itemgetter("type")):
+        if kind in PIECES:
+            yield {"type": kind, "text": "".join([event["text"] for event in group])}
         else:
             yield from group
 
@@ -84,8 +91,13 @@ class TurnFollower:
         self._marker = 0
         self._lag_ends_at = math.inf
         self._watches = ExitStack()
-        self._woken = anyio.Event()
+        self._wakeup = Wakeup()
+        self._readings: list[Reading] | None = None
+        """Receives the reply to the open read. None if no read is open."""
+        self._cancel_read: Callable[[], None] = nothing
+        self._is_paused = False
         self._is_stale = True
+        self._may_be_cut_off = True
 
     def usage(self) -> Usage:
         """Of the part of the turn that this reader shows."""
@@ -117,17 +129,17 @@ class TurnFollower:
         if self.preface:
             yield preface
         try:
-            self._watches.callback(self._commands.watch_cut_off(self._conversation.guard, lambda: self._woken.set()))
+            self._watches.callback(self._commands.watch_cut_off(self._conversation.guard, self._note_cut_off))
             self._watch()
-            keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
+            keep_alive_at = self._wakeup.now() + KEEP_ALIVE_S
             while True:
                 if self._is_stale:
                     self._refresh()
                 if self._conversation.outage(self.turn) == "waiting":
                     events = [self._end("delayed")]
                 elif not self._has_due_news():
-                    if self._lag_ends_at == math.inf and self._is_cut_off():
-                        raise CutOff.refusal()
+                    if self._may_be_cut_off and self._lag_ends_at == math.inf:
+                        self._raise_if_cut_off()
                     events = await self._take(await self._read(min(keep_alive_at, self._lag_ends_at)))
                 elif self.turn.done is not None or self.turn.said is not None:
                     events = await self._ending()
@@ -143,9 +155,9 @@ class TurnFollower:
                         return
                     if event["type"] == "reset" and self.preface:
                         yield preface
-                if anyio.current_time() >= keep_alive_at:
+                if self._wakeup.now() >= keep_alive_at:
                     yield None
-                    keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
+                    keep_alive_at = self._wakeup.now() + KEEP_ALIVE_S
         except CutOff:
             self._has_ended = True
             raise
@@ -153,14 +165,25 @@ class TurnFollower:
             yield self._end("failed", error=UNDISCLOSED if self._conversation.call.is_end_user else str(error))
         finally:
             self._watches.close()
+            self._close_read()
+            self._wakeup.close()
 
     def _is_cut_off(self) -> bool:
         return self._conversation.call.queries.is_cut_off(self._conversation.guard)
 
+    def _note_cut_off(self) -> None:
+        self._may_be_cut_off = True
+        self._wakeup.wake()
+
+    def _raise_if_cut_off(self) -> None:
+        if self._is_cut_off():
+            raise CutOff.refusal()
+        self._may_be_cut_off = False
+
     def _watch(self) -> None:
         def changed() -> None:
             self._is_stale = True
-            self._woken.set()
+            self._wakeup.wake()
 
         self._watches.callback(self._commands.watch_turn(self.turn.task, changed))
 
@@ -171,6 +194,7 @@ class TurnFollower:
             self.after = self.turn.follows
             self.turn = self._conversation.turn(self.turn.merged_into)
             self._watch()
+            self._close_read()
             if self._position is None:  # else what it has read is the other turn's stream already
                 self._position = Position()
                 self._is_complete = False
@@ -183,32 +207,57 @@ class TurnFollower:
             return False
         if self._position is None or (new and all(0 < question.number <= self._marker for question in new)):
             return True
-        self._lag_ends_at = min(self._lag_ends_at, anyio.current_time() + STREAM_LAG_S)
-        return anyio.current_time() >= self._lag_ends_at
+        self._lag_ends_at = min(self._lag_ends_at, self._wakeup.now() + STREAM_LAG_S)
+        return self._wakeup.now() >= self._lag_ends_at
 
     # The stream
 
     async def _read(self, deadline: float) -> Reading | None:
-        """The next part of the stream; None if the turn changes or the deadline comes first."""
-        self._woken = woken = anyio.Event()
+        """The next part of the stream; None if the turn changes or the deadline comes first. The read stays open."""
+        if not self._is_paused or self._lag_ends_at < math.inf:  # a question or an outcome waits for no pause
+            self._open_read()
+        if self._readings:
+            await anyio.lowlevel.checkpoint()  # a reader that catches up must not hold the loop
+        else:
+            await self._wakeup.wait(deadline)
+        readings = self._readings
+        if not readings:
+            return None
+        self._readings = None
+        return readings[0]
+
+    def _open_read(self) -> None:
+        self._is_paused = False
+        if self._readings is not None or self._position is None:
+            return
         readings: list[Reading] = []
 
         def reply(reading: Reading) -> None:
             readings.append(reading)
-            woken.set()
+            self._wakeup.wake()
 
-        with ExitStack() as waits, anyio.CancelScope(deadline=deadline):
-            if self._position is not None:
-                waits.callback(self._commands.read_stream(self.turn.task, self._position, reply, allow_gaps=False))
-            await woken.wait()
-        return readings[0] if readings else None
+        self._readings = readings
+        self._cancel_read = self._commands.read_stream(self.turn.task, self._position, reply, allow_gaps=False)
+
+    def _close_read(self) -> None:
+        self._cancel_read()
+        self._readings = None
+        self._is_paused = False
+
+    def _resume(self) -> None:
+        if self._is_paused:
+            self._open_read()
 
     async def _take(self, reading: Reading | None) -> list[ChatEvent]:
         if isinstance(reading, Batch):
             self._position = reading.position
             if reading.events and self.turn.done is not None:
                 self._lag_ends_at = math.inf
-            return list(self._apply(await self._decode(reading), is_reset=reading.reset is not None))
+            events = list(self._apply(await self._decode(reading), is_reset=reading.reset is not None))
+            if events and events[-1]["type"] in PIECES and not is_full_page(reading.events):
+                self._is_paused = True
+                self._conversation.call.streams.pauses.add(self._resume)
+            return events
         self._is_stale = True
         if reading is not None:
             self._position = None
@@ -236,7 +285,7 @@ class TurnFollower:
             self._reasoning = ""
             if self._can_retract and (self.shown or self._has_shown_tools or self._shown_reasoning):
                 yield self._reset()
-        for event in _with_joined_reasoning(events):
+        for event in _with_joined_pieces(events):
             if event["type"] == "wait":
                 self._marker = event["number"]
             if self._marker >= self.after:
