@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from tests.simulation.outages.provider import Provider, asking, refusal
 
-from actonce import Agent, ConfigError, Effect, NonRetryable, Step, TaskFailed
+from actonce import Agent, CallableSink, ConfigError, Effect, NonRetryable, SinkRefused, Step, TaskFailed
 from actonce.testing import Harness
 
 
@@ -251,6 +251,33 @@ def test_an_effect_that_may_be_resent_waits_an_outage_out():
         provider.calls.clear()
         assert task.result(within="2m") == "[hi]"
     assert len(provider.calls["hi"]) == 1
+
+
+@pytest.mark.parametrize("conversation", [None, str])
+@pytest.mark.parametrize("permanent", [False, True])
+def test_a_post_waits_for_a_sink_unless_its_refusal_is_permanent(permanent, conversation):
+    provider, orders = Provider(), []
+
+    async def publish(*request):
+        if provider.is_down:
+            raise SinkRefused("no connection", permanent=permanent)
+        orders.append(request)
+        return "receipt"
+
+    agent = Agent("posting")
+    agent.sink("orders", CallableSink(publish))
+
+    @agent.task("order", retry_for="2h", conversation=conversation)
+    async def order(ctx, item):
+        return await ctx.post("orders", item)
+
+    with Harness(agent, sinks=agent.sinks) as bot:
+        task = bot.submit("order", "lamp")
+        bot.skip("15m")
+        bot.crash()
+        provider.is_down = False
+        bot.skip("3m")
+        assert (task.state, len(orders)) == (("failed", 0) if permanent else ("done", 1))
 
 
 def test_a_crash_and_a_deploy_keep_the_next_attempt_and_the_time():

@@ -22,6 +22,7 @@ from actonce.core.errors import (
     raise_if_error,
     storable,
 )
+from actonce.core.outage_errors import VERDICT
 from actonce.core.settings import Settings
 from actonce.core.sink import RecipientPaused, Sink, is_stamping
 from actonce.core.thread_bridge import ThreadBridge
@@ -202,7 +203,10 @@ class Effect:
             given_up = self.services.outbox.given_up
             doubt = self.in_doubt
             await self.services.wait(lambda reply: given_up(self.run, self.key, in_doubt=doubt, reply=reply))
-            raise EffectFailed(failure) from error
+            failed = EffectFailed(failure)
+            if isinstance(error, SinkRefused) and not error.permanent and not doubt:
+                vars(failed)[VERDICT] = asked_s  # nothing has happened, so `retry_for` may wait for the sink
+            raise failed from error
         await self._back_off(asked_s, attempt)
 
     async def _back_off(self, asked_s: float, attempt: int) -> None:
