@@ -26,6 +26,7 @@ from benchmarks.rivals.catalog import OURS, RIVALS, Rival
 from benchmarks.rivals.measure import measure_speed, measure_takeover
 from benchmarks.rivals.servers import Missing, Nats
 from benchmarks.rivals.stage import TROUBLE, versions
+from benchmarks.starter import crowd
 from benchmarks.tables import commit, conditions, ratios, seconds, spread, table
 from benchmarks.turns import compare, counts
 from benchmarks.turns.cells import Size, by_cells
@@ -79,6 +80,26 @@ def chats(options: Options) -> list[str]:
     systems = options.choose(chat_comparison.SYSTEMS)
     lines = chat_comparison.compare(systems, people=options.people, runs=options.runs, say=options.say)
     return [_repeat("python -m benchmarks --only chats", where), "", *lines]
+
+
+def starter(options: Options) -> list[str]:
+    """Many people on the generated app."""
+    where = conditions(options.runs)
+    people = [count for count in options.people if count <= crowd.PEOPLE] or options.people
+    lines = crowd.measured(people, runs=options.runs, say=options.say)
+    return [_repeat("python -m benchmarks --only starter", where), "", *lines]
+
+
+def starter_turn_counts(options: Options) -> list[str]:
+    """The calls, messages and bytes of one turn of the generated app."""
+    options.say("starter-counts")
+    try:
+        from benchmarks.starter.counts import VARIANTS, compared, count
+    except ModuleNotFoundError as error:
+        raise NotMeasured(f"pip install {error.name}") from None
+    where = f"Simulated, so the same on any machine. {commit()}"
+    lines = compared({name: count(variant) for name, variant in VARIANTS.items()})
+    return [_repeat("python -m benchmarks --only starter-counts", where), "", *lines]
 
 
 def turns(options: Options) -> list[str]:
@@ -443,6 +464,8 @@ def _repeat(command: str, where: str) -> str:
 
 PARTS: dict[str, Callable[[Options], list[str]]] = {
     "chats": chats,
+    "starter": starter,
+    "starter-counts": starter_turn_counts,
     "turns": turns,
     "cluster": cluster,
     "cluster-faults": cluster_faults,

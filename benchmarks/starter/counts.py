@@ -249,6 +249,13 @@ def count(variant: Variant, *, people: int = PEOPLE, turns: int = TURNS) -> Cost
     return cost
 
 
+def compared(costs: dict[str, Cost]) -> list[str]:
+    """Return a table with a column for each variant. It leaves out what is too rare to show."""
+    names = dict.fromkeys(name for cost in costs.values() for name, value in cost.figures.items() if value >= 0.1)
+    rows = [(name, *(_shown(cost.figures.get(name, 0)) for cost in costs.values())) for name in names]
+    return table(("a turn", *costs), rows)
+
+
 def profile(cost: Cost, rows: int) -> Iterator[str]:
     """Yield tables of the modules, and of the functions, that cause the most calls in Actonce and the app."""
     for title, name_of in (("module", lambda one: one.module), ("function", lambda one: f"{one.module}: {one.name}")):
@@ -274,9 +281,7 @@ def _shown(value: float) -> str:
 def main(people: int, turns: int, only: tuple[str, ...], rows: int | None) -> None:
     """Count the cost of one turn."""
     costs = {name: count(VARIANTS[name], people=people, turns=turns) for name in only or VARIANTS}
-    names = dict.fromkeys(name for cost in costs.values() for name in cost.figures)
-    lines = [(name, *(_shown(cost.figures.get(name, 0)) for cost in costs.values())) for name in names]
-    click.echo("\n".join(table(("a turn", *costs), lines)))
+    click.echo("\n".join(compared(costs)))
     if rows:
         for name, cost in costs.items():
             click.echo("\n".join([f"\n{name}", *profile(cost, rows)]))

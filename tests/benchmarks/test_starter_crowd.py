@@ -1,0 +1,42 @@
+"""The benchmark of the generated app runs on real replicas, and notices wrong or repeated work."""
+
+import asyncio
+import json
+
+import click
+import pytest
+from benchmarks.starter.crowd import measure
+from benchmarks.starter.workload import Model, question
+from tests.marks import require
+
+from actonce.lab.sim.cluster import simulate
+
+
+@pytest.mark.slow
+def test_people_with_visible_tabs_get_their_answers_from_real_replicas(tmp_path):
+    require("openai")
+    found = asyncio.run(measure(tmp_path, people=3, duration_s=0, watched=True))
+    assert found["turns"] == 3
+    assert 0 < found["added_p50_s"] <= found["added_p99_s"]
+    assert found["cpu_ms"] > 0
+
+
+def model_after(*histories):
+    model = Model(pieces=2)
+
+    async def ask():
+        for messages in histories:
+            assert [event async for event in model.stream(json.dumps({"messages": messages}).encode())]
+
+    simulate(ask)
+    return model
+
+
+def test_the_scripted_model_notices_a_repeated_request_and_a_wrong_history():
+    asked = [{"role": "user", "content": question(0, 0)}]
+    answered = [*asked, {"role": "tool", "content": "The reminder is set."}]
+    model_after(asked, answered).check(turns=1)
+    with pytest.raises(click.ClickException, match="requests to the model: 3, and not 2"):
+        model_after(asked, answered, answered).check(turns=1)
+    with pytest.raises(click.ClickException, match="wrong history: 1"):
+        model_after(asked, [*answered, answered[-1]]).check(turns=1)
