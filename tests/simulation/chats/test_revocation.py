@@ -144,3 +144,18 @@ def test_before_the_upgrade_tokens_stay_as_the_last_release_reads_them():
         assert await statuses(user, "ab") == {200}
 
     run(scenario)
+
+
+def test_a_token_in_use_ends_even_if_its_revocation_is_archived_before_its_next_request():
+    async def scenario():
+        operator = await start(echo, "abc")
+        user = await holder(operator)
+        assert await statuses(user, "abc") == {200}
+        await operator.ask(REVOKE, {})
+        for number in range(30):
+            await operator.send("hi", conversation=number)
+        resident = [engine.ledger.state.cells for engine in operator.lab.live()]
+        await operator.lab.sure(lambda: not any("token-revocations" in key for cells in resident for key in cells))
+        assert await statuses(user, "abc") == {401}
+
+    run(scenario)

@@ -7,8 +7,8 @@ of both sides of a partition count. The field is outside the conversation's scop
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from functools import partial
+from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache, partial
 
 from actonce.core.auth.conversation_tokens import Grant
 from actonce.core.cells import slot_of
@@ -41,6 +41,9 @@ class Revocations:
         self._memory = memory
         self._confirmations = confirmations
         self._watchers: dict[str, list[Callable[[], None]]] = {}
+        self._unarchived: set[str] = set()
+        """The keys that had no revocation when the archive's latest change had the number `_unarchived_at`."""
+        self._unarchived_at = 0
 
     # Reading
 
@@ -54,12 +57,24 @@ class Revocations:
         slots = self._ledger.slots
         if slots.foreign and slot_of(grant.conversation) in slots.foreign:
             return False  # its own cell decides
-        for cell in self._memory.store.cell(_key(grant.conversation)).live:
+        for cell in self._revocations(_key(grant.conversation)):
             if _has_seen(grant, [(cell.author, cell.stamp)]):
                 continue
             if not (is_reading and _has_seen(grant, cell.seen) and self._is_answering(cell)):
                 return True
         return False
+
+    def _revocations(self, key: str) -> Sequence[Cell]:
+        """A stream asks for each piece, so the archive is read again only after it has changed."""
+        if self._unarchived_at != self._ledger.archive.head.number:
+            self._unarchived_at = self._ledger.archive.head.number
+            self._unarchived.clear()
+        if key in self._unarchived and key not in self._ledger.state.cells:
+            return ()
+        found = self._memory.store.cell(key).live
+        if not found:
+            self._unarchived.add(key)
+        return found
 
     def _is_answering(self, revocation: Cell) -> bool:
         task = unpack_value(revocation.value)
@@ -113,6 +128,7 @@ class Revocations:
         return self._memory.write([put], "")
 
 
+@lru_cache(maxsize=4_096)
 def _key(conversation: str) -> str:
     return place("m", REVOCATIONS, digest(conversation))
 
