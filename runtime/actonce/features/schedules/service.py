@@ -156,7 +156,7 @@ class Schedules:
         if not by:
             self._admission.check(source=False)
         limit = self._settings.conversation_schedules_max
-        if conversation and sum(1 for _ in self.store.of_conversation(conversation)) >= limit:
+        if conversation and self.store.has_at_least(conversation, limit):
             raise ScheduleInvalid(
                 f"this conversation has reached its limit of {limit} schedules: delete one, or replace one by using "
                 "its name (Settings.conversation_schedules_max)"

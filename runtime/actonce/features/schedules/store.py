@@ -131,6 +131,12 @@ class ScheduleStore:
             if stored is not None and stored.head.generation == generation:
                 yield stored
 
+    def has_at_least(self, conversation: str, count: int) -> bool:
+        """Whether a conversation has so many schedules. Each has a definition, and those are cheaper to count."""
+        if sum(1 for _ in self._cells.scan("m", _definitions(conversation))) < count:
+            return False
+        return sum(1 for _ in self.of_conversation(conversation)) >= count
+
     def kinds(self) -> list[str]:
         """Those that may have rows in the index."""
         return [name.removeprefix(DUE) for name, _ in self._cells.names(DUE)]
