@@ -36,7 +36,7 @@ from actonce.engine.status import (
     timeline,
     versions,
 )
-from actonce.engine.status.chats import ChatTurn, current_turn, find_reminder, find_turn, list_turns
+from actonce.engine.status.chats import ChatTurn, current_turn, find_reminder, find_turn, has_answered, list_turns
 from actonce.engine.status.paging import Page
 from actonce.engine.status.results import (
     ArchiveStatus,
@@ -535,6 +535,10 @@ class Queries:
     def chat_turn(self, task: str) -> ChatTurn | None:
         """None if the task is unknown here, or no turn of a chat."""
         return find_turn(self._engine, task)
+
+    def has_answered(self, conversation: str, task: str) -> bool:
+        """Whether a turn of this chat has itself run, and has succeeded."""
+        return has_answered(self._engine, conversation, task)
 
     def chat_reminder(self, task: str) -> ChatTurn | None:
         """None unless the task is a reminder in the transcript of a chat."""

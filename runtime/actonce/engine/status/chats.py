@@ -11,7 +11,7 @@ from actonce.engine.engine import Engine
 from actonce.engine.status.paging import Match, Page, Source, read_page, resident_among
 from actonce.engine.status.selection import Cursor, Selection
 from actonce.engine.status.steps import Steps
-from actonce.features.chats.questions import Question, Reply, notes_in, question_key, read_notes, wait_subject
+from actonce.features.chats.questions import Question, Reply, notes_in, question_key, wait_subject
 from actonce.features.conversations.messages import MESSAGE
 from actonce.features.conversations.taking import taker_of
 from actonce.features.replay.recorded import is_approval, moment_of
@@ -60,10 +60,6 @@ class ChatTurn:
     follows: int
     """The number of questions which that turn had asked before this message."""
     pending: list[Question]
-    asked: list[Question]
-    replies: dict[str, Reply]
-    """By the key of the message."""
-    signal_keys: set[str]
     said: bytes | None = None
     """What a reminder has returned. It may still have to commit its writes, and then lacks `done`."""
     is_foreign: bool = False
@@ -76,11 +72,28 @@ class ChatTurn:
     signals: Sequence[Signal] = field(default=(), repr=False)
 
     @cached_property
+    def asked(self) -> list[Question]:
+        """All its questions, oldest first."""
+        return [question for _, question in notes_in(self.steps, Question)]
+
+    @cached_property
+    def replies(self) -> dict[str, Reply]:
+        """The typed replies to its approvals, by the key of the message."""
+        return dict(notes_in(self.steps, Reply))
+
+    @property
+    def signal_keys(self) -> set[str]:
+        """The keys that the senders of its signals have given."""
+        return {signal.id[1:] for signal in self.signals if signal.keyed}
+
+    @cached_property
     def decisions(self) -> dict[str, bool]:
         """Whether each answered approval was granted, by its key.
 
         A program answers without that key. Of two answers that cross, the one that the wait has taken counts.
         """
+        if not self.signals:
+            return {}
         results = {step.result for step in self.steps}
         taken = [signal for signal in self.signals if pack_value([signal.key]) in results]
         keys = {question.key for question in self.asked}
@@ -110,6 +123,18 @@ def find_turn(engine: Engine, task: str) -> ChatTurn | None:
     if state.task is None or state.turn is None or state.task.kind not in engine.agent.chats:
         return None
     return _turn(engine, engine.ledger.view_of(task), task)
+
+
+def has_answered(engine: Engine, conversation: str, task: str) -> bool:
+    """Whether a turn of this chat has itself run, and has succeeded. It costs less than `find_turn`.
+
+    Raises:
+        ArchiveDamaged: its row is damaged.
+    """
+    state = engine.ledger.task_if_intact(task)
+    if state.turn is None or state.conversation != conversation or state.task is None or _is_foreign(state):
+        return False
+    return state.claim is not None and state.cancel is None and _state(state) == "done"
 
 
 def find_reminder(engine: Engine, task: str) -> ChatTurn | None:
@@ -193,8 +218,9 @@ def _has_text(stored: bytes | None) -> bool:
 def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
     state = view.tasks[task]
     assert state.task is not None
-    asked = read_notes(view, task, Question)
-    pending = list(_questions(task, _open_waits(engine, view, state), dict(asked)))
+    steps = view.steps_of(task)
+    waits = _open_waits(engine, view, state)
+    pending = list(_questions(task, waits, dict(notes_in(steps, Question)))) if waits else []
     said = _said(view, state)
     if said is not None and _is_foreign(state):
         pending = []
@@ -214,14 +240,11 @@ def _turn(engine: Engine, view: State, task: str) -> ChatTurn:
         merged_into=host,
         follows=max((question.number for question in earlier), default=0),
         pending=pending,
-        asked=[question for _, question in asked],
-        replies=dict(read_notes(view, task, Reply)),
-        signal_keys={signal.id[1:] for signal in view.signals_of(task) if signal.keyed},
         said=said,
         is_foreign=_is_foreign(state),
         outage=_outage(engine, task, state) if said is None else "",
         failed_attempts=state.attempt,
-        steps=view.steps_of(task),
+        steps=steps,
         signals=view.signals_of(task),
     )
 

@@ -10,7 +10,7 @@ from typing import TypeVar
 import msgspec
 
 from actonce.features.chats.events import well_formed
-from actonce_crdt import Note, State, Step, pack_value, read_note, unpack_value
+from actonce_crdt import Note, State, Step, note_fields, pack_value, read_note, unpack_value
 
 DEFAULT_QUESTION = "Do you approve?"
 FIELD_CHARS_MAX = 8_000
@@ -65,6 +65,8 @@ class Reason(msgspec.Struct, frozen=True, kw_only=True):
 
 _Noted = TypeVar("_Noted", Question, Reply, Sent, Reason)
 NOTES = {Question: Note.ASKED, Reply: Note.REPLIED, Sent: Note.SENT, Reason: Note.REASON}
+_ENDINGS = {kind: note_fields(note, "", "")[0] for kind, note in NOTES.items()}
+"""How the name of each kind's step ends."""
 
 
 def bounded(text: str, chars_max: int = FIELD_CHARS_MAX) -> str:
@@ -99,7 +101,9 @@ def read_notes(view: State, task: str, kind: type[_Noted]) -> list[tuple[str, _N
 
 def notes_in(recorded: Iterable[Step], kind: type[_Noted]) -> list[tuple[str, _Noted]]:
     """The same among these step entries."""
-    steps = [step for step in recorded if read_note(step)[0] is NOTES[kind]]
+    steps = [step for step in recorded if step.name.endswith(_ENDINGS[kind])]
+    if not steps:
+        return []
     steps.sort(key=lambda step: step.stamp)
     return [(read_note(step)[1], msgspec.convert(unpack_value(step.result), kind)) for step in steps]
 

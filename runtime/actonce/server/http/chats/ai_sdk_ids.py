@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
+from itertools import chain, repeat
 
 from actonce.core.errors import ActonceError
 from actonce.engine.status.chats import ChatTurn
@@ -14,6 +15,8 @@ from actonce.features.chats.questions import Sent, bounded, notes_in
 from actonce.server.http.chats.conversation import Conversation
 
 ID_CHARS_MAX = 1_000
+TURNS_AT_FIRST = 2
+"""Most readers want only the new turn and the one before it."""
 TURNS_AT_ONCE = 20
 _RERUN = re.compile(r"(.+/[0-9a-f]{24})-\d+")
 """The task of a message that has run before: see `Conversation.turns_of_message`."""
@@ -44,8 +47,8 @@ def place_before(chat: Conversation, turn: ChatTurn) -> Cursor:
 
 async def shown_turns(chat: Conversation, cursor: Cursor | None = None) -> AsyncGenerator[ChatTurn, None]:
     """Newest first, without those that an edit or a regeneration has removed from the page."""
-    while True:
-        page = await paced(chat.call.queries.chat_turns(chat.id, limit=TURNS_AT_ONCE, cursor=cursor, with_foreign=True))
+    for limit in chain([TURNS_AT_FIRST], repeat(TURNS_AT_ONCE)):
+        page = await paced(chat.call.queries.chat_turns(chat.id, limit=limit, cursor=cursor, with_foreign=True))
         for turn in page.rows:
             if cursor is None or place(turn) < cursor:
                 cursor = place_before(chat, turn)

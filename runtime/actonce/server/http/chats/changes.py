@@ -60,14 +60,20 @@ async def read_version(chat: Conversation) -> Version:
     rest = [turn for turn in latest if border is not None and (turn.stamp, turn.task) >= border]
     settled = next((Cursor(turn.stamp, turn.task) for turn in latest[len(rest) :]), None)
     of_next = message_digest(rest[-1]) if rest else ""
-    return Version(settled, await settled_digest(chat, settled), of_next, _digest([*rest, *unfinished]))
+    ended = latest[len(rest) :][:WATCHED_TURNS]
+    has_all = len(ended) == WATCHED_TURNS or len(latest) <= WATCHED_TURNS
+    of_settled = _ended_digest(chat, ended) if ended and has_all else await settled_digest(chat, settled)
+    return Version(settled, of_settled, of_next, _digest([*rest, *unfinished]))
 
 
 async def settled_digest(chat: Conversation, settled: Cursor | None) -> str:
     """Another one tells of a retry, an erasure, or a turn that has come late from the other side of a partition."""
     if settled is None:
         return ""
-    turns = await _turns(chat, Cursor(settled.stamp, settled.task + "\0"), WATCHED_TURNS)
+    return _ended_digest(chat, await _turns(chat, Cursor(settled.stamp, settled.task + "\0"), WATCHED_TURNS))
+
+
+def _ended_digest(chat: Conversation, turns: list[ChatTurn]) -> str:
     if len(turns) == WATCHED_TURNS:
         failed = (chat.find_turn(one.task) for one in chat.call.queries.chat_failures(chat.id))
         turns += [turn for turn in failed if turn is not None and turn.stamp < turns[-1].stamp]

@@ -101,7 +101,10 @@ async def _unseen_reminders(chat: Conversation, said: Utterance) -> str:
     """What reminders have said since the previous message. These clients hear nothing between two requests."""
     if said.is_anonymous:
         return ""
-    latest = (await paced(chat.call.queries.chat_turns(chat.id, limit=REMINDERS_MAX, with_foreign=True))).rows
+    for limit in (1, REMINDERS_MAX):  # the latest turn settles nearly every request
+        latest = (await paced(chat.call.queries.chat_turns(chat.id, limit=limit, with_foreign=True))).rows
+        if not latest or latest[0].payload is not None:
+            return ""
     texts = [await chat.answer(turn) for turn in takewhile(lambda turn: turn.payload is None, latest)]
     shown = [one.text for one in takewhile(lambda one: one.role != "user", reversed(said.history))]
     return "".join(text + PARAGRAPH for text in reversed(texts) if text and text not in shown)

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 
 import anyio.lowlevel
 
+from actonce.engine.status.steps import STEPS_PER_TURN
 from actonce.server.http.call import Call
 from actonce.server.http.chats.messages import Origin
 
@@ -22,8 +23,12 @@ async def find_origins(call: Call, conversation: str, named: Mapping[int, str], 
     """
     origins: dict[str, tuple[int, Origin]] = {}
     last_answers = {task: index for index, task in sorted(named.items())}
-    for task, index in sorted(last_answers.items(), key=lambda item: item[1]):
-        await anyio.lowlevel.checkpoint()
+    for number, (task, index) in enumerate(sorted(last_answers.items(), key=lambda item: item[1]), 1):
+        if number % STEPS_PER_TURN == 0:
+            await anyio.lowlevel.checkpoint()
+        if task != stops and call.queries.has_answered(conversation, task):
+            origins[task] = index, Origin(task)
+            continue
         turn = call.queries.chat_turn(task)
         if turn is not None and turn.merged_into is not None:
             turn = call.queries.chat_turn(turn.merged_into)
