@@ -113,7 +113,14 @@ def cluster(options: Options) -> list[str]:
     """Agent turns over HTTP, on guarded replicas and on Restate's cluster."""
     where = conditions(options.runs)
     systems = options.choose(clusters.SYSTEMS)
-    lines = compare.compare(systems, runs=options.runs, turns=compare.TURNS, say=options.say, deploy=clusters.deployed)
+    lines = compare.compare(
+        systems,
+        runs=options.runs,
+        turns=compare.TURNS,
+        say=options.say,
+        deploy=clusters.deployed,
+        pair=("actonce", "restate"),
+    )
     return [_repeat("python -m benchmarks --only cluster", where), "", *lines]
 
 

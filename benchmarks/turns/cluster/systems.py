@@ -18,7 +18,7 @@ from typing import Any
 from actonce.lab.bench.pool import WorkerFailed
 from actonce.lab.bench.turns.deployment import Deployment
 from actonce.lab.bench.turns.worker import KIND
-from actonce.lab.bench.turns.workload import Payload, Start, drive, own_usage
+from actonce.lab.bench.turns.workload import POSTS, Payload, Start, drive, own_usage
 from actonce.lab.processes import Child, free_port
 from actonce.lab.wire import Unreached, Wire
 from benchmarks.rivals.servers import cpu_s
@@ -27,8 +27,9 @@ from benchmarks.turns.cluster.workload import PLAIN, count_repeated_steps, expec
 from benchmarks.turns.servers import Restate
 from benchmarks.turns.systems import WORKERS, System, proportional_bytes, worker_environment
 
-TURN_LIMIT_S = 120.0
+TURN_LIMIT_S = 300.0
 RETRY_PAUSE_S = 0.1
+QUIET_S = 6.0
 PARTITIONS, COPIES = 24, 2
 """Restate's default number of partitions, and the replication that its manual gives for three nodes."""
 
@@ -162,6 +163,23 @@ class RestateCluster(Cluster):
         for number in range(WORKERS):
             self.declare_worker(number, server=self._servers[0].url)
         await super().launch()
+        if len(self._servers) > 1:
+            await self._settle()
+
+    async def _settle(self) -> None:
+        """Wait until the new cluster has moved each log to its partition's leader, which it does after a while."""
+
+        def count_moves() -> int:
+            return sum(node.output().count("[Auto ") for node in self.nodes)
+
+        await self.drive(turns=4 * PARTITIONS, in_flight=PARTITIONS, prefix="s")
+        (self.folder / POSTS).write_text("")  # a run counts only its own posts
+        async with asyncio.timeout(TURN_LIMIT_S):
+            while True:
+                moves = count_moves()
+                await asyncio.sleep(QUIET_S)
+                if count_moves() == moves:
+                    return
 
     def _settings(self, node: int) -> dict[str, object]:
         return {
