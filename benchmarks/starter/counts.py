@@ -51,6 +51,8 @@ from benchmarks.tables import table
 from benchmarks.turns.counts import count_requests
 
 PEOPLE, TURNS = 10, 10
+TURNS_MAX = 50
+"""A chat may have that many reminders."""
 NAMES = ("a", "b", "c")
 SECRET = b"a secret of the mesh"
 MODEL_URL = "http://127.0.0.1/v1"
@@ -275,7 +277,7 @@ def _shown(value: float) -> str:
 
 @click.command()
 @click.option("--people", type=click.IntRange(1), default=PEOPLE, show_default=True)
-@click.option("--turns", type=click.IntRange(1), default=TURNS, show_default=True, help="Of each person.")
+@click.option("--turns", type=click.IntRange(1, TURNS_MAX), default=TURNS, show_default=True, help="Of each person.")
 @click.option("--only", type=click.Choice(list(VARIANTS)), multiple=True, help="Run this variant. May be repeated.")
 @click.option("--profile", "rows", type=click.IntRange(1), help="Also list so many modules and functions.")
 def main(people: int, turns: int, only: tuple[str, ...], rows: int | None) -> None:

@@ -103,7 +103,9 @@ class Page:
 
         async def load_when_idle() -> None:
             loaded = ""
-            while await has_news.wait() and await self._is_idle.wait():
+            while True:
+                await has_news.wait()
+                await self._is_idle.wait()
                 has_news.clear()
                 if heard != loaded:
                     target = f"/ai-sdk/reply/{self._chat}/messages?delays=true{loaded and '&since='}{loaded}"
