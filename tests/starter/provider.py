@@ -39,6 +39,8 @@ class Provider(ThreadingHTTPServer):
         self.server_bind()
         self.url = f"http://127.0.0.1:{self.server_port}/v1"
         self.requests = []
+        self.addressed = set()
+        """The paths of the requests, with their authorization."""
         self.replies = []
         self.script = lambda messages: text("Done.")
 
@@ -63,6 +65,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.server.requests.append(request)
+        self.server.addressed.add((self.path, self.headers["Authorization"]))
         reply = self.server.replies.pop(0) if self.server.replies else self.server.script(request["messages"])
         if isinstance(reply, Refusal):
             self._begin(reply.status, {"Content-Type": "application/json", **reply.headers})

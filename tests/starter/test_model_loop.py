@@ -35,6 +35,14 @@ def limit_to(chars, refusal=TOO_LONG["OpenAI"]):
     return lambda messages: refusal if len(json.dumps(messages)) > chars else text("Done.")
 
 
+def test_a_request_carries_the_api_key_and_asks_for_a_stream(chat, provider, monkeypatch):
+    monkeypatch.setenv("OPENAI_API_KEY", "the-key")
+    monkeypatch.setenv("OPENAI_ADMIN_KEY", "another-key")
+    assert chat.say("Hello") == "Done."
+    assert provider.addressed == {("/v1/chat/completions", "Bearer the-key")}
+    assert provider.requests[0].keys() == {"model", "messages", "stream", "tools"}
+
+
 @pytest.mark.parametrize("field", ["reasoning_content", "reasoning"])
 def test_reasoning_is_shown_and_goes_back_in_this_turn_and_the_next(chat, provider, field):
     calling = call("remind", {field: "minder."}, **REMINDER)
