@@ -54,6 +54,7 @@ class Mailbox:
         self._woken = False
         self._is_polling = False
         self._has_batched = False
+        self._batched_at = -math.inf
 
     def put(self, call: Callable[[], None]) -> None:
         """Run `call` on the loop soon. Any thread. After the loop was closed: nothing."""
@@ -69,6 +70,10 @@ class Mailbox:
 
     def put_batched(self, call: Callable[[], None]) -> None:
         """Run `call` within `BATCH_S`. While such calls keep coming, the loop polls for them and is not woken."""
+        before, self._batched_at = self._batched_at, time.monotonic()
+        if not self._is_polling and self._batched_at - before > BATCH_S:
+            self.put(call)  # a poll would find nothing, and be a second wake-up
+            return
         self._calls.append(call)
         self._has_batched = True
         if not self._is_polling:

@@ -6,6 +6,7 @@ import weakref
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
@@ -273,3 +274,17 @@ async def test_batched_calls_keep_their_order_and_arrive_after_any_pause() -> No
         loop.call_later(pause * BATCH_S / 10, send, puts)
         async with asyncio.timeout(WAIT_S):
             assert [await arrived.get() for _ in puts] == list(range(len(puts)))
+
+
+@pytest.mark.parametrize(("gap_s", "polls"), [(2 * BATCH_S, False), (BATCH_S / 2, True)])
+async def test_a_mailbox_polls_only_for_batched_calls_that_come_often(monkeypatch, gap_s, polls) -> None:
+    loop = Mock(wraps=asyncio.get_running_loop())
+    clock = Mock()
+    monkeypatch.setattr("actonce.server.thread_runner.time", clock)
+    mailbox = Mailbox(loop)
+    for number in range(3):
+        clock.monotonic.return_value = number * gap_s
+        arrived = asyncio.Event()
+        mailbox.put_batched(arrived.set)
+        await asyncio.wait_for(arrived.wait(), WAIT_S)
+    assert loop.call_later.called is polls
