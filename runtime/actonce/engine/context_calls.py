@@ -247,9 +247,9 @@ class Calls:
     def emit(self, event: object) -> None:
         if not has_timed_out():
             step = inside.get() or ""
-            self._emitter.emit(event, step)
+            data = self._emitter.emit(event, step)
             asking = self._asking
-            read = read_approval(event) if asking is None else asking.emitted(event, step)
+            read = read_approval(event) if asking is None else asking.emitted(event, data, step)
             if read is not None and read["type"] == "approval":
                 shown = [read.get(field, "") for field in ("question", "name", "arguments")]
                 self.steps.replay.questions.announced(read["signal"], shown)

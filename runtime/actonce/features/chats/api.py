@@ -17,7 +17,6 @@ from actonce.features.replay.history import History
 from actonce.features.replay.operations import Divergence
 from actonce.features.replay.questions import Questions
 from actonce.features.replay.recorded import is_approval
-from actonce.features.streams.api import pack_event
 from actonce.features.waits.api import WaitSpec
 from actonce.features.waits.service import OpenWait
 from actonce.features.waits.signals import SIGNAL
@@ -68,10 +67,10 @@ class Asking:
         self.numbers: dict[str, int] = {}
         """Of the latest question for each signal."""
 
-    def emitted(self, emitted: object, step: str) -> ChatEvent | None:
+    def emitted(self, emitted: object, packed: bytes, step: str) -> ChatEvent | None:
         """Read an event as the readers of the stream will, and return that."""
         try:
-            event = read_event(self._chat, emitted if type(emitted) is str else unpack_value(pack_event(emitted)))
+            event = read_event(self._chat, emitted if type(emitted) is str else unpack_value(packed))
         except PayloadInvalid:
             return None  # the readers report it
         if event is not None:

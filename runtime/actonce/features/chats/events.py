@@ -26,6 +26,8 @@ def read_event(chat: ChatSpec, emitted: object) -> ChatEvent | None:
     Raises:
         PayloadInvalid: the chat's `event` function raised.
     """
+    if isinstance(emitted, str) and chat.event is None:  # most events, for which the patterns below are slow
+        return {"type": "delta", "text": emitted}
     match emitted:
         case {"type": "wait", "number": int(number), "delta": ""}:
             return wait_marker(number)

@@ -57,8 +57,9 @@ class Emitter:
         self._pending: EventQueue | None = None
         self._has_emitted = False
 
-    def emit(self, event: object, step: str) -> None:
-        """
+    def emit(self, event: object, step: str) -> bytes:
+        """Return the event as it was packed.
+
         Raises:
             PayloadInvalid, PayloadTooLarge: the event was not emitted.
         """
@@ -71,6 +72,7 @@ class Emitter:
                 # Under the lock, so that it precedes any thread's next call to the engine.
                 hand_over(partial(self._flush, self._pending))
             self._pending.append(Emitted(data=data, step=step))
+        return data
 
     def withdraw(self, step: str) -> None:
         """Take back what a step has emitted so far."""
