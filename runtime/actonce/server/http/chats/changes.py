@@ -6,6 +6,7 @@ A replica remembers nothing of a page, and equal turns give equal versions on ev
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Iterable
+from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
 import anyio
@@ -21,6 +22,7 @@ from actonce.features.chats.service import conversation_topic
 from actonce.server.http.chats.conversation import Conversation
 from actonce.server.http.chats.following import KEEP_ALIVE, data_line
 from actonce.server.http.responses import Refused
+from actonce.server.http.waking import Wakeup
 
 WATCHED_TURNS = 10
 """A version covers this many turns that had ended, as many after them, and the earlier ones that may be retried."""
@@ -105,29 +107,31 @@ def _outline(turn: ChatTurn) -> object:
 async def versions(chat: Conversation) -> AsyncGenerator[bytes, None]:
     """The chat's version, and then each new one."""
     sent = None
-    changed = anyio.Event()
+    is_stale = False
+    wakeup = Wakeup()
 
-    def wake() -> None:
-        changed.set()
+    def changed() -> None:
+        nonlocal is_stale
+        is_stale = True
+        wakeup.wake()
 
-    unwatch = chat.call.commands.watch_turn(conversation_topic(chat.id), wake)
-    keep_alive_at = anyio.current_time()
-    try:
+    with ExitStack() as watches, suppress(ActonceError, Refused):  # the reader connects again, and loses nothing
+        watches.callback(wakeup.close)
+        watches.callback(chat.call.commands.watch_turn(conversation_topic(chat.id), changed))
+        watches.callback(chat.call.commands.watch_cut_off(chat.guard, wakeup.wake))
+        keep_alive_at = wakeup.now()
         while True:
-            changed = anyio.Event()
+            is_stale = False
             if (version := await read_version(chat)) != sent:
                 sent = version
                 yield data_line({"version": version.encode()})
             while True:
-                if anyio.current_time() >= keep_alive_at:
+                if wakeup.now() >= keep_alive_at:
                     yield KEEP_ALIVE
-                    keep_alive_at = anyio.current_time() + KEEP_ALIVE_S
-                if changed.is_set():
+                    keep_alive_at = wakeup.now() + KEEP_ALIVE_S
+                if is_stale:
                     break
-                with chat.call.until_cut_off(chat.guard), anyio.CancelScope(deadline=keep_alive_at):
-                    await changed.wait()
+                await wakeup.wait(keep_alive_at)
+                if chat.call.queries.is_cut_off(chat.guard):
+                    return
             await anyio.sleep(PAUSE_S)
-    except (ActonceError, Refused):
-        return  # the reader connects again, and loses nothing
-    finally:
-        unwatch()
