@@ -22,7 +22,7 @@ from pathlib import Path
 import click
 import h11
 
-from actonce.lab.bench.chats.crowd import FINISH_LIMIT_S, PAUSE_S
+from actonce.lab.bench.chats.crowd import FINISH_LIMIT_S, PAUSE_S, RETRY_PAUSE_S
 from actonce.lab.bench.chats.run import DURATION_S, allow_connections
 from actonce.lab.bench.figures import rank
 from actonce.lab.bench.speed import spreads
@@ -47,6 +47,7 @@ HEADS = (
     "replicas' CPU a turn, ms",
     "CPU of the people and the model, ms",
     "turns",
+    "failed runs",
 )
 
 
@@ -59,26 +60,27 @@ class Browser:
         self.headers = [("Host", address), ("Content-Type", "application/json")]
 
     async def request(self, method: str, target: str, body: object) -> AsyncGenerator[bytes, None]:
-        """A `Request`."""
-        reader, writer = await self._connection()
-        http = h11.Connection(h11.CLIENT)
+        """A `Request`. Like the browser module, it asks again while the replica is overloaded."""
         content = b"" if body is None else json.dumps(body).encode()
         head = h11.Request(method=method, target=target, headers=[*self.headers, ("Content-Length", str(len(content)))])
-        writer.write(b"".join(http.send(one) or b"" for one in (head, h11.Data(content), h11.EndOfMessage())))
-        try:
-            while http.their_state in (h11.SEND_RESPONSE, h11.SEND_BODY):
-                match event := http.next_event():
-                    case h11.NEED_DATA:
-                        http.receive_data(await reader.read(READ_BYTES))
-                    case h11.Response():
-                        expect(f"the status of {method} {target}", event.status_code, 200)
-                    case h11.Data():
+        while True:
+            reader, writer = await self._connection()
+            http = h11.Connection(h11.CLIENT)
+            writer.write(b"".join(http.send(one) or b"" for one in (head, h11.Data(content), h11.EndOfMessage())))
+            try:
+                status = await _read_status(http, reader)
+                if status not in (None, 429, 503):
+                    expect(f"the status of {method} {target}", status, 200)
+                    while isinstance(event := await _read_event(http, reader), h11.Data):
                         yield bytes(event.data)
-        finally:
-            if http.their_state is h11.DONE:
-                self._idle.append((reader, writer))
-            else:
-                writer.close()
+                    return
+            finally:
+                if http.their_state is h11.DONE:
+                    self._idle.append((reader, writer))
+                else:
+                    writer.close()
+            if status is not None:
+                await asyncio.sleep(RETRY_PAUSE_S)
 
     async def _connection(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         while self._idle:
@@ -92,6 +94,20 @@ class Browser:
     def close(self) -> None:
         for _, writer in self._idle:
             writer.close()
+
+
+async def _read_event(http: h11.Connection, reader: asyncio.StreamReader) -> object:
+    while (event := http.next_event()) is h11.NEED_DATA:
+        http.receive_data(await reader.read(READ_BYTES))
+    return event
+
+
+async def _read_status(http: h11.Connection, reader: asyncio.StreamReader) -> int | None:
+    """Return None if the replica has just closed the connection, as it does with an idle one."""
+    with suppress(ConnectionError, h11.RemoteProtocolError):
+        if isinstance(event := await _read_event(http, reader), h11.Response):
+            return event.status_code
+    return None
 
 
 async def serve_model(model: Model, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -184,16 +200,37 @@ def measured(
     rows = []
     for count in people:
         for tabs in ("hidden", "visible"):
-            results = []
+            results: list[dict[str, float]] = []
+            failures: list[str] = []
             for run in range(runs):
                 say(f"generated app, run {run + 1}: {count:,} people, {tabs} tabs")
-                with tempfile.TemporaryDirectory(prefix="starter-") as folder:
-                    results.append(asyncio.run(measure(Path(folder), count, duration_s, watched=tabs == "visible")))
-            found = spreads(results)
-            delays = spread(found, "added_p50_s", 3), spread(found, "added_p99_s", 3)
-            cpu = spread(found, "cpu_ms", 1), f"{found['own_cpu_ms']:.1f}"
-            rows.append((f"{count:,}", tabs, *delays, *cpu, f"{found['turns']:,.0f}"))
+                try:
+                    with tempfile.TemporaryDirectory(prefix="starter-") as folder:
+                        results.append(asyncio.run(measure(Path(folder), count, duration_s, watched=tabs == "visible")))
+                except* (click.ClickException, OSError, h11.ProtocolError) as errors:
+                    failures.append(_reason(errors))
+                    say(failures[-1])
+            rows.append((f"{count:,}", tabs, *_cells(results), "; ".join(failures) or "0"))
     return table(HEADS, rows)
+
+
+def _reason(error: BaseException) -> str:
+    if isinstance(error, BaseExceptionGroup):
+        return _reason(error.exceptions[0])
+    return f"answers took over {FINISH_LIMIT_S:g} s" if isinstance(error, TimeoutError) else str(error)[:200]
+
+
+def _cells(results: list[dict[str, float]]) -> list[str]:
+    if not results:
+        return ["-"] * 5
+    found = spreads(results)
+    return [
+        spread(found, "added_p50_s", 3),
+        spread(found, "added_p99_s", 3),
+        spread(found, "cpu_ms", 1),
+        f"{found['own_cpu_ms']:.1f}",
+        f"{found['turns']:,.0f}",
+    ]
 
 
 @click.command()

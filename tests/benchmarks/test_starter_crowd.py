@@ -5,7 +5,7 @@ import json
 
 import click
 import pytest
-from benchmarks.starter.crowd import measure
+from benchmarks.starter import crowd
 from benchmarks.starter.workload import Model, question
 from tests.marks import require
 
@@ -15,10 +15,21 @@ from actonce.lab.sim.cluster import simulate
 @pytest.mark.slow
 def test_people_with_visible_tabs_get_their_answers_from_real_replicas(tmp_path):
     require("openai")
-    found = asyncio.run(measure(tmp_path, people=3, duration_s=0, watched=True))
+    found = asyncio.run(crowd.measure(tmp_path, people=3, duration_s=0, watched=True))
     assert found["turns"] == 3
     assert 0 < found["added_p50_s"] <= found["added_p99_s"]
     assert found["cpu_ms"] > 0
+
+
+def test_a_run_that_fails_its_checks_gives_no_figures_and_says_why(monkeypatch):
+    async def measure(*arguments, watched):
+        raise ExceptionGroup("people", [click.ClickException("a wrong answer")]) if watched else TimeoutError
+
+    monkeypatch.setattr(crowd, "measure", measure)
+    assert crowd.measured([5], runs=1, say=print)[2:] == [
+        "| 5 | hidden | - | - | - | - | - | answers took over 45 s |",
+        "| 5 | visible | - | - | - | - | - | a wrong answer |",
+    ]
 
 
 def model_after(*histories):
