@@ -12,6 +12,8 @@ BUDGETS = {
     "generated app: calls in Actonce": 42_000,
     "generated app: bytes of journal rows": 17_000,
     "generated app: bytes of messages": 15_500,
+    # What each further piece of its answer adds, at 50 pieces a second, with the libraries that Actonce calls.
+    "streamed piece: calls": 145,
     # The cost at ten times the size, over that at the size. Linear growth gives 10, and quadratic growth up to 100.
     "client history: stored bytes": 12,
     "client history: gossiped bytes": 12,

@@ -25,6 +25,18 @@ def test_a_turn_of_the_generated_app_stays_within_its_budgets():
     check_turn()
 
 
+def test_a_streamed_piece_stays_within_its_budget():
+    require("openai")
+    from benchmarks.starter.counts import Variant, count
+
+    def calls(pieces):
+        found = count(Variant(pieces), people=3, turns=1).figures
+        return found["calls in Actonce"] + found["calls in libraries for Actonce"]
+
+    hint = "`python -m benchmarks.starter.counts --only guarded-300 --turns 1 --profile 100` lists the calls."
+    check({"streamed piece: calls": (calls(300) - calls(20)) / 280}, hint)
+
+
 def twice(method):
     def planted(*arguments):
         method(*arguments)
