@@ -24,6 +24,9 @@ was not skipped: those are a lower part of their order, so leaving them out keep
 grants, since whoever was granted something may still act under it.
 """
 
+from collections.abc import Callable
+from operator import attrgetter
+
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -47,6 +50,9 @@ from .erasure.entries import Origin
 from .lattice import each_greatest, greatest, least
 from .rank import order
 from .waits.entries import Waiting
+
+voter_of: Callable[[Grant], tuple[str, str]] = attrgetter("author", "journal")
+"""`Grant.voter`, for loops."""
 
 
 class TaskState(Struct, frozen=True, gc=False):
@@ -81,7 +87,7 @@ class TaskState(Struct, frozen=True, gc=False):
     def standing(self) -> Claim | None:
         """The current claim, or None if there is none or the task was reopened or suspended since."""
         void = self.claim is None or (self.reopen is not None and self.claim.epoch <= self.reopen.epoch)
-        return None if void or self.suspended is not None else self.claim
+        return None if void or (self.waiting is not None and self.suspended is not None) else self.claim
 
     @property
     def current_wait(self) -> Waiting | None:
@@ -143,7 +149,7 @@ def join(a: TaskState, b: TaskState) -> TaskState:
         greatest(a.passed, b.passed, _passed_order),
         cancel,
         reopen,
-        each_greatest(a.grants, b.grants, lambda grant: grant.voter, _grant_order),
+        each_greatest(a.grants, b.grants, voter_of, _grant_order),
         each_greatest(a.releases, b.releases, _author, _release_order),
         waiting=greatest(a.waiting, b.waiting, _waiting_order),
         turn=least(a.turn, b.turn, _turn_order),
@@ -170,7 +176,9 @@ def absorb(state: TaskState, record: TaskRecord) -> TaskState:
             waiting = greatest(state.waiting, record, _waiting_order)
             return state if waiting is state.waiting else replace(state, waiting=waiting)
         case Grant():
-            grants = each_greatest(state.grants, (record,), lambda grant: grant.voter, _grant_order)
+            if voter_of(record) not in map(voter_of, state.grants):
+                return replace(state, grants=tuple(sorted((*state.grants, record), key=voter_of)))
+            grants = each_greatest(state.grants, (record,), voter_of, _grant_order)
             return state if grants == state.grants else replace(state, grants=grants)
         case _:
             return join(state, lift(record))

@@ -26,5 +26,6 @@ MESSAGES = (
     blob_messages.BlobAbsent(DIGEST, 0),
     blob_messages.BlobSuspect(DIGEST),
     *recorded.COPY_MESSAGES,
+    *recorded.KEEP_MESSAGES,
 )
 ENTRIES = (*(record for record, _ in EXAMPLES), *recorded.ENTRIES)

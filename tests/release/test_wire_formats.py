@@ -60,6 +60,7 @@ STREAM_MESSAGES = (
     stream_messages.StreamBundle((stream_messages.StreamFlush(1, True),)),
 )
 COPY_MESSAGES = (CopyState(1, 2, 3, True, False), CopyAsk(DIGEST), CopyKept())
+KEEP_MESSAGES = (messages.GuardedAppend(b"append", True), messages.AskKept())
 ENTRIES = (
     actonce_crdt.MeshVersion("version", 1, "a", 2),
     actonce_crdt.Upgrade("b", 1, "a", 2, 3, "agreed"),
@@ -112,6 +113,12 @@ def test_a_later_message_keeps_its_bytes_and_is_withheld_from_version_1(message)
     assert messages.encode(message) == recorded(2, name_of(message))
     assert messages.decode(recorded(2, name_of(message))) == message
     assert encode_for_version_1(message) is None
+
+
+@pytest.mark.parametrize("message", KEEP_MESSAGES, ids=name_of)
+def test_a_request_for_kept_keeps_its_bytes(message):
+    assert messages.encode(message) == recorded(5, name_of(message))
+    assert messages.decode(recorded(5, name_of(message))) == message
 
 
 def test_a_candidacy_keeps_its_bytes_and_is_withheld_from_version_1():

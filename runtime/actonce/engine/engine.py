@@ -275,7 +275,7 @@ class Engine(Parts):
         self.erasures.queue.pump()
         self.majority.tick()
         self.fenced.tick()
-        self.executor.refresh()
+        self.executor.refresh("fenced")
         self.control.pump()
         self.corrector.pump()
         self.schedule_changes.queue.pump()

@@ -84,7 +84,7 @@ async def run_handler(services: HandlerServices, run: Run) -> None:
             with anyio.move_on_after(MISSING_BLOB_WAIT_S):
                 await services.values.load(run.missing_blob.encode(), run)
             ended = READ_AGAIN
-        if _is_effect(run):
+        if _is_effect(run) and not services.gate.is_open(run):
             await services.wait(lambda reply: services.barrier.when_open(run, reply))
         how = ended  # not earlier: who is cancelled while it waits has written nothing
     finally:

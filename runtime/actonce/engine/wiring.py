@@ -82,6 +82,7 @@ from actonce.guards.autopilot import Autopilot
 from actonce.guards.electorate import Electorate
 from actonce.guards.fenced import Fenced
 from actonce.guards.guard import Available, Guards
+from actonce.guards.keepers import Keepers
 from actonce.guards.majority import Majority
 from actonce.guards.voting import Voting
 from actonce.mesh.archive_sync import ArchiveSync
@@ -230,6 +231,7 @@ class Parts:
             follows_only=self.follow,
             version=self.ledger.highest_version,
             manual_roster=self._manual_roster,
+            keeps_on_request=self._guarded,
         )
         self.membership = Membership(
             me=self.me,
@@ -355,12 +357,16 @@ class Parts:
             is_guarded=self._needs_grants,
         )
         self.available = Available(me=self.me)
+        self.keepers = Keepers(
+            now=self.world.now, ledger=self.ledger, electorate=self.electorate, again_s=self.settings.heartbeat_s
+        )
         self.majority = Majority(
             world=self.world,
             ledger=self.ledger,
             membership=self.membership,
             electorate=self.electorate,
             voting=self.voting,
+            keepers=self.keepers,
         )
         self.fenced = Fenced(
             world=self.world,
@@ -957,7 +963,7 @@ class Parts:
         self.ledger.progressed.subscribe(lambda keys: wake())
         self.ledger.integrated.subscribe(self.dissemination.push)
         self.ledger.integrated.subscribe(self._record_integrated)
-        self.ledger.persisted.subscribe(self.gossip.push)
+        self.ledger.persisted.subscribe(self._push_guarded if self._guarded else self.gossip.push)
         self.ledger.persisted.subscribe(self._push_to_followers)
         self.ledger.persisted.subscribe(lambda update: wake())
         self.ledger.version_raised.subscribe(self.versions.raised)
@@ -1003,6 +1009,9 @@ class Parts:
         # Guards
         self.available.granted.subscribe(self.claims.granted)
         self.majority.granted.subscribe(self.claims.granted)
+        self.majority.vouched.subscribe(partial(self.executor.refresh, "majority"))
+        self.barrier.needs_majority.subscribe(self.keepers.want)
+        self.keepers.asking.subscribe(self.gossip.ask_kept)
         self.fenced.granted.subscribe(self.claims.granted)
         self.fenced.lock_lost.subscribe(lambda task: self.claims.changed([task]))
 
@@ -1097,9 +1106,23 @@ class Parts:
         self.doubts.changed()
 
     def _distribute_progress(self, keys: list[str]) -> None:
+        if not self.ledger.tasks.resident.keys().isdisjoint(keys):
+            self._distribute_grants([key for key in keys if key in self.ledger.tasks.resident])
+            keys = [key for key in keys if key not in self.ledger.tasks.resident or key in self.ledger.state.steps]
         self.stream_readers.changed(keys)
         self.chats.progressed(keys)
         self.doubts.changed()
+
+    def _distribute_grants(self, tasks: list[str]) -> None:
+        """Expected grants change nobody's claim. But they rank the claimed turns of a conversation."""
+        turns = [task for task in tasks if task in self.turns.resident]
+        if any(map(self.turns.blocker, turns)):
+            self._distribute_changes(tasks)
+            return
+        self.voting.agreed(turns)
+        for task in turns:
+            self.claims.changed(self.turns.update(task, self.ledger.tasks.resident[task]))
+        self.majority.agreed(tasks)
 
     @property
     def _reports_durability(self) -> bool:
@@ -1108,9 +1131,11 @@ class Parts:
 
     def _record_integrated(self, update: bytes, clients: tuple[int, ...]) -> None:
         self.membership.integrated(clients, self.ledger.reach, self.world.now())
-        if self._reports_durability:
-            vector = {client: self.ledger.clock_of(client) for client in clients}
-            self.world.journal.append([], lambda: self.gossip.tell_kept(vector))
+        if self.gossip.request is None and self._reports_durability:
+            self.gossip.confirm(clients)
+
+    def _push_guarded(self, update: bytes) -> None:
+        self.gossip.push(update, self.keepers.choose(asks_all=self.quotas.awaits_voters))
 
     def _push_to_followers(self, update: bytes) -> None:
         self.dissemination.push(update, (self.ledger.client_id,))

@@ -68,6 +68,9 @@ class Autopilot:
         self._leaving_since = math.inf
         self._hands_over = False
         """We were the only voter when we began to leave."""
+        self._at_rest: tuple[int, Version | None] | None = None
+        """The membership's version and the roster under which exactly the voters were present. Until one of them
+        changes, there is nothing to plan."""
 
     # Questions
 
@@ -109,11 +112,15 @@ class Autopilot:
         """This replica has begun to drain."""
         version = self._electorate.version
         self._leaving_since = min(self._leaving_since, self._world.now())
+        self._at_rest = None
         self._hands_over = version is not None and version.voters == (self._electorate.me,)
 
     def tick(self) -> None:
         """Observe the members, and propose the next change if that is our job."""
         electorate = self._electorate
+        known = (self._membership.version, electorate.version)
+        if known == self._at_rest:
+            return
         if not self._is_steering:
             self._has_joined = self._has_joined or self._world.now() < self._membership.act_until()
             self._present.clear()
@@ -130,10 +137,19 @@ class Autopilot:
             is_ours = (change is not None or self._is_held_back(electorate.me)) and self._is_candidate(electorate.me)
             restores_margin = change is not None and change.voter in self._absent and not self._survives_a_loss
             self._has_joined = self._has_joined or not (is_ours or restores_margin)
+        if self._has_joined and change is None and self._are_only_voters_present:
+            self._at_rest = known
         if change is None or not is_due:
             electorate.withdraw()
         elif is_in_contact and self._proposes(change) and self._keeps_majority(change):
             electorate.steer(change.voter)
+
+    @property
+    def _are_only_voters_present(self) -> bool:
+        """Whether the members are the voters, and all are linked and stay."""
+        version = self._electorate.version
+        assert version is not None
+        return self._present.keys() == set(version.voters) and len(self._membership.in_play()) == len(version.voters)
 
     @property
     def _survives_a_loss(self) -> bool:

@@ -74,6 +74,8 @@ class Electorate:
         self._ballot: Ballot = NO_BALLOT
         self._ballot_ends = -math.inf
         self._stalled_since = math.inf
+        self._has_news = True
+        """Roster entries have come since the last tick."""
 
     # Who votes
 
@@ -99,6 +101,20 @@ class Electorate:
         """The replica of this name, if it has this journal."""
         peer = self._membership.peers.get(voter[0])
         return peer if peer is not None and peer.metadata is not None and peer.metadata.journal == voter[1] else None
+
+    @property
+    def counts_itself(self) -> bool:
+        """Whether this replica is a voter that is not bound to a later version."""
+        return self.version is not None and self.me in self.version.voters and self.me not in self.closed
+
+    def open_peers(self) -> dict[Voter, Peer]:
+        """The other voters that we have met, except those that are bound to a later version."""
+        found = {}
+        for voter in self.version.voters if self.version is not None else ():
+            peer = self._membership.peers.get(voter[0])
+            if peer and peer.metadata and peer.metadata.journal == voter[1] and voter not in self.closed:
+                found[voter] = peer
+        return found
 
     def in_reach(self) -> list[Voter]:
         """Voters in fresh contact, ourselves included."""
@@ -161,6 +177,7 @@ class Electorate:
         """Handle new local or remote roster entries."""
         rosters = self._ledger.state.rosters
         now = self._world.now()
+        self._has_news = True
         version = roster.newest(rosters)
         if version is not None and version != self.version:
             if self.version is not None:
@@ -198,10 +215,12 @@ class Electorate:
             return
         if self.me in version.voters and self._active != version.number and self._has_read_all(version):
             self._write(Step(version.number, "active", (1, self.me[0]), version.voters))
-        witness = roster.as_witness(rosters, version, self.me)
-        if witness is not None:
-            self._write(witness)
-        self._declare(version)
+        if self._has_news:
+            self._has_news = False
+            if (witness := roster.as_witness(rosters, version, self.me)) is not None:
+                self._write(witness)
+        if self.declared:
+            self._declare(version)
         spoken_of = str(version.number + 1) in rosters
         if spoken_of and self.me in version.voters and self._active == version.number:
             step = roster.as_acceptor(rosters, version, self.me)

@@ -16,19 +16,21 @@ that timeout.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from actonce.core.events import Event
 from actonce.core.ownership import Member
 from actonce.core.world import World
 from actonce.guards.electorate import Electorate
 from actonce.guards.guard import Granted
+from actonce.guards.keepers import Keepers
 from actonce.guards.roster import Version, Voter
 from actonce.guards.voting import Voting, holder, released, void_epoch
 from actonce.mesh.membership import Membership
 from actonce.model.run import Run
 from actonce.storage.ledger import Ledger
 from actonce_crdt import Claim, Grant, Release, TaskState
+from actonce_crdt.task import voter_of
 
 
 class Majority:
@@ -41,21 +43,32 @@ class Majority:
         membership: Membership,
         electorate: Electorate,
         voting: Voting,
+        keepers: Keepers,
     ) -> None:
         self._world = world
         self._ledger = ledger
         self._membership = membership
         self._electorate = electorate
         self._voting = voting
+        self._keepers = keepers
         self.granted: Granted = Event()
+        self.vouched: Event[[Collection[str] | None]] = Event()
+        """`until` may have changed for the runs of these tasks; None for all."""
         self._asked: dict[str, tuple[int, float]] = {}
         """Our undecided claims: task -> (epoch, since)."""
         self._reading: dict[str, tuple[int, float]] = {}
         """Decided, but we have not read all that the voters have read: task -> epoch, since when."""
         self._held: dict[str, tuple[int, float]] = {}
         """Granted: task -> epoch, since when."""
-        self._uncontested: dict[str, TaskState] = {}
-        """Granted, with no rival in this state of the task. Only a new entry can end such a claim."""
+        self._unchecked: dict[str, None] = {}
+        """Our claims with new entries, with a rival in their epoch, or with a grant of ours on its way to the disk."""
+        self._contacts: dict[Voter, float] = {}
+        """As of the last `tick`: `Electorate.contact` of each voter."""
+        self._roster: tuple[Version, frozenset[Voter]] | None = None
+        """As of the last `tick`: the version and its closed voters."""
+        self._is_cut_off = False
+        self._cut_off_under: tuple[int, Version | None] | None = None
+        """The versions of the membership and the roster for which `_is_cut_off` holds."""
         self.observed: Event[[str, str, int]] = Event()
         """Told what becomes of our claims: ("asked" | "decided" | "lost", task, epoch)."""
 
@@ -65,12 +78,18 @@ class Majority:
         return self._electorate.has_majority
 
     def is_cut_off(self) -> bool:
-        return not self._electorate.is_majority(self._membership.required() | {self._membership.me})
+        known = (self._membership.version, self._electorate.version)
+        if known != self._cut_off_under:  # it is asked for each streamed piece
+            self._cut_off_under = known
+            self._is_cut_off = not self._electorate.is_majority(self._membership.required() | {self._membership.me})
+        return self._is_cut_off
 
     def ask(self, task: str, epoch: int) -> None:
         self._release_before(task, epoch)
         self._forget(task)
         self._asked[task] = (epoch, self._world.now())
+        if self._ledger.tasks.resident[task].turn is not None:  # its handler will wait for that: see `Executor.start`
+            self._keepers.want(self._ledger.next_clock)
         self.observed.emit("asked", task, epoch)
         self._advance_claim(task)
 
@@ -78,12 +97,17 @@ class Majority:
         return len(self._asked) + len(self._reading) if self.may_ask() else 0
 
     def claimants(self, state: TaskState) -> frozenset[Member]:
+        claim = state.standing
+        if claim is not None and not state.releases:
+            claimant = claim.claimant
+            if {(grant.claimant, grant.incarnation) for grant in state.grants} <= {claimant}:
+                return frozenset({Member(*claimant)})
         found = set()
         decided = self.decided(state)
         if decided is not None:
             found.add(decided)
-        if state.standing is not None:
-            found.add((Member(*state.standing.claimant), state.standing.epoch))
+        if claim is not None:
+            found.add((Member(*claim.claimant), claim.epoch))
         return frozenset(member for member, epoch in found if not released(state, member, epoch))
 
     def holds(self, task: str, state: TaskState, epoch: int) -> bool:
@@ -99,13 +123,16 @@ class Majority:
         state = self._ledger.tasks.resident.get(run.task)
         if version is None or state is None:
             return -math.inf
-        return self._contact(state, version, run.epoch) + self._window_s
+        return self._contact(state, version, run.epoch) + self._membership.settings.contact_window_s
 
     def kept(self, run: Run, clock: int, others: Mapping[int, int]) -> bool:
         version = self._electorate.version
         if version is None:
             return False
-        return self._count_kept(version, clock, others) >= version.majority
+        is_kept = self._count_kept(version, clock, others) >= version.majority
+        if not is_kept:
+            self._keepers.lack(clock)
+        return is_kept
 
     def unknown_since(self, run: Run) -> float | None:
         return None  # see `_reading`
@@ -124,8 +151,15 @@ class Majority:
         for task in tasks:
             if task in self._asked or task in self._reading:
                 self._advance_claim(task)
-            elif task in states:
+                continue
+            if task in self._held:
+                self._unchecked[task] = None
+            if task in states:
                 self._release_void(task)
+
+    def agreed(self, tasks: list[str]) -> None:
+        """As `changed`, for tasks whose only news is a grant for their standing claim."""
+        self.changed([task for task in tasks if task in self._asked or task in self._reading or task in self._held])
 
     @property
     def waits(self) -> bool:
@@ -134,10 +168,25 @@ class Majority:
 
     def tick(self) -> None:
         """Time passed, a peer answered, or the disk did."""
-        states = self._ledger.tasks.resident
-        for task in [*self._asked, *self._reading, *self._held]:
-            if task not in self._uncontested or self._uncontested[task] is not states.get(task):
+        electorate = self._electorate
+        if electorate.version is None:
+            return
+        tasks = self._unchecked
+        self._unchecked = {}
+        contacts = {electorate.me: math.inf}
+        for voter, peer in electorate.open_peers().items():
+            contacts[voter] = peer.contact
+        roster = (electorate.version, electorate.closed)
+        has_moved = contacts != self._contacts or roster != self._roster
+        if has_moved:
+            self._contacts = contacts
+            self._roster = roster
+            tasks |= dict.fromkeys([*self._asked, *self._reading])
+        for task in tasks:
+            if task in self._asked or task in self._reading or task in self._held:
                 self._advance_claim(task)
+        if tasks or has_moved:
+            self.vouched.emit(None if has_moved else tasks)
 
     def decided(self, state: TaskState) -> tuple[Member, int] | None:
         """Who holds the task by a majority of the roster that we know, with its epoch: the highest there is."""
@@ -147,67 +196,77 @@ class Majority:
         void = void_epoch(state)
         granted = {(grant.epoch, holder(grant)) for grant in state.grants if grant.epoch > void}
         for epoch, member in sorted(granted, reverse=True):
-            if len(self._grantors(state, version, epoch, member)) >= version.majority:
+            if len(self._grants(state, version, epoch, member)) >= version.majority:
                 return member, epoch
         return None
 
     def _advance_claim(self, task: str) -> None:
         state = self._ledger.task(task)
-        epoch, since = self._asked.get(task) or self._reading.get(task) or self._held[task]
-        version = self._electorate.version
         if state.done is not None or state.task is None:
             self._forget(task)
-        elif self._is_lost(state, epoch) or self._is_stuck(state, epoch, since):
+            return
+        epoch, since = self._asked.get(task) or self._reading.get(task) or self._held[task]
+        has_rival = self._has_rival(state, epoch)
+        if self._is_lost(state, epoch) or (has_rival and self._is_stuck(state, epoch, since)):
             self._forget(task)
             self.observed.emit("lost", task, epoch)
             self._release(task, epoch)
-        elif version is not None and task not in self._held:
-            grants = self._grants(state, version, epoch, self._membership.me)
-            if task in self._asked and len(grants) >= version.majority:
-                del self._asked[task]
-                self._reading[task] = (epoch, self._world.now())
-                self.observed.emit("decided", task, epoch)
-            if task in self._reading and len(grants) >= version.majority and self._has_read(task, version, grants):
-                del self._reading[task]
-                self._held[task] = (epoch, self._world.now())
-                self.granted.emit(task, epoch, epoch)
-        elif task in self._held and not self._has_rival(state, epoch):
-            self._uncontested[task] = state
+            return
+        if has_rival or not self._is_durable(task):
+            self._unchecked[task] = None
+        version = self._electorate.version
+        if version is None or task in self._held:
+            return
+        grants = self._grants(state, version, epoch, self._membership.me)
+        if len(grants) < version.majority:
+            return
+        if task in self._asked:
+            del self._asked[task]
+            self._reading[task] = (epoch, self._world.now())
+            self.observed.emit("decided", task, epoch)
+        if self._has_read(task, version, grants):
+            del self._reading[task]
+            self._held[task] = (epoch, self._world.now())
+            self.granted.emit(task, epoch, epoch)
 
     def _forget(self, task: str) -> None:
         self._asked.pop(task, None)
         self._reading.pop(task, None)
         self._held.pop(task, None)
-        self._uncontested.pop(task, None)
+        self._unchecked.pop(task, None)
 
     def _is_lost(self, state: TaskState, epoch: int) -> bool:
         """Whether this epoch is over: a higher one was granted to another claimant, the task was retried, or we
         released it.
         """
         me = self._membership.me
-        higher = any(grant.epoch > epoch and holder(grant) != me for grant in state.grants)
-        return higher or epoch <= void_epoch(state) or released(state, me, epoch)
+        for grant in state.grants:
+            if grant.epoch > epoch and holder(grant) != me:
+                return True
+        return epoch <= void_epoch(state) or released(state, me, epoch)
 
     def _is_stuck(self, state: TaskState, epoch: int, since: float) -> bool:
-        """Whether the vote is split: no majority has vouched for this epoch for a lease, and a rival has a grant in it.
+        """Whether a vote with a rival is split: no majority has vouched for this epoch for a lease.
 
         Other voters cannot break the tie, because a voter that knows of a rival's grant in the same epoch gives none.
         """
         version = self._electorate.version
-        if version is None or not self._has_rival(state, epoch):
+        if version is None:
             return False
         since = max(since, self._electorate.adopted_at, self._contact(state, version, epoch))
         return self._world.now() - since >= self._electorate.lease_s
 
     def _has_rival(self, state: TaskState, epoch: int) -> bool:
-        return any(grant.epoch == epoch and holder(grant) != self._membership.me for grant in state.grants)
+        me = self._membership.me
+        granted = {(grant.claimant, grant.incarnation) for grant in state.grants if grant.epoch == epoch}
+        return not granted <= {(me.name, me.incarnation)}
 
     def _has_read(self, task: str, version: Version, grants: list[Grant]) -> bool:
         """Whether nothing that an earlier holder did can be unknown to us."""
         if all(grant.over == 0 for grant in grants):
             return True
         _, since = self._reading[task]
-        return self._kth_contact(version, frozenset(grant.voter for grant in grants) - self._electorate.closed) > since
+        return self._kth_contact(version, grants) > since
 
     def _release_void(self, task: str) -> None:
         """Release grants that a retry has voided, or that are left over from a forgotten task with the same key.
@@ -216,15 +275,18 @@ class Majority:
         there was one, is already revoked.
         """
         state = self._ledger.tasks.resident.get(task)
-        if state is not None and state.grants:
-            me = self._membership.me
-            claim = state.standing
-            void = void_epoch(state)
-            claimed = task in self._held or (claim is not None and Member(*claim.claimant) == me)
-            asked = state.task.stamp if state.task is not None and state.done is None and not claimed else 0
-            ours = [one.epoch for one in state.grants if holder(one) == me and (one.epoch <= void or one.stamp < asked)]
-            if ours:
-                self._release(task, max(ours))
+        if state is None or not state.grants:
+            return
+        me = self._membership.me
+        ours = [one for one in state.grants if one.claimant == me.name and one.incarnation == me.incarnation]
+        if not ours:
+            return
+        void = void_epoch(state)
+        is_open = state.done is None and task not in self._held
+        is_unclaimed = is_open and ((claim := state.standing) is None or Member(*claim.claimant) != me)
+        asked = state.task.stamp if state.task is not None and is_unclaimed else 0
+        if epochs := [one.epoch for one in ours if one.epoch <= void or one.stamp < asked]:
+            self._release(task, max(epochs))
 
     def _release_before(self, task: str, epoch: int) -> None:
         """Release our grants of earlier epochs before a new request.
@@ -245,45 +307,33 @@ class Majority:
 
     # Counting
 
-    @property
-    def _window_s(self) -> float:
-        return self._membership.settings.contact_window_s
-
     def _grants(self, state: TaskState, version: Version, epoch: int, member: Member) -> list[Grant]:
         """Grants of voters of this version, under this version; of our own only what is on disk."""
-        return [
-            grant
-            for grant in state.grants
-            if (grant.epoch, grant.roster) == (epoch, version.number)
-            and holder(grant) == member
-            and grant.voter in version.voters
-            and (grant.voter != self._electorate.me or self._is_durable(grant.key))
-        ]
-
-    def _grantors(self, state: TaskState, version: Version, epoch: int, member: Member) -> frozenset[Voter]:
-        return frozenset(grant.voter for grant in self._grants(state, version, epoch, member))
+        wanted = (epoch, version.number, member.name, member.incarnation)
+        found = []
+        for grant in state.grants:
+            voter = voter_of(grant)
+            is_wanted = (grant.epoch, grant.roster, grant.claimant, grant.incarnation) == wanted
+            if is_wanted and voter in version.voters and (voter != self._electorate.me or self._is_durable(grant.key)):
+                found.append(grant)
+        return found
 
     def _is_durable(self, task: str) -> bool:
         return self._ledger.durable_clock >= self._voting.writing.get(task, 0)
 
     def _contact(self, state: TaskState, version: Version, epoch: int) -> float:
         """Contact with a majority that granted us this epoch."""
-        granted = self._grantors(state, version, epoch, self._membership.me)
-        return self._kth_contact(version, granted - self._electorate.closed)
+        return self._kth_contact(version, self._grants(state, version, epoch, self._membership.me))
 
-    def _kth_contact(self, version: Version, voters: frozenset[Voter]) -> float:
-        """The latest time at which a majority of the roster, from `voters`, was in contact; minus infinity if never."""
-        contacts = sorted((self._electorate.contact(voter) for voter in voters), reverse=True)
-        return contacts[version.majority - 1] if len(contacts) >= version.majority else -math.inf
+    def _kth_contact(self, version: Version, grants: list[Grant]) -> float:
+        """The latest time at which a majority of the roster, from these grants' voters, was in contact; minus infinity
+        if never."""
+        closed = self._electorate.closed
+        contacts = [self._contacts.get(voter, -math.inf) for voter in map(voter_of, grants) if voter not in closed]
+        return sorted(contacts)[-version.majority] if len(contacts) >= version.majority else -math.inf
 
     def _count_kept(self, version: Version, clock: int, others: Mapping[int, int]) -> int:
-        count = 0
-        for voter in version.voters:
-            if voter in self._electorate.closed:
-                continue
-            if voter == self._electorate.me:
-                count += self._ledger.durable_clock >= clock
-            else:
-                peer = self._electorate.peer(voter)
-                count += peer is not None and peer.kept >= clock and peer.covers(others)
+        count = int(self._electorate.counts_itself and self._ledger.durable_clock >= clock)
+        for peer in self._electorate.open_peers().values():
+            count += peer.kept >= clock and (not others or peer.covers(others))
         return count

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 
 from actonce_crdt import VOTERS_MAX, Roster, RosterState
 from actonce_crdt.roster import oldest_kept
@@ -28,14 +29,14 @@ NUMBER_MAX = 2**31
 Rosters = Mapping[str, RosterState]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Version:
     """One roster. `voters` are sorted by name."""
 
     number: int
     voters: tuple[Voter, ...]
 
-    @property
+    @cached_property
     def majority(self) -> int:
         """How many voters decide."""
         return len(self.voters) // 2 + 1

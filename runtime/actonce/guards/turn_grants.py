@@ -8,6 +8,7 @@ from actonce.core.ownership import Member
 from actonce.guards.roster import Voter
 from actonce.storage.ledger import Ledger
 from actonce_crdt import Grant, TaskState
+from actonce_crdt.task import voter_of
 
 
 class TurnGrants:
@@ -38,7 +39,7 @@ class TurnGrants:
         if state.done is None:
             self._unfinished.setdefault(conversation, {})[task] = None
         for grant in state.grants:
-            if grant.voter == self._me and grant.stamp >= self._latest.get(conversation, grant).stamp:
+            if voter_of(grant) == self._me and grant.stamp >= self._latest.get(conversation, grant).stamp:
                 self._latest[conversation] = grant
 
     def _remove(self, task: str, *, is_gone: bool) -> None:

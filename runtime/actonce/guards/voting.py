@@ -24,6 +24,7 @@ from actonce.guards.turn_grants import TurnGrants
 from actonce.mesh.membership import Membership
 from actonce.storage.ledger import Ledger
 from actonce_crdt import Grant, TaskState
+from actonce_crdt.task import voter_of
 
 
 class Voting:
@@ -81,15 +82,22 @@ class Voting:
                 for known in (self._open, self.refused, self.writing):
                     known.pop(task, None)
 
+    def agreed(self, turns: Collection[str]) -> None:
+        """As `changed`, for turns whose only news is a grant for their standing claim. That adds no request."""
+        if self._electorate.version is not None:
+            self._turns.changed(turns)
+
     def tick(self) -> None:
         """Time passed, or the roster changed."""
         version = self._electorate.version
         seen = (version.number if version is not None else 0, self._electorate.closed)
-        if seen != self._seen or (self._electorate.votes and not self._was_voting):
+        votes = self._electorate.votes
+        if seen != self._seen or (votes and not self._was_voting):
             self._seen = seen
             self.changed(list(self._open))
-        self._was_voting = self._electorate.votes
-        self.changed(list(self.refused))
+        self._was_voting = votes
+        if self.refused:
+            self.changed(list(self.refused))
 
     _was_voting = False
 
@@ -106,10 +114,14 @@ class Voting:
     def _vote(self, task: str, state: TaskState) -> None:
         version = self._electorate.version
         assert version is not None
-        mine = next((grant for grant in state.grants if grant.voter == self._electorate.me), None)
-        for epoch, member in sorted(requests(state), reverse=True):
-            if mine is not None and (mine.epoch, holder(mine), mine.roster) == (epoch, member, version.number):
+        mine = None
+        for grant in state.grants:
+            if voter_of(grant) == self._electorate.me and grant.roster == version.number:
+                mine = (grant.epoch, grant.claimant, grant.incarnation)
+        for epoch, name, incarnation in sorted(requests(state), reverse=True):
+            if mine == (epoch, name, incarnation):
                 return
+            member = Member(name, incarnation)
             refusal = self._refusal(state, epoch, member)
             if refusal is None:
                 self._grant(task, state, epoch, member, version.number)
@@ -117,7 +129,7 @@ class Voting:
             self.refused.setdefault(task, refusal)
 
     def _grant(self, task: str, state: TaskState, epoch: int, member: Member, version: int) -> None:
-        known = [*((state, grant) for grant in state.grants), *self._turns.rivals(state)]
+        known = [(state, grant) for grant in state.grants] + self._turns.rivals(state)
         others = [(granted, grant) for granted, grant in known if holder(grant) != member]
         name, journal = self._electorate.me
         over = max([self._turns.previous_epoch(state, member), *(grant.epoch for _, grant in others)])
@@ -174,18 +186,21 @@ class Voting:
         return since + max(self._electorate.lease_s, announced_s)
 
 
-def requests(state: TaskState) -> set[tuple[int, Member]]:
-    """Who asks: the winning claim, and whoever was granted something by anybody, since the task was last reopened."""
+def requests(state: TaskState) -> set[tuple[int, str, int]]:
+    """Who asks, as epoch, name and incarnation: the winning claim, and whoever was granted something by anybody, since
+    the task was last reopened."""
     void = void_epoch(state)
-    found = {(grant.epoch, holder(grant)) for grant in state.grants if grant.epoch > void}
-    if state.standing is not None:
-        found.add((state.standing.epoch, Member(*state.standing.claimant)))
+    found = {(grant.epoch, grant.claimant, grant.incarnation) for grant in state.grants if grant.epoch > void}
+    if (claim := state.standing) is not None:
+        found.add((claim.epoch, *claim.claimant))
     return found
 
 
 def void_epoch(state: TaskState) -> int:
     """The epoch up to which a retry, or the unloading of the task, has voided claims and grants, or 0."""
-    return max((one.epoch for one in (state.reopen, state.suspended) if one is not None), default=0)
+    retried = state.reopen.epoch if state.reopen is not None else 0
+    suspended = state.suspended if state.waiting is not None else None
+    return retried if suspended is None else max(retried, suspended.epoch)
 
 
 def holder(grant: Grant) -> Member:
@@ -195,5 +210,7 @@ def holder(grant: Grant) -> Member:
 
 def released(state: TaskState, member: Member, epoch: int) -> bool:
     """Whether this member gave up its claims up to this epoch."""
+    if not state.releases:
+        return False
     given = (r for r in state.releases if r.author == member.name and r.incarnation == member.incarnation)
     return any(release.epoch >= epoch for release in given)

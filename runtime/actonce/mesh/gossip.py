@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
+from functools import partial
 from typing import Protocol
 
 from actonce.core.errors import ActonceError, MessageInvalid, ReplicaFailed
@@ -40,10 +41,13 @@ from actonce.mesh.wire.messages import (
     BEAT_DIGEST_BYTES,
     Ack,
     Announce,
+    Append,
     Ask,
+    AskKept,
     Bye,
     Chunk,
     Edit,
+    GuardedAppend,
     Heartbeat,
     Kept,
     Message,
@@ -152,6 +156,8 @@ class Gossip:
         self._acks: dict[str, None] = {}
         self.discovery = Discovery(world, membership, metadata.address)
         self._kept: dict[int, int] = {}
+        self.request: GuardedAppend | None = None
+        """The message whose update is being integrated, if it says which reply its sender needs."""
         self.transfer = StateTransfer(
             world=world,
             settings=settings,
@@ -264,8 +270,14 @@ class Gossip:
             case Push(update):
                 membership.hear(name)
                 self._integrate(name, session, update)
-            case Ack(clock):
+            case GuardedAppend():
+                membership.hear(name)
+                self._integrate_guarded(name, session, message)
+            case Ack(clock) | Kept(clock):
                 peer = membership.hear(name)
+                if isinstance(message, Kept) and clock > peer.kept:
+                    peer.kept = clock
+                    peer.kept_at = now
                 peer.has_read({self._metadata.client: clock}, self._ledger.reach, now)
                 self._has_read(peer)
             case Heartbeat():
@@ -301,10 +313,9 @@ class Gossip:
             case TextDigest(digest):
                 membership.hear(name)
                 self.text_sync.digest(session, digest)
-            case Kept(clock):
-                peer = membership.hear(name)
-                peer.kept = max(peer.kept, clock)
-                self.contacted.emit()
+            case AskKept():
+                membership.hear(name)
+                self.confirm([session.metadata.client])
             case Ask(state_vector):
                 membership.hear(name)
                 self.transfer.asked(session, state_vector)
@@ -355,11 +366,20 @@ class Gossip:
 
     # Document
 
-    def push(self, update: bytes) -> None:
-        """Send an update, which is on disk, to every linked peer. A peer with a full queue will ask for it."""
-        parts = frames(brief(self.text_sync.texts.message(update), self._metadata.client))
-        for session in self.sessions.values():
-            session.send_frames(parts)
+    def push(self, update: bytes, keepers: Container[str] | None = None) -> None:
+        """Send an update, which is on disk, to every linked peer. A peer with a full queue will ask for it.
+
+        Args:
+            keepers: the names of the peers from which we need `Kept`. None leaves that to each peer.
+        """
+        message = brief(self.text_sync.texts.message(update), self._metadata.client)
+        parts = None
+        for name, session in self.sessions.items():
+            if keepers is not None and session.metadata.keeps_on_request and isinstance(message, Append):
+                session.send_frames(frames(GuardedAppend(message.append, name in keepers)))
+            else:
+                parts = parts or frames(message)
+                session.send_frames(parts)
 
     def ask(self, name: str) -> None:
         """Ask a peer for all that we lack, unless we just did."""
@@ -385,6 +405,18 @@ class Gossip:
         peer.summary_pending = self.anti_entropy.owes(session)
         peer.stated(equal, rest, self._ledger.reach, self._world.now())
         self._has_read(peer)
+
+    def _integrate_guarded(self, name: str, session: PeerSession, message: GuardedAppend) -> None:
+        try:
+            update = session.update_in(message)
+        except MessageInvalid as error:
+            self._refuse(session, str(error))
+            return
+        self.request = message
+        try:
+            self._integrate(name, session, update)
+        finally:
+            self.request = None
 
     def _integrate(
         self, name: str, session: PeerSession, update: bytes, text: bytes = b"", *, archive_read: bool = False
@@ -413,6 +445,9 @@ class Gossip:
         except DocumentPoisoned as error:
             self.failed.emit(ReplicaFailed(f"{error}; start the replica again: it rebuilds from its journal"))
             return
+        if self.request is not None and self.request.keep:
+            self.confirm([session.metadata.client])
+            return
         if not self._acks:
             self._world.call_soon(self._send_acks)
         self._acks[name] = None
@@ -428,6 +463,16 @@ class Gossip:
         for name in acks:
             if (session := self.sessions.get(name)) is not None:
                 session.send(Ack(self._ledger.document.clock_of(session.metadata.client)))
+
+    def ask_kept(self, name: str) -> None:
+        """Ask a peer to confirm that what it has of our entries is on its disk, unless it does so unasked."""
+        if (session := self.sessions.get(name)) is not None and session.metadata.keeps_on_request:
+            session.send(AskKept())
+
+    def confirm(self, clients: Iterable[int]) -> None:
+        """Commit now, and then tell the authors with these client ids how many of their entries are on our disk."""
+        vector = {client: self._ledger.clock_of(client) for client in clients}
+        self._world.journal.append([], partial(self.tell_kept, vector))
 
     def tell_kept(self, vector: Mapping[int, int]) -> None:
         """These clocks are on our disk, too: every replica is told of its own, once on each link."""

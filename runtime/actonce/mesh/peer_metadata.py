@@ -22,6 +22,7 @@ RESERVED = "@"
 direct, relayed and follower links alike. Readers skip reserved rows that they do not know."""
 VERSION_ROW = "@version"
 MANUAL_ROSTER_ROW = "@manual-roster"
+KEEPS_ROW = "@keeps"
 LATER = "; the later one is incarnation "
 """Ends the denial sent to two live replicas of one name. The later incarnation gives way."""
 
@@ -52,6 +53,8 @@ class PeerMetadata:
     """The highest mesh version that it speaks."""
     manual_roster: bool = False
     """It runs with --roster or --no-autopilot, so no replica may change the roster on its own."""
+    keeps_on_request: bool = False
+    """It has a kind with the guard "majority", and reads `GuardedAppend` and `AskKept`. Not up to release 0.5.0."""
 
     def follows(self, other: PeerMetadata) -> bool:
         """Whether this process held the lock of the other's journal after it: then that one has surely ended."""
@@ -94,9 +97,13 @@ class PeerMetadata:
             kinds.append([VERSION_ROW, str(self.version)])
             if self.manual_roster:
                 kinds.append([MANUAL_ROSTER_ROW, ""])
+            if self.keeps_on_request:
+                kinds.append([KEEPS_ROW, ""])
         row = [self.agent, self.journal, self.incarnation, self.client, kinds, self.address, self.contact_window_s]
         packed: bytes = msgpack.packb([*row, process, list(astuple(self.traits)), self.replaces, self.follows_only])
         if len(packed) > ABOUT_BYTES_MAX:
+            if self.keeps_on_request:  # it only saves work
+                return replace(self, keeps_on_request=False).encode()
             raise ConfigError(
                 f"the names of {len(self.kinds):,} kinds of task, schedules among them, take {len(packed):,} bytes, of "
                 f"{ABOUT_BYTES_MAX:,} that replicas tell each other: declare fewer, or shorter ones"
@@ -140,6 +147,7 @@ class PeerMetadata:
                         follows_only=only,
                         version=int(rows.get(VERSION_ROW, FIRST_VERSION)),
                         manual_roster=MANUAL_ROSTER_ROW in rows,
+                        keeps_on_request=KEEPS_ROW in rows,
                     )
                     if metadata._is_sound():
                         return metadata

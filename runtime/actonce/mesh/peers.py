@@ -108,6 +108,8 @@ class Peer:
     digest: bytes = b""
     kept: int = 0
     """Our entries below this clock are on its disk."""
+    kept_at: float = 0.0
+    """When it said so."""
     wall_s: float = 0.0
     """What its wall clock said in its last heartbeat, which came at `wall_at`."""
     wall_at: float = 0.0

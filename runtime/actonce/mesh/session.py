@@ -13,7 +13,7 @@ from actonce.mesh.peer_metadata import PeerMetadata
 from actonce.mesh.wire.anti_entropy_messages import Rows
 from actonce.mesh.wire.archive_messages import ArchiveRows, Changes
 from actonce.mesh.wire.compatibility import encode_for_version_1
-from actonce.mesh.wire.messages import Append, Chunk, Edit, Message, Push, decode, encode, is_unknown
+from actonce.mesh.wire.messages import Append, Chunk, Edit, GuardedAppend, Message, Push, decode, encode, is_unknown
 from actonce.mesh.wire.transfer_messages import MESSAGE_BYTES_MAX
 from actonce_crdt import FIRST_VERSION, UpdateInvalid
 from actonce_crdt.appends import lengthen, shorten
@@ -132,7 +132,7 @@ class PeerSession:
             return None
         message = decode(frame)
         if isinstance(message, Append):
-            return self._full(message)
+            return Push(self.update_in(message))
         if not isinstance(message, Chunk):
             return message
         whole = self._assemble(message)
@@ -147,9 +147,14 @@ class PeerSession:
             self.counts["unknown_messages"] += 1
         return unknown
 
-    def _full(self, message: Append) -> Push:
+    def update_in(self, message: Append | GuardedAppend) -> bytes:
+        """The whole update that a message of this peer stands for.
+
+        Raises:
+            MessageInvalid: no correct replica sends this.
+        """
         try:
-            return Push(lengthen(message.append, self.metadata.client))
+            return lengthen(message.append, self.metadata.client)
         except UpdateInvalid as error:
             raise MessageInvalid(str(error)) from None
 

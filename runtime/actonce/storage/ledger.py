@@ -45,6 +45,7 @@ from actonce_crdt import (
     EntryId,
     EntryInvalid,
     Erase,
+    Grant,
     HybridClock,
     Intent,
     MeshVersion,
@@ -119,7 +120,7 @@ class Ledger:
         self.changed: Event[[list[str]]] = Event()
         """The entry keys that changed, after a local write or an integrated update, but for those of `progressed`."""
         self.progressed: Event[[list[str]]] = Event()
-        """The keys of the steps and effects among them: most entries, and of concern to few. Follows `changed`."""
+        """The keys of steps, effects and expected grants: most entries, and of concern to few. Follows `changed`."""
         self.integrated: Event[[bytes, tuple[int, ...]]] = Event()
         """A peer's update that brought entries, and the client ids of their authors. Precedes `changed`."""
         self.correcting: Event[[]] = Event()
@@ -210,6 +211,7 @@ class Ledger:
             raise PayloadInvalid(f"this cannot be stored: {error}") from None
         self._declare_version()
         self.residency.prepare(record)
+        is_progress = type(record) in _PROGRESS or (type(record) is Grant and self._is_expected(record))
         self._add(record, data)
         if type(record) is Reopen and record.key in self.residency.rows:
             # An open task lives in the document. Another replica's row of it may expire before this entry arrives.
@@ -218,11 +220,19 @@ class Ledger:
         if self.archive.head.has_erasures or type(record) is Erase:
             self._unscreened.append(record)
         self.written.emit(record)
-        if type(record) in _PROGRESS:
+        if is_progress:
             self._announce(self.state.take_flipped(), [record.key])
         else:
             self._announce([record.key, *self.state.take_flipped()], [])
         return self.next_clock
+
+    def _is_expected(self, grant: Grant) -> bool:
+        """Whether a grant that is about to be added is for an open task's standing claim, as all its others are."""
+        state = self.state.tasks.get(grant.key)
+        if state is None or state.done is not None or (claim := state.standing) is None:
+            return False
+        granted = {(one.epoch, one.claimant, one.incarnation) for one in (grant, *state.grants)}
+        return granted == {(claim.epoch, *claim.claimant)}
 
     def write_together(self, records: Sequence[Record]) -> None:
         """Add entries of any author to our log, and apply them as one update of a peer's would be."""
@@ -634,9 +644,13 @@ class Ledger:
                 self.drifted[record.author] = max(stamp, self.drifted.get(record.author, 0))
             if not replayed:
                 self.residency.prepare(record)
+            is_progress = type(record) in _PROGRESS or (type(record) is Grant and self._is_expected(record))
             add(entry.id, record)
             added.append(record)
-            (progress if type(record) in _PROGRESS else keys)[record.key] = None
+            if not is_progress:
+                keys[record.key] = None
+            elif record.key not in keys or type(record) is not Grant:
+                progress[record.key] = None
         self.clock.observe(newest, wall)
         if VERSION_KEY in keys:
             self._follow_version()

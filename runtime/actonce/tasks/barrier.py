@@ -52,6 +52,8 @@ class ReplicationBarrier:
         self._guards = guards
         self.released: Event[[int]] = Event()
         """This many runs have just had their reply, after a wait for replication."""
+        self.needs_majority: Event[[int]] = Event()
+        """A run begins to wait until a majority of the voters has our entries below this clock on disk."""
         self._pending: list[_Pending] = []
         self._at_gate: list[tuple[Run, Callable[[], None]]] = []
 
@@ -89,6 +91,8 @@ class ReplicationBarrier:
 
     def _wait(self, pending: _Pending) -> None:
         self._pending.append(pending)
+        if pending.run.spec.guard == "majority":
+            self.needs_majority.emit(pending.clock)
         if pending.clock <= self._ledger.durable_clock or pending.run.revoked:  # else the disk causes a pump
             self._pump_few()
 

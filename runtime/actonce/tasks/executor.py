@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
@@ -128,8 +128,8 @@ class Executor:
         self.slots = Slots(world, settings, agent, on_grown=self._freed)
         self.trials = Trials(world=world, ledger=ledger, poison=poison, wake=self.slot_freed.emit)
         self.running: dict[str, Run] = {}
-        self._guarded: dict[str, Run] = {}
-        """Those of `running` whose guard limits until when they may act."""
+        self._guarded: dict[str, dict[str, Run]] = {"majority": {}, "fenced": {}}
+        """By the name of a guard, the runs in `running` that it limits in time."""
         self._retries: dict[str, tuple[Run, Cancel]] = {}
         self._due: dict[str, Run] = {}
         """Due retries without a free worker slot, and runs held by a control command."""
@@ -231,7 +231,7 @@ class Executor:
             self._parked.pop(before, None)
             self.end_long_wait(before, ended=True)
         if spec.guard != "available":
-            self._guarded[task] = run
+            self._guarded[spec.guard][task] = run
         if spec.kind == RECLAIM:
             self._parked[run] = 1
         self._update_slot(run)
@@ -380,7 +380,7 @@ class Executor:
         if self.running.get(run.task) is not run:
             return
         del self.running[run.task]
-        self._guarded.pop(run.task, None)
+        self._guarded.get(run.spec.guard, {}).pop(run.task, None)
         self._parked.pop(run, None)
         self.end_long_wait(run, ended=True)  # a thread that outlives its attempt may still wait
         superseded = run.revoked
@@ -472,10 +472,12 @@ class Executor:
         run = self.running.get(task) or self._due.get(task)
         return self._retries[task][0] if run is None and task in self._retries else run
 
-    def refresh(self) -> None:
-        """Contact made progress: let the guards say anew until when each run may act."""
-        for run in self._guarded.values():
-            run.until = self._guards.of(run.spec.kind).until(run)
+    def refresh(self, guard: str, tasks: Iterable[str] | None = None) -> None:
+        """Let a guard say anew until when its runs may act: those of `tasks`, or all."""
+        runs = self._guarded[guard]
+        for task in runs if tasks is None else tasks:
+            if (run := runs.get(task)) is not None:
+                run.until = self._guards.of(run.spec.kind).until(run)
 
     def leave(self) -> None:
         """No further attempts here: whoever takes the tasks over will make them."""

@@ -238,7 +238,8 @@ def guard_facts(engine: Engine, task: str, state: TaskState) -> list[str]:
     if version is None or not asked:
         return []
     decided = engine.majority.decided(state)
-    epoch, claimant = asked[0]
+    epoch, name, incarnation = asked[0]
+    claimant = Member(name, incarnation)
     lines = [f"majority {version.majority} of {', '.join(version.names)} (roster {version.number})"]
     if decided is not None:
         lines.append(f"held by  {decided[0].name}, epoch {decided[1]}")

@@ -377,6 +377,11 @@ class Quotas:
                 resource_state.replication = None
                 resource_state.account.asked = 0
 
+    @property
+    def awaits_voters(self) -> bool:
+        """Whether an announced transfer of leased permits is not yet known to be on the disks of a majority."""
+        return any(resource_state.replication is not None for resource_state in self.slots.values())
+
     def _check_overdraft(self, resource_state: ResourceState) -> None:
         self.overdrafts.scan(resource_state)
         if self.overdrafts.blocks(resource_state.pool.spec):

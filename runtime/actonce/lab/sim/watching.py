@@ -9,7 +9,7 @@ from actonce.features.effects.resends import is_resend
 from actonce.lab.sim.history import History
 from actonce.lab.sim.world import SimWorld
 from actonce.mesh.catch_up import Settled
-from actonce.mesh.wire.messages import Append, Edit, Push, decode
+from actonce.mesh.wire.messages import Append, Edit, GuardedAppend, Push, decode
 from actonce.model.run import Run
 from actonce.model.writes import Write
 from actonce_crdt import Done, TaskState, is_erased, unpack_value
@@ -187,7 +187,7 @@ def update_in(frame: bytes, author: int) -> bytes:
     match decode(frame):
         case Push(update) | Edit(update, _):
             return update
-        case Append(append):
+        case Append(append) | GuardedAppend(append, _):
             return lengthen(append, author)
         case _:
             return b""

@@ -120,6 +120,18 @@ class Append(MessageBase, frozen=True, tag=9):
     append: bytes
 
 
+class GuardedAppend(MessageBase, frozen=True, tag=10):
+    """As `Append`, and asks for one reply only. For peers that announce `PeerMetadata.keeps_on_request`."""
+
+    append: bytes
+    keep: bool
+    """The reply is `Kept`, and otherwise `Ack`."""
+
+
+class AskKept(MessageBase, frozen=True, tag=11):
+    """Asks for a `Kept` of all the sender's entries that the receiver has. For the same peers as `GuardedAppend`."""
+
+
 class Ack(MessageBase, frozen=True, tag=4):
     """The sender has integrated the receiver's own entries below this clock of its present client id."""
 
@@ -148,7 +160,7 @@ class Bye(MessageBase, frozen=True, tag=7):
 
 
 class Kept(MessageBase, frozen=True, tag=8):
-    """The receiver's own entries below this clock of its present client id are on the sender's disk."""
+    """The receiver's own entries below this clock of its present client id are on the sender's disk. Implies `Ack`."""
 
     clock: Count
 
@@ -194,7 +206,7 @@ class TextDigest(MessageBase, frozen=True, tag=34):
 
 _Plain: TypeAlias = (
     Heartbeat | Push | Append | Ack | Ask | Chunk | Bye | Kept | Want | Stalled | Edit | TextAsk | TextDigest
-    | Candidacy | CopyMessage
+    | Candidacy | CopyMessage | GuardedAppend | AskKept
 )  # fmt: skip
 Message: TypeAlias = (
     Announce | _Plain | CompareMessage | OverlayMessage | TransferMessage | ArchiveMessage | BlobMessage | StreamMessage
