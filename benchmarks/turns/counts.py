@@ -1,6 +1,6 @@
 """What one agent turn costs the mesh, counted in the simulator: the same on every machine and under any load.
 
-python -m benchmarks.turns.counts [--turns 600] [--in-flight 24] [--replicas 3] [--functions]
+python -m benchmarks.turns.counts [--turns 600] [--in-flight 24] [--replicas 3] [--guarded] [--functions]
 
 The turn is that of `actonce bench turns`. Every figure is the sum over all replicas, from the first submission until
 the last result, divided by the number of turns. It includes the heartbeats and the archiving of that time. Each caller
@@ -17,6 +17,7 @@ import cProfile
 import random
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from types import CodeType
 from typing import Any
@@ -29,6 +30,7 @@ from actonce import Agent, CallableSink, Context
 from actonce.core.archive import ArchiveBatch
 from actonce.core.world import nothing
 from actonce.engine.engine import Engine
+from actonce.guards.autopilot import VOTERS_MIN
 from actonce.lab.bench.turns.measure import IN_FLIGHT
 from actonce.lab.bench.turns.workload import STEPS, make_payload, random_text
 from actonce.lab.sim.cluster import Cluster, simulate
@@ -43,10 +45,11 @@ KIND = "turn"
 TURNS = 600
 RATE = 100.0
 FORMING_S = 3.0
+ROSTER_S = 30.0
 PACKAGES = tuple(Path(package.__path__[0]) for package in (actonce, actonce_crdt))
 
 
-def make_agent(world: SimWorld, feed: Feed) -> Agent:
+def make_agent(world: SimWorld, feed: Feed, *, guarded: bool = False) -> Agent:
     agent = Agent("bench")
 
     async def think() -> str:
@@ -55,7 +58,7 @@ def make_agent(world: SimWorld, feed: Feed) -> Agent:
     async def publish(body: Any, key: str) -> None:
         """The post needs no receiver."""
 
-    @agent.task(KIND)
+    @agent.task(KIND, guard="majority" if guarded else "available")
     async def turn(ctx: Context, payload: dict[str, str]) -> None:
         for step in STEPS:
             text = await ctx.step(step, think)
@@ -111,19 +114,25 @@ def count_requests(world: SimWorld, counts: Counter[str]) -> None:
     counted(world.runner, "post", lambda call: "replies from the engine to the handler loop")
 
 
-async def formed(replicas: int) -> Cluster:
+async def formed(replicas: int, *, guarded: bool = False) -> Cluster:
     """A mesh at default settings whose members all act."""
-    cluster = Cluster(0, [f"r{number}" for number in range(replicas)], make_agent)
+    cluster = Cluster(0, [f"r{number}" for number in range(replicas)], partial(make_agent, guarded=guarded))
     for name in cluster.nodes:
         cluster.start(name, new=name == "r0")
     await asyncio.sleep(FORMING_S)
+    if guarded and replicas >= VOTERS_MIN:
+        if not await cluster.until(lambda: all(engine.electorate.votes for engine in cluster.live()), ROSTER_S):
+            raise click.ClickException("the replicas did not all become voters")
+        await asyncio.sleep(FORMING_S)
     return cluster
 
 
-async def count(*, turns: int, in_flight: int, replicas: int, rate: float, functions: bool = False) -> dict[str, float]:
+async def count(
+    *, turns: int, in_flight: int, replicas: int, rate: float, guarded: bool = False, functions: bool = False
+) -> dict[str, float]:
     """The figures for one turn. With `functions`, also the calls of each function."""
     random.seed(0)  # of the texts, whose words a post digests
-    cluster = await formed(replicas)
+    cluster = await formed(replicas, guarded=guarded)
     counts = Counter({"bytes of archive rows": 0})
 
     def sent(process: Process, frame: bytes) -> None:
@@ -159,10 +168,20 @@ def _product_name(code: CodeType | str) -> str | None:
 
 
 def counted(
-    *, turns: int = TURNS, in_flight: int = IN_FLIGHT, replicas: int = 3, rate: float = RATE, functions: bool = False
+    *,
+    turns: int = TURNS,
+    in_flight: int = IN_FLIGHT,
+    replicas: int = 3,
+    rate: float = RATE,
+    guarded: bool = False,
+    functions: bool = False,
 ) -> list[str]:
     """The lines of the table."""
-    found = simulate(lambda: count(turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, functions=functions))
+    found = simulate(
+        lambda: count(
+            turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, guarded=guarded, functions=functions
+        )
+    )
     rows = [(name, f"{value:,.{0 if value >= 100 else 2}f}") for name, value in found.items()]
     return table(("", "a turn"), rows)
 
@@ -172,10 +191,17 @@ def counted(
 @click.option("--in-flight", type=click.IntRange(1), default=IN_FLIGHT, show_default=True)
 @click.option("--replicas", type=click.IntRange(1), default=3, show_default=True)
 @click.option("--rate", type=click.FloatRange(0, min_open=True), default=RATE, show_default=True)
+@click.option("--guarded", is_flag=True, help='Run the turns under guard="majority".')
 @click.option("--functions", is_flag=True, help="Also list the calls of each function.")
-def main(turns: int, in_flight: int, replicas: int, rate: float, functions: bool) -> None:
+def main(turns: int, in_flight: int, replicas: int, rate: float, guarded: bool, functions: bool) -> None:
     """Count the cost of one turn."""
-    click.echo("\n".join(counted(turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, functions=functions)))
+    click.echo(
+        "\n".join(
+            counted(
+                turns=turns, in_flight=in_flight, replicas=replicas, rate=rate, guarded=guarded, functions=functions
+            )
+        )
+    )
 
 
 if __name__ == "__main__":

@@ -15,12 +15,22 @@ HINT = f"`python -m benchmarks.turns.counts --turns {TURNS} --functions` lists t
 
 def check_turn(turns=TURNS):
     found = simulate(lambda: count(turns=turns, in_flight=IN_FLIGHT, replicas=3, rate=RATE))
-    check({name: found[name.removeprefix(PREFIX)] for name in BUDGETS if name.startswith(PREFIX)}, HINT)
+    check(budgeted(found, PREFIX), HINT)
+
+
+def budgeted(found, prefix):
+    return {name: found[name.removeprefix(prefix)] for name in BUDGETS if name.startswith(prefix)}
 
 
 @pytest.mark.slow
 def test_a_turn_stays_within_its_budgets():
     check_turn()
+
+
+@pytest.mark.slow
+def test_a_guarded_turn_stays_within_its_budgets():
+    found = simulate(lambda: count(turns=TURNS, in_flight=IN_FLIGHT, replicas=3, rate=RATE, guarded=True))
+    check(budgeted(found, "guarded turn: "), f"{HINT} Add --guarded.")
 
 
 def test_a_planted_second_copy_of_each_entry_exceeds_them(monkeypatch):
