@@ -115,12 +115,22 @@ def ran_on_both_releases(actions):
     return len({version for _, token, version in actions if token}) == 2
 
 
-@pytest.mark.parametrize("release", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
-def test_no_action_of_a_waiting_turn_is_lost_or_doubled(release, tmp_path):
+@pytest.mark.parametrize(
+    ("release", "is_guarded"),
+    [
+        *(pytest.param(release, False, id=release) for release in ("0.2.0", "0.3.0", "0.4.0", "0.5.0")),
+        pytest.param("0.5.0", True, id="0.5.0-guarded"),
+    ],
+)
+def test_no_action_of_a_waiting_turn_is_lost_or_doubled(release, is_guarded, tmp_path):
     with Rig(fixtures=HERE / "turns", folder=tmp_path) as rig:
+        if is_guarded:
+            rig.variables |= {"KIT_GUARDED": "1", "ACTONCE_ROSTER": ",".join(NAMES)}
         for name in NAMES:
             rig.start(name, *FLAGS, *["--new"] * (name == "a"), join=NAMES, program=old_release(release))
         rig.wait_for_route("/readyz")
+        if is_guarded:
+            rig.until("three voters", lambda: len(rig.get("a", "/roster")["voters"]) == len(NAMES))
         with People(rig) as people:
             for name in NAMES:
                 people.wait_for_more()
@@ -134,6 +144,7 @@ def test_no_action_of_a_waiting_turn_is_lost_or_doubled(release, tmp_path):
         actions = actions_of(rig)
         finished = rig.get("a", "/memory/finished")["value"]
         assert rig.get("a", "/dead") == []
+        assert not any(rig.get(name, "/status")["gossip"].get("refused") for name in NAMES)
         rig.kill()
         rig.start("a", *FLAGS, program=old_release(release))
         if release == f"0.{VERSION}.0":

@@ -5,6 +5,7 @@ Each action leaves a line in the file `trace`. The sink neither deduplicates nor
 
 import asyncio
 import json
+import os
 import uuid
 from dataclasses import dataclass
 from decimal import Decimal
@@ -47,17 +48,18 @@ async def research(topic, turns):
     return f"about {topic}"
 
 
+GUARD = "majority" if "KIT_GUARDED" in os.environ else "available"
 agent = Agent("kit")
 agent.sink("room", CallableSink(room))
 
 
-@agent.task("ship")
+@agent.task("ship", guard=GUARD)
 async def ship(ctx, parcel):
     await ctx.post("room", parcel)
     return parcel[1]
 
 
-@agent.task("order")
+@agent.task("order", guard=GUARD)
 async def order(ctx, order: Order):
     async def say(text):
         await ctx.post("room", [order.number, text, str(draft.token)])
@@ -80,7 +82,7 @@ async def order(ctx, order: Order):
     return [*notes, str(draft.total), *map(str, answers), *await ctx.gather(*children)]
 
 
-@agent.task("chat", conversation=lambda order: str(order.number))
+@agent.task("chat", guard=GUARD, conversation=lambda order: str(order.number))
 def chat(ctx, order: Order):
     def say(text):
         ctx.post("room", [order.number, text, str(draft.token)])
