@@ -32,7 +32,7 @@ class Asking:
         chat: ChatSpec,
         steps: Sequence[Step],
         *,
-        emit: Callable[[object], None],
+        emit: Callable[[object], object],
         record: Callable[[Question, bool, OpenWait], None],
         record_passage: Callable[[int, bytes], None],
         has_answer: Callable[[OpenWait], bool],
