@@ -7,11 +7,11 @@ calls depends on the shape of a history of messages, and not on its length. Text
 from __future__ import annotations
 
 import math
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
-from itertools import accumulate, chain, compress, count, filterfalse, pairwise, repeat, starmap
-from operator import is_, ne, not_, or_
+from itertools import accumulate, chain, compress, count, cycle, filterfalse, islice, pairwise, repeat, starmap
+from operator import is_, is_not, ne, not_, or_
 from typing import Any
 
 from actonce.features.changes.objects import (
@@ -24,7 +24,8 @@ from actonce.features.changes.objects import (
     attributes_of,
     contents_of,
     is_row,
-    kind_of_class,
+    kind_of,
+    slots_of,
 )
 from actonce.features.changes.paths import Node
 
@@ -32,7 +33,7 @@ Admit = Callable[[list[Any], Kind, int], list[Any]]
 """Chooses those to look into, of some objects of one class and kind at one depth. The roots have depth 0."""
 
 _flat = chain.from_iterable
-_OWN_CONTENT = (list, tuple, dict)
+_OWN_CONTENT = (list, tuple, dict, set, frozenset)
 
 
 class Layer:
@@ -41,15 +42,19 @@ class Layer:
     def __init__(self, objects: list[Any], kind: Kind) -> None:
         self.objects = objects
         self.kind = kind
+        self.slots = slots_of(objects) if kind in OBJECTS else {}
+        """The name of a slot -> its value in each object. The other lists leave slots out."""
         self.sizes, self.keys, self.values = self._read()
 
     def _read(self) -> tuple[list[int], list[Any], list[Any]]:
-        """In one call of C, so that no other thread comes between the parts. A sequence has no keys."""
+        """In one call of C, so that no other thread comes between the parts. Sequences lack keys, and sets values."""
         objects = self.objects
         contents = objects if type(objects[0]) in _OWN_CONTENT else list(contents_of(objects, self.kind))
         parts: tuple[Iterable[Any], ...]
         if self.kind is Kind.SEQUENCE:
             parts = (map(len, contents), (), _flat(contents))
+        elif self.kind is Kind.SET:
+            parts = (map(len, contents), _flat(contents), ())
         else:
             parts = (map(len, contents), _flat(contents), _flat(map(dict.values, contents)))
         sizes, keys, values = map(list, parts)
@@ -58,14 +63,22 @@ class Layer:
     def has_changed(self) -> bool:
         """Whether any object holds other things than it did. An equal value is another thing, as `True` is to 1."""
         sizes, keys, values = self._read()
-        return sizes != self.sizes or keys != self.keys or not all(map(is_, values, self.values))
+        if sizes != self.sizes or keys != self.keys or not all(map(is_, values, self.values)):
+            return True
+        return bool(self.slots) and any(self._differing_slots(slots_of(self.objects)))
+
+    def _differing_slots(self, new: dict[str, list[Any]]) -> Iterator[bool]:
+        """For each slot in turn, whether each object has another value in it."""
+        return _flat(map(map, repeat(is_not), self.slots.values(), new.values()))
 
     def changed(self) -> Iterator[tuple[Any, Any, Any]]:
         """Each such object, with its old and its new content."""
         new = Layer(self.objects, self.kind)
         are_same = map(all, map(map, repeat(is_), self._split(self.values), new._split(new.values)))
         shapes = (zip(one.sizes, one._split(one.keys), strict=True) for one in (self, new))
-        for index in compress(count(), map(or_, map(not_, are_same), map(ne, *shapes))):
+        indexes = set(compress(count(), map(or_, map(not_, are_same), map(ne, *shapes))))
+        indexes.update(compress(cycle(range(len(self.objects))), self._differing_slots(new.slots)))
+        for index in sorted(indexes):
             yield self.objects[index], self.content(index), new.content(index)
 
     @cached_property
@@ -77,10 +90,14 @@ class Layer:
 
     def content(self, index: int) -> Any:
         """The list or dict of one object, as it was."""
+        keys = self.keys[self._slices[index]]
         values = self.values[self._slices[index]]
         if self.kind is Kind.SEQUENCE:
             return values
-        content = dict(zip(self.keys[self._slices[index]], values, strict=True))
+        if self.kind is Kind.SET:
+            return dict.fromkeys(keys)
+        content = {name: column[index] for name, column in self.slots.items()}
+        content.update(zip(keys, values, strict=True))
         return attributes_of(self.objects[index], content) if self.kind in OBJECTS else content
 
     @cached_property
@@ -91,9 +108,13 @@ class Layer:
     @cached_property
     def places(self) -> dict[int, tuple[int, Any]]:
         """The id of a value -> the index of an object that held it, and its key there."""
+        places: dict[int, tuple[int, Any]] = {}
+        for name, column in self.slots.items():
+            places.update(zip(map(id, column), zip(count(), repeat(name)), strict=False))
         holders = _flat(map(repeat, count(), self.sizes))
         keys = _flat(map(range, self.sizes)) if self.kind is Kind.SEQUENCE else self.keys
-        return dict(zip(map(id, self.values), zip(holders, keys, strict=True), strict=True))
+        places.update(zip(map(id, self.values), zip(holders, keys, strict=True), strict=False))
+        return places
 
 
 class Layers:
@@ -110,25 +131,24 @@ class Layers:
         depth = 0
         while values:
             by_class: defaultdict[type, list[Any]] = defaultdict(list)
-            deque(map(list.append, map(by_class.__getitem__, map(type, values)), values), maxlen=0)  # one pass, in C
+            for value in values:
+                if (cls := type(value)) not in ATOMS:
+                    by_class[cls].append(value)
             inner: list[Any] = []
-            for cls in filterfalse(ATOMS.__contains__, by_class):
-                if (kind := kind_of_class(cls)) is not Kind.VALUE:
-                    inner += self._add(by_class[cls], kind, depth, admit)
+            for objects in by_class.values():
+                if (kind := kind_of(objects[0])) is not Kind.VALUE:
+                    inner += self._add(objects, kind, depth, admit)
             values = inner
             depth += 1
 
-    def _add(self, objects: list[Any], kind: Kind, depth: int, admit: Admit) -> list[Any]:
+    def _add(self, objects: list[Any], kind: Kind, depth: int, admit: Admit) -> Iterable[Any]:
         """Returns the values in those that were not seen before."""
-        fresh = dict(zip(map(id, objects), objects, strict=True))
-        for known in (*(fresh.keys() & self.seen.keys()), id(ABSENT)):
-            fresh.pop(known, None)
-        self.seen |= fresh
         self.classes.add(type(objects[0]))
+        fresh = self._see(objects)
         try:
-            objects = admit(list(fresh.values()), kind, depth) if fresh else []
+            objects = admit(fresh, kind, depth) if fresh else []
             layer = Layer(objects, Kind.OBJECT if kind is Kind.CLIENT else kind) if objects else None
-            if layer is not None and kind in OBJECTS and not ROW_STATES.isdisjoint(layer.keys):
+            if layer is not None and kind in OBJECTS and not ROW_STATES.isdisjoint(chain(layer.slots, layer.keys)):
                 objects = list(filterfalse(is_row, objects))
                 layer = Layer(objects, kind) if objects else None
         except Exception:  # a proxy that refuses to be read is like any object that is not looked into
@@ -136,7 +156,14 @@ class Layers:
         if layer is None:
             return []
         self.all.append(layer)
-        return layer.values
+        return chain(*layer.slots.values(), layer.values)
+
+    def _see(self, objects: list[Any]) -> list[Any]:
+        """Add objects to `seen`. Returns those that are new, each once."""
+        known = len(self.seen)
+        self.seen.update(zip(map(id, objects), objects, strict=True))
+        self.seen.pop(id(ABSENT), None)
+        return list(islice(reversed(self.seen.values()), len(self.seen) - known))[::-1]
 
     def has_changed(self) -> bool:
         """Whether any object holds other things than it did."""

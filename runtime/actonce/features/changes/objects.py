@@ -10,7 +10,6 @@ from datetime import date, datetime, time, timedelta
 from enum import Enum, auto
 from functools import cache, cached_property, lru_cache
 from itertools import repeat
-from operator import or_
 from types import (
     AsyncGeneratorType,
     GeneratorType,
@@ -192,35 +191,34 @@ def is_state_with_clients(cls: type) -> bool:
 
 
 def contents_of(objects: Sequence[Any], kind: Kind) -> Iterable[Any]:
-    """A list or a dict for each of some objects of one class, without a call in Python. It may be the object's own."""
-    cls: type = type(objects[0])
+    """A list or a dict for each of some objects of one class, without their slots. It may be the object's own."""
     match kind:
-        case Kind.SEQUENCE:
+        case Kind.SEQUENCE | Kind.SET:
             return map(list, objects)
         case Kind.MAPPING:
             return map(dict, objects)
-        case Kind.SET:
-            return map(dict.fromkeys, objects)
         case Kind.TABLE:
             return ({tables.digest(one): None} for one in objects)
-    slots = _layout(cls)[0]
-    in_dicts = map(getattr, objects, repeat("__dict__"), repeat({}))
-    if not slots:
-        return in_dicts
-    rows = zip(*(map(getattr, objects, repeat(name), repeat(ABSENT)) for name in slots), strict=True)
-    return map(or_, map(dict, map(zip, repeat(slots), rows)), in_dicts)
+    return map(getattr, objects, repeat("__dict__"), repeat({}))
+
+
+def slots_of(objects: Sequence[Any]) -> dict[str, list[Any]]:
+    """The name of each slot of some objects of one class, with its value in each of them."""
+    cls: type = type(objects[0])
+    return {name: list(map(getattr, objects, repeat(name), repeat(ABSENT))) for name in _layout(cls)[0]}
 
 
 def attributes_of(value: Any, content: dict[str, Any] | None = None) -> dict[str, Any]:
     """Private ones too, but no cached properties. Pydantic keeps its extras and private attributes in slots.
 
     Args:
-        content: what `contents_of` has given for it earlier.
+        content: what its slots and its `__dict__` held earlier.
     """
     cls: type = type(value)
-    cached = _layout(cls)[1]
+    slots, cached = _layout(cls)
     if content is None:
-        [content] = contents_of([value], Kind.OBJECT)
+        content = {name: getattr(value, name, ABSENT) for name in slots}
+        content.update(getattr(value, "__dict__", {}))
     return {name: one for name, one in content.items() if name not in cached and one is not ABSENT}
 
 

@@ -100,6 +100,8 @@ class Shared:
     def not_held(self, objects: list[Any]) -> list[Any]:
         """Those that no variable holds, or only a registry."""
         held = self._outliving.seen
+        if held.keys().isdisjoint(map(id, objects)):
+            return objects
         return [one for one in objects if id(one) not in held or self.is_registered(one)]
 
     def is_registered(self, value: object) -> bool:

@@ -96,6 +96,41 @@ def test_changes_in_place(change):
     assert vars(restored(Cart(), text)) == vars(cart) != vars(Cart())
 
 
+class Slotted:
+    __slots__ = ("__dict__", "later", "parts", "seen")
+
+    def __init__(self, number):
+        self.parts = [Line(str(number))]
+        self.seen = {number}
+        self.count = 1
+
+    def __repr__(self):
+        return repr((self.parts, sorted(self.seen), getattr(self, "later", "unset"), vars(self)))
+
+
+@pytest.mark.parametrize("index", [0, 170, -1])
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda message: setattr(message, "later", None),
+        lambda message: setattr(message, "parts", []),
+        lambda message: setattr(message, "count", True),
+        lambda message: vars(message).update(total=vars(message).pop("count")),
+        lambda message: message.seen.add(-1),
+        lambda message: message.seen.symmetric_difference_update({-1, *message.seen}),
+        lambda message: message.parts[0].tags.append("gift"),
+        lambda message: object.__setattr__(message.parts[0], "item", "tea"),
+    ],
+)
+def test_one_change_in_a_long_history_of_objects_with_slots(change, index):
+    def build():
+        return list(map(Slotted, range(300)))
+
+    history = build()
+    text = dumped(history, lambda messages: change(messages[index]))
+    assert repr(restored(build(), text)) == repr(history) != repr(build())
+
+
 def test_an_object_in_two_places_stays_one():
     def change(cart):
         cart.current = Line("c", [cart, CUSTOMERS["ada"]])
