@@ -29,7 +29,7 @@ from actonce.core.world import nothing
 from actonce.storage.sqlite import journal as journal_module
 from actonce.storage.sqlite.journal import SqliteJournal, failed, open_journal
 from actonce.storage.sqlite.statements import ROWS_PER_STATEMENT
-from actonce.storage.sqlite.store import Store
+from actonce.storage.sqlite.store import EARLY_CHECKPOINT_PAGES, FILE_NAME, Store
 from actonce.storage.sqlite.wal import wal_is_damaged
 
 WRITER = Path(__file__).with_name("journal_writer.py")
@@ -435,6 +435,23 @@ def test_rows_that_nothing_waits_for_reach_the_disk_alone(
         assert commits.get(timeout=WAIT_S) == [update]
     journal.close()
     assert engine.calls.empty(), "the engine is not woken for them"
+
+
+def test_a_commit_that_nothing_waits_for_spares_an_awaited_one_the_checkpoint(
+    engine: Engine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    journal, _ = engine.open(tmp_path)
+    commits = watch_commits(monkeypatch)
+    main_file = tmp_path / FILE_NAME
+    between_both_limits = Row(UPDATE, bytes((EARLY_CHECKPOINT_PAGES + 50) * 4096))
+    for _ in range(2):
+        size = main_file.stat().st_size
+        engine.write(journal, between_both_limits)
+        commits.get(timeout=WAIT_S)
+        assert main_file.stat().st_size == size
+        journal.append([Row(UPDATE, b"of a peer")], nothing)
+        commits.get(timeout=WAIT_S)
+        assert main_file.stat().st_size > size + len(between_both_limits.data) / 2
 
 
 def watch_commits(monkeypatch: pytest.MonkeyPatch) -> queue.SimpleQueue[list[bytes]]:

@@ -243,6 +243,7 @@ class SqliteJournal:
             if item.durable is not nothing:
                 durables.append(item.durable)
         if rows or batches:
+            store.checkpoint_early(not durables)
             store.append(rows, batches=batches)
         store.record_durable()
         if writes:

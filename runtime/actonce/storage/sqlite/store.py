@@ -62,6 +62,9 @@ IN_WAL_MODE = b"\x02\x02"  # bytes 18 and 19 of the file
 
 LOG_BYTES_KEPT = 16 * 1024 * 1024
 """A write-ahead log that has grown beyond this, behind a backup or a large commit, is cut back when it is reused."""
+CHECKPOINT_PAGES = 1000
+"""SQLite's default. The commit that makes the write-ahead log this long also copies it to the main file."""
+EARLY_CHECKPOINT_PAGES = 700
 VACUUM_FREE_BYTES_MIN = 32 * 1024 * 1024
 VACUUM_USED_BYTES_MAX = 64 * 1024 * 1024
 """A start rewrites a file that is mostly free pages, if that is quick."""
@@ -114,6 +117,7 @@ class Store:
         self._is_new = seq == 1
         """Whether no process has opened the file before."""
         self._consistent = True
+        self._checkpoints_early = False
         self._file: int | None = None
         """Open until the database is closed: closing any descriptor of a file drops the process's locks on it."""
         if self._format >= ARCHIVE_FORMAT:
@@ -132,6 +136,12 @@ class Store:
             # A row for each commit, so that the high-water mark shows when such a commit is lost.
             self._insert(rows or ([Row(ARCHIVED, b"")] if batches else []), state)
         self._consistent = True
+
+    def checkpoint_early(self, is_early: bool) -> None:
+        """Say whether the next commits may spare later ones a checkpoint, because nothing waits for them."""
+        if is_early != self._checkpoints_early:
+            self._checkpoints_early = is_early
+            self._pragma(f"wal_autocheckpoint={EARLY_CHECKPOINT_PAGES if is_early else CHECKPOINT_PAGES}")
 
     def _insert(self, rows: Sequence[Row], state: str) -> None:
         numbered = enumerate(rows, self._seq + 1)
